@@ -8,11 +8,11 @@ use crate::error::Error;
 
 /// Meters a command's CPU work and memory, and may end the command with [`Error::Stopped`].
 pub trait Budget {
-    /// Counts work. A unit is about a nanosecond.
+    /// Charges `work` units of CPU time to the command. A unit is about a nanosecond.
     fn spend(&self, work: usize) -> Result<(), Error>;
-    /// Counts memory, until it is released or the command ends.
+    /// Charges `bytes` of memory to the command, until they are released or the command ends.
     fn hold(&self, bytes: usize) -> Result<(), Error>;
-    /// Gives back memory that was held.
+    /// Releases memory that [`Budget::hold`] has charged.
     fn release(&self, bytes: usize);
 }
 
@@ -72,16 +72,16 @@ impl dstore_json::Budget for Scope<'_> {
 }
 
 /// A sub-budget with its own limits. Exceeding them stops the current work without ending the command.
-pub(crate) struct Capped<'b> {
+pub(crate) struct CappedBudget<'b> {
     budget: &'b dyn Budget,
     work_left: Cell<usize>,
     bytes_left: Cell<usize>,
     is_exceeded: Cell<bool>,
 }
 
-impl<'b> Capped<'b> {
-    pub(crate) fn new(budget: &'b dyn Budget, work_max: usize, bytes_max: usize) -> Capped<'b> {
-        Capped { budget, work_left: work_max.into(), bytes_left: bytes_max.into(), is_exceeded: false.into() }
+impl<'b> CappedBudget<'b> {
+    pub(crate) fn new(budget: &'b dyn Budget, work_max: usize, bytes_max: usize) -> CappedBudget<'b> {
+        CappedBudget { budget, work_left: work_max.into(), bytes_left: bytes_max.into(), is_exceeded: false.into() }
     }
 
     pub(crate) fn is_exceeded(&self) -> bool {
@@ -98,7 +98,7 @@ impl<'b> Capped<'b> {
     }
 }
 
-impl Budget for Capped<'_> {
+impl Budget for CappedBudget<'_> {
     fn spend(&self, work: usize) -> Result<(), Error> {
         self.take(&self.work_left, work)?;
         self.budget.spend(work)

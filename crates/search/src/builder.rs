@@ -1,4 +1,5 @@
-//! [`Builder`]: makes a segment from documents. It reads them as the matcher does, so both agree on every term.
+//! [`Builder`]: indexes documents into a new segment. It shares its analyzer with the query matcher, so a document has
+//! the same terms whether or not it is indexed yet.
 
 use crate::budget::{Budget, Scope};
 use crate::documents::Document;
@@ -9,17 +10,17 @@ use crate::index::field_values::{Admission, FieldValues, Item};
 use crate::schema::values::{Loaded, sort_value};
 use crate::schema::{Algorithm, Field, FieldMask, Kind};
 use crate::segment::format::{
-    self, ALL_FIELDS, Details, KEYS, NORMS, Norms, PRESENT, SortValue, Term, TermKind, item_table, sort_table,
+    self, ALL_FIELDS, KEYS, NORMS, Norms, PRESENT, PostingPayload, SortValue, Term, TermKind, sort_table, value_table,
 };
-use crate::segment::postings::Block;
-use crate::segment::{GroupWriter, ListedField, Page, Segment, SegmentWriter};
+use crate::segment::postings::PostingBlock;
+use crate::segment::{IvfField, IvfGroupWriter, Page, Segment, SegmentWriter};
 
 /// A document with more bytes in its indexed fields is *oversized*: it gets no postings, and each search reads it.
 pub const INDEXED_BYTES_MAX: usize = 2 << 20;
 /// The overhead that each number, point, tag or string counts towards `INDEXED_BYTES_MAX`, besides its length.
-const ITEM_BYTES: usize = 16;
+const VALUE_OVERHEAD_BYTES: usize = 16;
 /// The longest text stored in a sort column, for a plain and for a SORTABLE field. SORTBY loads longer texts from their documents.
-const SORTED_BYTES_MAX: [usize; 2] = [64, 512];
+const SORT_VALUE_BYTES_MAX: [usize; 2] = [64, 512];
 
 /// Makes one segment, in memory.
 pub struct Builder<'a> {
@@ -28,13 +29,13 @@ pub struct Builder<'a> {
     analyzer: Analyzer<'a>,
     terms: Terms<'a>,
     /// The postings of each full-text term, by its id in `terms`.
-    words: Vec<Block>,
+    words: Vec<PostingBlock>,
     /// The postings of all other terms (tags, numbers, points, markers), as `(term, row)`.
-    others: Vec<(Term, u32)>,
+    other_postings: Vec<(Term, u32)>,
     /// The column values of the row being built, by table number.
-    strings: Vec<Vec<u8>>,
+    row_values: Vec<Vec<u8>>,
     /// One writer of IVF lists for each HNSW or SVS-VAMANA field.
-    groups: Vec<GroupWriter>,
+    groups: Vec<IvfGroupWriter>,
     writer: SegmentWriter,
     rows: u32,
     length: u64,
@@ -54,9 +55,9 @@ impl<'a> Builder<'a> {
             analyzer: Analyzer::new(index, FieldMask::MAX, budget),
             terms: Terms::new(&[], Detail::AllPositions, budget)?,
             words: Vec::new(),
-            others: Vec::new(),
-            strings: vec![Vec::new(); tables],
-            groups: listed_fields(index).map(|listed| GroupWriter::new(listed, 0)).collect(),
+            other_postings: Vec::new(),
+            row_values: vec![Vec::new(); tables],
+            groups: listed_fields(index).map(|listed| IvfGroupWriter::new(listed, 0)).collect(),
             writer: SegmentWriter::new(file, tables),
             rows: 0,
             length: 0,
@@ -74,51 +75,55 @@ impl<'a> Builder<'a> {
         }
     }
 
-    /// Adds a document whose key is above all earlier ones. `deadline_ms` is the first time at which it or one of its fields expires.
+    /// Adds a document. Keys must be added in ascending order. `deadline_ms` is the earliest expiry time of the
+    /// document or any of its fields.
     ///
     /// # Errors
     ///
-    /// If the document is oversized, or the budget ends. [`Builder::add_oversized`] must follow then.
+    /// If the document exceeds [`INDEXED_BYTES_MAX`], or the budget runs out. The caller must then call
+    /// [`Builder::add_oversized`] for its key.
     pub fn add(&mut self, document: Document<'_>, deadline_ms: Option<u64>) -> Result<(), Error> {
         let scope = Scope::new(self.budget);
         match FieldValues::of(self.index, document, &scope)? {
-            // The filter may accept a hash once a field has expired.
+            // A rejected document still needs a row if it has an expiry time: once a hash field expires, FILTER may
+            // accept the document.
             Admission::Filtered if deadline_ms.is_none() => return Ok(()),
-            Admission::Filtered => self.mark(TermKind::Unlisted, 0),
+            Admission::Filtered => self.add_marker_term(TermKind::Excluded, 0),
             Admission::Failed { field, .. } => {
-                self.mark(TermKind::Unlisted, 0);
-                self.mark(TermKind::Failed, field);
+                self.add_marker_term(TermKind::Excluded, 0);
+                self.add_marker_term(TermKind::Failed, field);
             }
             Admission::ExceedsLimits => {
-                self.mark(TermKind::Unlisted, 0);
-                self.mark(TermKind::Failed, ALL_FIELDS);
+                self.add_marker_term(TermKind::Excluded, 0);
+                self.add_marker_term(TermKind::Failed, ALL_FIELDS);
             }
             Admission::Indexed(field_values) => self.read(document, &field_values)?,
         }
-        self.others.extend(deadline_ms.map(|ms| (TermKind::Deadline.term(0, &ms.to_be_bytes()), self.rows)));
+        self.other_postings.extend(deadline_ms.map(|ms| (TermKind::Deadline.term(0, &ms.to_be_bytes()), self.rows)));
         self.end_row(document.key);
         Ok(())
     }
 
-    /// Adds the key of a document that could not be read or added.
+    /// Adds a row without postings for a document that was too large to read or index. Searches load such a document
+    /// and match it directly.
     pub fn add_oversized(&mut self, key: &[u8]) {
-        self.others.truncate(self.others.partition_point(|(_, row)| *row < self.rows));
-        self.strings.iter_mut().for_each(Vec::clear);
-        self.mark(TermKind::Unlisted, 0);
-        self.mark(TermKind::Oversized, 0);
+        self.other_postings.truncate(self.other_postings.partition_point(|(_, row)| *row < self.rows));
+        self.row_values.iter_mut().for_each(Vec::clear);
+        self.add_marker_term(TermKind::Excluded, 0);
+        self.add_marker_term(TermKind::Oversized, 0);
         self.end_row(key);
     }
 
-    fn mark(&mut self, kind: TermKind, field: usize) {
-        self.others.push((kind.term(field, b""), self.rows));
+    fn add_marker_term(&mut self, kind: TermKind, field: usize) {
+        self.other_postings.push((kind.term(field, b""), self.rows));
     }
 
     fn end_row(&mut self, key: &[u8]) {
         self.writer.push(KEYS, key);
         for group in &mut self.groups {
-            group.push(self.rows, &self.strings[item_table(group.listed.field)]);
+            group.push(self.rows, &self.row_values[value_table(group.listed.field)]);
         }
-        for (table, string) in self.strings.iter_mut().enumerate().skip(NORMS) {
+        for (table, string) in self.row_values.iter_mut().enumerate().skip(NORMS) {
             self.writer.push(table, string);
             string.clear();
         }
@@ -131,20 +136,21 @@ impl<'a> Builder<'a> {
         }
         for (at, field) in self.index.schema.fields.iter().enumerate() {
             self.read_sort_value(at, field, document)?;
-            self.read_items(at, field, field_values)?;
+            self.index_values(at, field, field_values)?;
         }
         self.terms.clear_postings();
         let length = self.analyzer.read(field_values, &mut self.terms)?;
-        // Synonyms give a word any number of terms.
+        // The postings' memory is charged explicitly: with synonyms, the document's size does not bound its number of
+        // terms.
         self.budget.hold(self.terms.postings().map(|(_, posting)| 4 + posting.positions.len()).sum())?;
-        self.words.resize_with(self.terms.all().len(), Block::default);
-        let mut details = Vec::new();
+        self.words.resize_with(self.terms.all().len(), PostingBlock::default);
+        let mut payload = Vec::new();
         for (term, posting) in self.terms.postings() {
-            details.clear();
-            Details::encode(posting.frequency, posting.fields, &posting.positions, &mut details);
-            self.words[term].push(self.rows, &details);
+            payload.clear();
+            PostingPayload::encode(posting.frequency, posting.fields, &posting.positions, &mut payload);
+            self.words[term].push(self.rows, &payload);
         }
-        self.strings[NORMS]
+        self.row_values[NORMS]
             .extend(Norms { length, frequency_max: self.terms.frequency_max(), score: field_values.score }.encode());
         self.length += u64::from(length);
         Ok(())
@@ -153,29 +159,29 @@ impl<'a> Builder<'a> {
     fn read_sort_value(&mut self, at: usize, field: &Field, document: Document<'_>) -> Result<(), Error> {
         let loaded = sort_value(field, document, self.budget)?;
         let value = match &loaded {
-            Some(Loaded::Text(text)) if text.len() > SORTED_BYTES_MAX[usize::from(field.sortable)] => {
+            Some(Loaded::Text(text)) if text.len() > SORT_VALUE_BYTES_MAX[usize::from(field.sortable)] => {
                 SortValue::Unknown
             }
             loaded => loaded.as_ref().map_or(SortValue::Missing, Loaded::as_sort_value),
         };
-        value.encode(&mut self.strings[sort_table(at)]);
+        value.encode(&mut self.row_values[sort_table(at)]);
         Ok(())
     }
 
-    fn read_items(&mut self, at: usize, field: &Field, field_values: &FieldValues<'_>) -> Result<(), Error> {
-        let items = &mut self.strings[item_table(at)];
+    fn index_values(&mut self, at: usize, field: &Field, field_values: &FieldValues<'_>) -> Result<(), Error> {
+        let items = &mut self.row_values[value_table(at)];
         items.extend((!field_values.is_missing(at)).then_some(PRESENT));
         for item in field_values.items(at) {
             match (item, &field.kind) {
                 (&Item::Number(number), _) => {
                     items.extend(number.to_le_bytes());
-                    self.others.push((TermKind::Number.of_number(at, number), self.rows));
+                    self.other_postings.push((TermKind::Number.of_number(at, number), self.rows));
                 }
                 (&Item::Point(point), _) => {
                     let mut term = TermKind::Point.of_number(at, point.latitude);
                     term.extend(format::encode_point(point));
                     items.extend(format::encode_point(point));
-                    self.others.push((term, self.rows));
+                    self.other_postings.push((term, self.rows));
                 }
                 (&Item::Vector(vector), Kind::Vector(options)) => {
                     dstore_vectors::encode(&options.element.numbers(vector), options.metric, items)
@@ -184,40 +190,40 @@ impl<'a> Builder<'a> {
             }
         }
         field_values.for_each_tag(self.index, at, self.budget, |tag| {
-            self.others.push((TermKind::Tag.term(at, tag), self.rows));
+            self.other_postings.push((TermKind::Tag.term(at, tag), self.rows));
             Ok(())
         })
     }
 
-    /// Returns the segment, unless it has no rows, and appends its pages to `written`. A vector field gets IVF lists unless its codes are far smaller
-    /// than `step_bytes`.
+    /// Completes the segment, and appends its pages to `written`. Returns `None` if no document was added. `step_bytes`
+    /// is the size of one indexing batch; a field whose quantized vectors are far smaller than that gets no IVF lists.
     pub fn finish(mut self, step_bytes: usize, written: &mut Vec<Page>) -> Option<Segment> {
-        self.others.sort_unstable_by(|a, b| (&a.0[..], a.1).cmp(&(&b.0[..], b.1)));
-        self.others.dedup();
-        for postings in self.others.chunk_by(|a, b| a.0 == b.0) {
-            postings.iter().for_each(|(_, row)| self.writer.post(*row, b""));
+        self.other_postings.sort_unstable_by(|a, b| (&a.0[..], a.1).cmp(&(&b.0[..], b.1)));
+        self.other_postings.dedup();
+        for postings in self.other_postings.chunk_by(|a, b| a.0 == b.0) {
+            postings.iter().for_each(|(_, row)| self.writer.add_posting(*row, b""));
             self.writer.end_term(&postings[0].0);
         }
         let mut words = Vec::from_iter(self.terms.all().iter().map(|term| &term.text[..]).zip(&self.words));
         words.sort_unstable_by_key(|(text, _)| *text);
         for (text, postings) in words {
-            postings.iter().for_each(|(row, details)| self.writer.post(row, details));
+            postings.iter().for_each(|(row, payload)| self.writer.add_posting(row, payload));
             self.writer.end_term(&TermKind::Word.term(0, text));
         }
         for group in self.groups {
-            if !ListedField::are_few(group.bytes(), step_bytes) {
-                self.writer.add_group(group);
+            if !IvfField::is_too_small_for_ivf(group.bytes(), step_bytes) {
+                self.writer.add_ivf_group(group);
             }
         }
         (self.rows > 0).then(|| self.writer.finish(self.length, written))
     }
 }
 
-/// The fields of an index that ask for HNSW or SVS-VAMANA.
-pub fn listed_fields(index: &IndexDefinition) -> impl Iterator<Item = ListedField> {
+/// The vector fields that get an IVF index: those declared as HNSW or SVS-VAMANA.
+pub fn listed_fields(index: &IndexDefinition) -> impl Iterator<Item = IvfField> {
     index.schema.fields.iter().enumerate().filter_map(|(field, definition)| match &definition.kind {
         Kind::Vector(options) if options.algorithm != Algorithm::Flat => {
-            Some(ListedField { field, dimensions: options.dimensions, metric: options.metric })
+            Some(IvfField { field, dimensions: options.dimensions, metric: options.metric })
         }
         _ => None,
     })
@@ -236,10 +242,11 @@ fn indexed_bytes(index: &IndexDefinition, field_values: &FieldValues<'_>) -> usi
 fn size_of_item(field: &Field, item: &Item<'_>) -> usize {
     match (item, &field.kind) {
         (Item::Text(text), Kind::Tag(tag)) if text.len() <= INDEXED_BYTES_MAX => {
-            ITEM_BYTES * (1 + tag.separator.map_or(0, |byte| memchr::memchr_iter(byte, text).count())) + text.len()
+            VALUE_OVERHEAD_BYTES * (1 + tag.separator.map_or(0, |byte| memchr::memchr_iter(byte, text).count()))
+                + text.len()
         }
-        (Item::Text(text), _) => ITEM_BYTES + text.len(),
-        (_, Kind::Vector(options)) => ITEM_BYTES + options.dimensions,
-        _ => ITEM_BYTES,
+        (Item::Text(text), _) => VALUE_OVERHEAD_BYTES + text.len(),
+        (_, Kind::Vector(options)) => VALUE_OVERHEAD_BYTES + options.dimensions,
+        _ => VALUE_OVERHEAD_BYTES,
     }
 }

@@ -17,12 +17,12 @@ pub const DICTIONARY_BYTES_MAX: usize = 1 << 20;
 pub struct Dictionary(Bytes);
 
 impl Dictionary {
-    /// Takes the stored form.
+    /// Wraps a serialized dictionary, as returned by [`Dictionary::into_record`].
     pub fn from_record(record: Bytes) -> Dictionary {
         Dictionary(record)
     }
 
-    /// The stored form; none without terms.
+    /// The serialized dictionary; `None` if it has no terms.
     pub fn into_record(self) -> Option<Bytes> {
         Some(self.0).filter(|record| !record.is_empty())
     }
@@ -79,10 +79,10 @@ impl Dictionary {
 /// Dictionaries by name.
 pub type Dictionaries<'a> = BTreeMap<&'a Bytes, Dictionary>;
 
-/// The work to bring a byte of a dictionary into lower case.
-const FOLDING_WORK: usize = 10;
+/// The cost of lowercasing one byte of a term, in budget units.
+const LOWERCASE_BYTE_COST: usize = 10;
 
-/// The dictionaries that the options TERMS of FT.SPELLCHECK name. Their terms match in any case.
+/// The dictionaries that FT.SPELLCHECK's TERMS options include or exclude. Their terms match case-insensitively.
 pub(crate) struct CustomTerms<'a> {
     known: &'a Dictionaries<'a>,
     included: Vec<&'a Dictionary>,
@@ -129,7 +129,7 @@ fn matching<'a>(
 ) -> Result<BTreeSet<&'a [u8]>, Error> {
     let mut found = BTreeSet::new();
     for term in dictionaries.iter().flat_map(|dictionary| dictionary.terms()) {
-        budget.spend(FOLDING_WORK * term.len())?;
+        budget.spend(LOWERCASE_BYTE_COST * term.len())?;
         if pattern.matches(&folded(term), budget)? && found.insert(term) {
             budget.hold(4 * size_of::<dstore_resp::Reply>() + term.len())?;
         }

@@ -1,11 +1,11 @@
-//! [`Error`]: why a command has no answer.
+//! [`Error`]: the ways in which a search command fails.
 
 use std::borrow::Cow;
 
-/// An error repeats at most this much of an argument.
+/// The maximum number of bytes of a client's argument that an error message quotes.
 const EXCERPT_BYTES_MAX: usize = 256;
 
-/// Why a command has no answer.
+/// The failure of a search command.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// The request is invalid. Holds the full error message; as in Redis, most have no prefix such as `ERR`.
@@ -29,7 +29,7 @@ pub(crate) fn refuse<T>(text: impl Into<String>) -> Result<T, Error> {
     Err(Error::Refused(text.into()))
 }
 
-/// The start of a client's bytes, for the text of an error.
+/// Truncates client input for quoting in an error message.
 pub(crate) fn excerpt(bytes: &[u8]) -> Cow<'_, str> {
     String::from_utf8_lossy(&bytes[..bytes.len().min(EXCERPT_BYTES_MAX)])
 }

@@ -1,8 +1,9 @@
-//! The language of Redis's search: definitions of indexes, queries and aggregations.
+//! A search engine for Redis's FT.* commands: index definitions, segments, queries and aggregations.
 //!
-//! The crate is pure. An [`IndexDefinition`] holds no data. A [`Builder`] turns documents into a [`Segment`], whose pages the caller stores. A
-//! command such as [`search()`] reads the segments, and the [`Documents`] that are in none. Both go through the same *matcher*, so an answer
-//! does not depend on which documents have segments. Only an approximate search for vectors does.
+//! The crate does no I/O. An [`IndexDefinition`] holds no data. A [`Builder`] turns documents into a [`Segment`], whose
+//! pages the caller stores. A *row* is a document's id within its segment. A command such as [`search()`] reads the
+//! segments, and also the [`Documents`] that are not yet indexed. Both go through the same matcher, so results do not
+//! depend on the progress of indexing, except in approximate vector search.
 //!
 //! | module | stage |
 //! |---|---|
@@ -16,7 +17,8 @@
 //! | `commands` | arguments and replies |
 //! | `geo`, `rdb` | points and shapes; definitions in Redis's files |
 //!
-//! All work and all growing memory are reported to a [`Budget`], which may stop the command. Arguments are those after the index's name.
+//! CPU work and memory are charged to a [`Budget`], which may abort the command. Each command's function takes the
+//! arguments after the index name.
 //!
 //! ```
 //! use bytes::Bytes;
@@ -76,4 +78,4 @@ pub use memory::MemoryDocuments;
 pub use query::{QUERY_BYTES_MAX, QUERY_DEPTH_MAX};
 pub use rdb::{check_savable, described_commands, save_dictionaries, save_indexes, saved_commands};
 pub use schema::{DIMENSIONS_MAX, FIELDS_MAX, Source, TEXT_FIELDS_MAX};
-pub use segment::{File, ListedField, Merge, Page, Pages, Segment, SegmentCache, StoredSegment};
+pub use segment::{File, IvfField, Merge, Page, Pages, Segment, SegmentCache, StoredSegment};

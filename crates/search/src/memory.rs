@@ -75,7 +75,7 @@ impl MemoryDocuments {
 
     /// The documents of an index, with a budget for one command.
     pub fn within<'a>(&'a self, index: &'a IndexDefinition, work_max: usize, bytes_max: usize) -> impl Documents + 'a {
-        View {
+        IndexView {
             documents: self,
             index,
             covered: covered_fields(index),
@@ -85,7 +85,7 @@ impl MemoryDocuments {
     }
 }
 
-struct View<'a> {
+struct IndexView<'a> {
     documents: &'a MemoryDocuments,
     index: &'a IndexDefinition,
     covered: Fields,
@@ -93,7 +93,7 @@ struct View<'a> {
     bytes_left: Cell<usize>,
 }
 
-impl Budget for View<'_> {
+impl Budget for IndexView<'_> {
     fn spend(&self, work: usize) -> Result<(), Error> {
         self.work_left.set(self.work_left.get().checked_sub(work).ok_or(Error::Stopped)?);
         Ok(())
@@ -109,16 +109,23 @@ impl Budget for View<'_> {
     }
 }
 
-impl View<'_> {
+impl IndexView<'_> {
     /// Passes only `fields` to the visitor, so that tests notice a command that reads other fields.
-    fn show(&self, key: &[u8], stored: &Stored, fields: &Fields, each: &mut Visitor<'_>) -> Result<(), Error> {
-        let mut show = |content: Content<'_>| each(Document { key, version: 1, content, exceeds_limits: false });
+    fn visit_document(
+        &self,
+        key: &[u8],
+        stored: &Stored,
+        fields: &Fields,
+        each: &mut Visitor<'_>,
+    ) -> Result<(), Error> {
+        let mut visit_document =
+            |content: Content<'_>| each(Document { key, version: 1, content, exceeds_limits: false });
         match (stored, self.index.source()) {
             _ if !self.index.prefixes().iter().any(|prefix| key.starts_with(prefix)) => Ok(()),
-            (Stored::Hash(pairs), Source::Hash) => {
-                show(Content::Hash(&Vec::from_iter(pairs.iter().filter(|(name, _)| fields.has(name)).cloned())))
-            }
-            (Stored::Json(root), Source::Json) => show(Content::Json(&self.select(root, fields)?)),
+            (Stored::Hash(pairs), Source::Hash) => visit_document(Content::Hash(&Vec::from_iter(
+                pairs.iter().filter(|(name, _)| fields.has(name)).cloned(),
+            ))),
+            (Stored::Json(root), Source::Json) => visit_document(Content::Json(&self.select(root, fields)?)),
             (Stored::Hash(_), Source::Json) | (Stored::Json(_), Source::Hash) => Ok(()),
         }
     }
@@ -139,7 +146,7 @@ impl View<'_> {
     }
 }
 
-impl Pages for View<'_> {
+impl Pages for IndexView<'_> {
     fn cache(&self) -> &SegmentCache {
         &self.documents.cache
     }
@@ -154,14 +161,14 @@ impl Pages for View<'_> {
     }
 }
 
-impl Documents for View<'_> {
+impl Documents for IndexView<'_> {
     fn segments(&self) -> Result<&[Segment], Error> {
         Ok(&self.documents.segments)
     }
 
     fn visit(&self, each: &mut Visitor<'_>) -> Result<(), Error> {
         let mut unindexed = self.documents.values.iter().filter(|(key, _)| !self.documents.covered.contains(*key));
-        unindexed.try_for_each(|(key, stored)| self.show(key, stored, &self.covered, each))
+        unindexed.try_for_each(|(key, stored)| self.visit_document(key, stored, &self.covered, each))
     }
 
     fn load(&self, key: &[u8], each: &mut Visitor<'_>) -> Result<(), Error> {
@@ -169,6 +176,6 @@ impl Documents for View<'_> {
     }
 
     fn load_fields(&self, key: &[u8], fields: &Fields, each: &mut Visitor<'_>) -> Result<(), Error> {
-        self.documents.values.get(key).map_or(Ok(()), |stored| self.show(key, stored, fields, each))
+        self.documents.values.get(key).map_or(Ok(()), |stored| self.visit_document(key, stored, fields, each))
     }
 }

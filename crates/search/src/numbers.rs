@@ -14,13 +14,13 @@ pub(crate) fn parse_integer(text: &[u8]) -> Option<i64> {
     parse(text)
 }
 
-/// A decimal number or an infinity. NaN and numbers that overflow are invalid.
+/// Parses a decimal number or an infinity. Returns `None` for NaN and on overflow.
 pub(crate) fn parse_float(text: &[u8]) -> Option<f64> {
     parse::<f64>(text)
         .filter(|number| number.is_finite() || number.is_infinite() && !text.iter().any(u8::is_ascii_digit))
 }
 
-/// C's `%.{digits}g`.
+/// Formats a number with `digits` significant digits, like C's `%g`.
 pub(crate) fn general(number: f64, digits: usize) -> String {
     if !number.is_finite() {
         return number.to_string().to_ascii_lowercase();
@@ -38,7 +38,7 @@ pub(crate) fn general(number: f64, digits: usize) -> String {
     }
 }
 
-/// A number in a reply: an integer in full, and any other with 12 digits.
+/// Formats a number for a reply: an integer in full, and any other with 12 significant digits.
 pub(crate) fn shown(number: f64) -> String {
     let is_integer = number.fract() == 0.0 && (i64::MIN as f64..i64::MAX as f64).contains(&number);
     if is_integer { (number as i64).to_string() } else { general(number, 12) }

@@ -1,33 +1,33 @@
-//! An *outline* is a 1-bit quantized index of centroids, stored as an IVF list around their mean. With it, a scan need not compare its query with the
-//! 8-bit code of every centroid.
+//! The coarse quantizer: a 1-bit index of the centroids, stored as one IVF list around their mean. With it, a scan need
+//! not compare its query with the 8-bit code of every centroid.
 //!
 //! ```text
-//!  outline = the code of the mean | list      an entry for each centroid, in order; it estimates the rank of that list
+//!  index = 8-bit code of the mean | IVF list      one entry per centroid, in order, to estimate the probe order
 //! ```
 
 use fearless_simd::prelude::*;
 use fearless_simd::{Level, dispatch, f32x16};
 
-use crate::cluster::gather;
+use crate::cluster::cluster_of;
 use crate::codes::{Code, code_bytes};
 use crate::kernels::prefetch;
-use crate::list::{BLOCK_ENTRIES, ListWriter, block_bytes, raise};
+use crate::list::{BLOCK_ENTRIES, ListWriter, add_bias, block_bytes};
 use crate::metric::Metric;
-use crate::scan::{BLOCKS_AHEAD, ListId, Scan, spread_of};
+use crate::scan::{ListId, PREFETCH_BLOCKS, Scan, radius_penalty};
 
 /// A scan chooses its next list among at least this many unread centroids, plus a third of the number of lists that it has read.
-const LEAD_MIN: usize = 32;
+const LOOKAHEAD_CENTROIDS_MIN: usize = 32;
 /// The approximate number of centroids handed to a scan per batch, or a quarter of the total handed over so far if that is more.
-const PORTION_MIN: usize = 80;
+const BATCH_CENTROIDS_MIN: usize = 80;
 
-/// Builds the outline (1-bit index) of `centroids`, the concatenated codes of centroids.
-pub fn outline(centroids: &[u8], dimensions: usize, metric: Metric) -> Vec<u8> {
+/// Builds the 1-bit index over `centroids`, which holds their concatenated 8-bit codes.
+pub fn centroid_index(centroids: &[u8], dimensions: usize, metric: Metric) -> Vec<u8> {
     let centroids = Vec::from_iter(centroids.chunks_exact(code_bytes(dimensions)));
-    let Some(all) = gather(&centroids, Vec::from_iter(0..centroids.len() as u32)) else { return Vec::new() };
+    let Some(all) = cluster_of(&centroids, Vec::from_iter(0..centroids.len() as u32)) else { return Vec::new() };
     let (mut writer, mut list) = (ListWriter::new(&all.centroid, metric), Vec::new());
     for (number, centroid) in (0..).zip(centroids) {
         writer.push(number, centroid, &mut list);
-        raise(&mut list, dimensions, number as usize, spread_of(Code::new(centroid), metric) as f32);
+        add_bias(&mut list, dimensions, number as usize, radius_penalty(Code::new(centroid), metric) as f32);
     }
     [all.centroid, list].concat()
 }
@@ -36,8 +36,8 @@ pub fn outline(centroids: &[u8], dimensions: usize, metric: Metric) -> Vec<u8> {
 ///
 /// Sorting all estimates would take longer than computing them. So each batch is the centroids below a threshold taken from a sample.
 #[derive(Debug, Default)]
-pub struct Outlined<'a> {
-    /// The centroids of each source.
+pub struct CoarseQuantizer<'a> {
+    /// The concatenated centroid codes of each IVF index, by `ListId::source`.
     sources: Vec<&'a [u8]>,
     blocks: Vec<Estimates>,
     /// The first estimate of each block, for choosing thresholds. Estimates up to the last threshold have been removed.
@@ -47,26 +47,27 @@ pub struct Outlined<'a> {
     used: usize,
 }
 
-/// The estimated ranks of the centroids in one block of an outline.
+/// The 1-bit estimates for one block of 16 centroids. Lists with lower `ranks` are probed first.
 #[derive(Debug)]
 struct Estimates {
     ranks: [f32; BLOCK_ENTRIES],
     first: ListId,
-    /// A bit for each centroid that the scan does not have yet.
+    /// A bit mask of the block's centroids that have not been passed to the scan yet.
     waiting: u64,
 }
 
-impl<'a> Outlined<'a> {
-    /// Adds the centroids and outline of one source. Sources are numbered from 0, and must all be added before the first list is read.
-    pub fn add(&mut self, scan: &mut Scan, centroids: &'a [u8], outline: &[u8]) {
+impl<'a> CoarseQuantizer<'a> {
+    /// Adds the centroids of one IVF index, with their 1-bit index from [`centroid_index`]. Each call takes the next
+    /// `ListId::source`, from 0. All calls must precede the first `next_list`.
+    pub fn add(&mut self, scan: &mut Scan, centroids: &'a [u8], centroid_index: &[u8]) {
         let (dimensions, source) = (scan.dimensions(), self.sources.len() as u32);
-        let (mean, list) = outline.split_at_checked(code_bytes(dimensions)).unwrap_or_default();
+        let (mean, list) = centroid_index.split_at_checked(code_bytes(dimensions)).unwrap_or_default();
         let blocks = list.chunks_exact(block_bytes(dimensions));
         let count = (centroids.len() / code_bytes(dimensions)).min(blocks.len() * BLOCK_ENTRIES);
-        let mut ahead = blocks.clone().skip(BLOCKS_AHEAD);
+        let mut ahead = blocks.clone().skip(PREFETCH_BLOCKS);
         self.blocks.reserve(blocks.len());
         dispatch!(Level::new(), simd => {
-            let distance = scan.measure(simd, Code::new(mean)).0;
+            let distance = scan.distance_and_rank(simd, Code::new(mean)).0;
             for (first, block) in (0..count).step_by(BLOCK_ENTRIES).zip(blocks) {
                 prefetch(simd, ahead.next().unwrap_or_default());
                 let ranks = (scan.tables.estimate(simd, block).offsets + distance).to_array();
@@ -82,38 +83,42 @@ impl<'a> Outlined<'a> {
 
     /// Like [`Scan::next_list`], but first gives the scan more centroids if it needs them.
     pub fn next_list(&mut self, scan: &mut Scan) -> Option<ListId> {
-        while self.waiting > 0 && self.given < self.used + LEAD_MIN + self.used / 3 && !scan.is_satisfied() {
-            let bar = self.next_bar();
-            let portion = dispatch!(Level::new(), simd => self.take_below(simd, bar, code_bytes(scan.dimensions())));
-            scan.push_centroids(&portion);
-            self.waiting -= portion.len();
-            self.given += portion.len();
+        while self.waiting > 0
+            && self.given < self.used + LOOKAHEAD_CENTROIDS_MIN + self.used / 3
+            && !scan.is_satisfied()
+        {
+            let threshold = self.next_threshold();
+            let batch =
+                dispatch!(Level::new(), simd => self.take_below(simd, threshold, code_bytes(scan.dimensions())));
+            scan.push_centroids(&batch);
+            self.waiting -= batch.len();
+            self.given += batch.len();
         }
         self.used += 1;
         scan.next_list()
     }
 
-    fn next_bar(&mut self) -> f32 {
-        let passed = PORTION_MIN.max(self.given / 4) / BLOCK_ENTRIES;
+    fn next_threshold(&mut self) -> f32 {
+        let passed = BATCH_CENTROIDS_MIN.max(self.given / 4) / BLOCK_ENTRIES;
         let Some(left) = self.sample.len().checked_sub(passed) else { return f32::INFINITY };
-        let bar = *self.sample.select_nth_unstable_by(left, |a, b| b.total_cmp(a)).1;
+        let threshold = *self.sample.select_nth_unstable_by(left, |a, b| b.total_cmp(a)).1;
         self.sample.truncate(left);
-        bar
+        threshold
     }
 
-    /// Takes the waiting centroids whose estimates do not exceed the threshold `bar`. `bytes` is the size of a centroid's code.
+    /// Takes the waiting centroids whose estimates do not exceed the threshold `threshold`. `bytes` is the size of a centroid's code.
     #[inline(always)]
-    fn take_below<S: Simd>(&mut self, simd: S, bar: f32, bytes: usize) -> Vec<(ListId, &'a [u8])> {
-        let mut portion = Vec::with_capacity(2 * PORTION_MIN);
+    fn take_below<S: Simd>(&mut self, simd: S, threshold: f32, bytes: usize) -> Vec<(ListId, &'a [u8])> {
+        let mut batch = Vec::with_capacity(2 * BATCH_CENTROIDS_MIN);
         for Estimates { ranks, first, waiting } in &mut self.blocks {
-            let mut taken = *waiting & !f32x16::load_array_ref(simd, ranks).simd_gt(bar).to_bitmask();
+            let mut taken = *waiting & !f32x16::load_array_ref(simd, ranks).simd_gt(threshold).to_bitmask();
             *waiting ^= taken;
             while taken != 0 {
                 let list = ListId { number: first.number + taken.trailing_zeros(), ..*first };
-                portion.push((list, &self.sources[list.source as usize][list.number as usize * bytes..][..bytes]));
+                batch.push((list, &self.sources[list.source as usize][list.number as usize * bytes..][..bytes]));
                 taken &= taken - 1;
             }
         }
-        portion
+        batch
     }
 }

@@ -1,11 +1,11 @@
-//! [`cluster`]: deterministic hierarchical k-means over codes (8-bit quantized vectors), with the Euclidean distance. A *centroid* is a centroid.
+//! [`cluster`]: deterministic hierarchical k-means over codes (8-bit quantized vectors), with the Euclidean distance.
 //!
 //! Plain k-means compares each code with each centroid. Here the codes are split recursively into a few clusters. That leaves some on the wrong side
 //! of the early boundaries, so they are then reassigned among neighbouring clusters. A code costs about 280 comparisons in all.
 
 use fearless_simd::{Level, Simd, dispatch};
 
-use crate::codes::{Code, Rounded};
+use crate::codes::{Code, WideCode};
 use crate::metric::Metric;
 
 /// The maximum number of clusters that one split produces.
@@ -16,12 +16,12 @@ const TRAINING_CODES: usize = 32;
 /// The maximum recursion depth. Codes that still share a cluster there are nearly equal, and are cut into chunks of equal size.
 const DEPTH_MAX: usize = 6;
 /// The number of reassignment rounds. In each, a code may move to one of the `NEIGHBOURS` clusters nearest to its own.
-const MOVING_ROUNDS: usize = 4;
+const REASSIGNMENT_ROUNDS: usize = 4;
 const NEIGHBOURS: usize = 48;
 /// Squared distances that differ by less than this fraction of the squared norm count as equal: the difference is rounding noise.
-const NOISE: f64 = 1e-6;
+const TIE_TOLERANCE: f64 = 1e-6;
 
-/// Codes that are near each other.
+/// A k-means cluster: its centroid and its members.
 #[derive(Clone, Debug)]
 pub struct Cluster {
     /// The centroid, as a code. [`error_of`](crate::error_of) returns the members' RMS distance from it.
@@ -35,9 +35,9 @@ pub struct Cluster {
 /// The running time has a term quadratic in the number of clusters, which should stay within a few thousand.
 pub fn cluster(codes: &[&[u8]], size: usize) -> Vec<Cluster> {
     let mut clusters = Vec::new();
-    divide(codes, Vec::from_iter(0..codes.len() as u32), size.max(1), 0, &mut clusters);
-    for _ in 0..MOVING_ROUNDS {
-        clusters = move_between_neighbours(codes, &clusters);
+    split_recursively(codes, Vec::from_iter(0..codes.len() as u32), size.max(1), 0, &mut clusters);
+    for _ in 0..REASSIGNMENT_ROUNDS {
+        clusters = reassign_to_neighbours(codes, &clusters);
     }
     clusters
 }
@@ -45,18 +45,18 @@ pub fn cluster(codes: &[&[u8]], size: usize) -> Vec<Cluster> {
 /// The index of the centroid nearest to `code`. The first wins a tie. Returns 0 if `centroids` is empty.
 pub fn nearest_centroid(code: &[u8], centroids: &[&[u8]]) -> usize {
     let centroids = Vec::from_iter(centroids.iter().map(|centroid| Code::new(centroid)));
-    dispatch!(Level::new(), simd => nearest(simd, &mut Rounded::default(), code, &centroids))
+    dispatch!(Level::new(), simd => nearest(simd, &mut WideCode::default(), code, &centroids))
 }
 
 #[inline(always)]
-fn nearest<S: Simd>(simd: S, spare: &mut Rounded, code: &[u8], centroids: &[Code<'_>]) -> usize {
-    spare.load(code);
-    let (mut best, mut bar) = (0, f64::INFINITY);
+fn nearest<S: Simd>(simd: S, scratch: &mut WideCode, code: &[u8], centroids: &[Code<'_>]) -> usize {
+    scratch.load(code);
+    let (mut best, mut threshold) = (0, f64::INFINITY);
     for (at, &centroid) in centroids.iter().enumerate() {
-        let distance = spare.squared_distance(simd, centroid);
-        if distance < bar {
+        let distance = scratch.squared_distance(simd, centroid);
+        if distance < threshold {
             best = at;
-            bar = distance - NOISE * spare.norm * spare.norm;
+            threshold = distance - TIE_TOLERANCE * scratch.norm * scratch.norm;
         }
     }
     best
@@ -65,16 +65,16 @@ fn nearest<S: Simd>(simd: S, spare: &mut Rounded, code: &[u8], centroids: &[Code
 /// Partitions `members` by their nearest centroid.
 fn assign<'c>(codes: &[&[u8]], members: &[u32], centroids: impl Iterator<Item = &'c Cluster>) -> Vec<Vec<u32>> {
     let centroids = Vec::from_iter(centroids.map(|cluster| Code::new(&cluster.centroid)));
-    let (mut parts, mut spare) = (vec![Vec::new(); centroids.len()], Rounded::default());
+    let (mut parts, mut scratch) = (vec![Vec::new(); centroids.len()], WideCode::default());
     for &member in members {
-        parts[dispatch!(Level::new(), simd => nearest(simd, &mut spare, codes[member as usize], &centroids))]
+        parts[dispatch!(Level::new(), simd => nearest(simd, &mut scratch, codes[member as usize], &centroids))]
             .push(member);
     }
     parts
 }
 
 /// Builds the cluster of `members` by computing their centroid. `None` if there are no members.
-pub(crate) fn gather(codes: &[&[u8]], members: Vec<u32>) -> Option<Cluster> {
+pub(crate) fn cluster_of(codes: &[&[u8]], members: Vec<u32>) -> Option<Cluster> {
     let dimensions = Code::new(codes[*members.first()? as usize]).elements.len();
     let (mut mean, mut squares, share) = (vec![0.0; dimensions], 0.0, (members.len() as f64).recip());
     for &member in &members {
@@ -84,7 +84,7 @@ pub(crate) fn gather(codes: &[&[u8]], members: Vec<u32>) -> Option<Cluster> {
     }
     let (mean, mut centroid) = (Vec::from_iter(mean.into_iter().map(f64::from)), Vec::new());
     let error = (squares - crate::kernels::sum(&mean, &mean, |a, b| a * b)).max(0.0).sqrt();
-    Rounded { error, ..Rounded::of(&mean, Metric::L2, i8::MAX.into()) }.store(&mut centroid);
+    WideCode { error, ..WideCode::of(&mean, Metric::L2, i8::MAX.into()) }.store(&mut centroid);
     Some(Cluster { centroid, members })
 }
 
@@ -97,27 +97,27 @@ fn sample(members: &[u32], count: usize) -> Vec<u32> {
     }))
 }
 
-fn divide(codes: &[&[u8]], members: Vec<u32>, size: usize, depth: usize, out: &mut Vec<Cluster>) {
+fn split_recursively(codes: &[&[u8]], members: Vec<u32>, size: usize, depth: usize, out: &mut Vec<Cluster>) {
     let parts = ((members.len() + size / 2) / size).max(1);
     if parts == 1 || depth == DEPTH_MAX {
         let runs = members.chunks(members.len().div_ceil(parts).max(1));
-        return out.extend(runs.filter_map(|run| gather(codes, run.to_vec())));
+        return out.extend(runs.filter_map(|run| cluster_of(codes, run.to_vec())));
     }
     let branches = if parts <= BRANCHES_MAX { parts } else { parts.isqrt().min(BRANCHES_MAX) };
     let training = sample(&members, TRAINING_CODES * branches);
     let mut clusters =
-        Vec::from_iter(sample(&training, branches).into_iter().filter_map(|seed| gather(codes, vec![seed])));
+        Vec::from_iter(sample(&training, branches).into_iter().filter_map(|seed| cluster_of(codes, vec![seed])));
     for _ in 0..TRAINING_ROUNDS {
         clusters =
-            assign(codes, &training, clusters.iter()).into_iter().filter_map(|part| gather(codes, part)).collect();
+            assign(codes, &training, clusters.iter()).into_iter().filter_map(|part| cluster_of(codes, part)).collect();
     }
     for part in assign(codes, &members, clusters.iter()) {
-        divide(codes, part, size, depth + 1, out);
+        split_recursively(codes, part, size, depth + 1, out);
     }
 }
 
-fn move_between_neighbours(codes: &[&[u8]], clusters: &[Cluster]) -> Vec<Cluster> {
-    let (mut parts, mut centroid) = (vec![Vec::new(); clusters.len()], Rounded::default());
+fn reassign_to_neighbours(codes: &[&[u8]], clusters: &[Cluster]) -> Vec<Cluster> {
+    let (mut parts, mut centroid) = (vec![Vec::new(); clusters.len()], WideCode::default());
     for (own, cluster) in clusters.iter().enumerate() {
         centroid.load(&cluster.centroid);
         let mut around = Vec::from_iter(clusters.iter().enumerate().map(|(at, other)| {
@@ -138,5 +138,5 @@ fn move_between_neighbours(codes: &[&[u8]], clusters: &[Cluster]) -> Vec<Cluster
     for part in &mut parts {
         part.sort_unstable();
     }
-    parts.into_iter().filter_map(|part| gather(codes, part)).collect()
+    parts.into_iter().filter_map(|part| cluster_of(codes, part)).collect()
 }

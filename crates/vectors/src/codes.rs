@@ -18,14 +18,14 @@ use fearless_simd::{Level, Simd, dispatch};
 use crate::kernels::{dot, sum};
 use crate::metric::Metric;
 
-const HEAD_BYTES: usize = 12;
+const HEADER_BYTES: usize = 12;
 /// With a norm outside this range, computing an exact distance may overflow or underflow. A non-zero vector with such a norm gets a code with an
 /// infinite error.
 const SAFE_NORMS: RangeInclusive<f64> = 1e-12..=1e15;
 /// An upper bound on the total underflow error of one sum.
 const UNDERFLOW: f64 = 1e-36;
 /// Adding this constant rounds a small float to an integer, held in the low mantissa bits. Unlike a cast, the addition vectorizes.
-const ROUNDER: f64 = (3u64 << 51) as f64;
+const ROUNDING_BIAS: f64 = (3u64 << 51) as f64;
 
 /// An interval that contains an exact distance. Both bounds are NaN if the distance is known to be NaN.
 #[derive(Clone, Copy, Debug)]
@@ -36,14 +36,14 @@ pub struct Bounds {
     pub high: f64,
 }
 
-/// The size of a code.
+/// The size in bytes of one 8-bit quantized vector, including its header.
 pub const fn code_bytes(dimensions: usize) -> usize {
-    HEAD_BYTES + dimensions
+    HEADER_BYTES + dimensions
 }
 
 /// Quantizes a vector to 8 bits per element, and appends the resulting code to `out`.
 pub fn encode(numbers: &[f64], metric: Metric, out: &mut Vec<u8>) {
-    Rounded::of(numbers, metric, i8::MAX.into()).store(out);
+    WideCode::of(numbers, metric, i8::MAX.into()).store(out);
 }
 
 /// Dequantizes a code into an approximation of its vector.
@@ -58,7 +58,7 @@ pub fn error_of(code: &[u8]) -> f64 {
     Code::new(code).error
 }
 
-/// A code as it is stored.
+/// A borrowed view of an 8-bit quantized vector, with its header decoded.
 #[derive(Clone, Copy)]
 pub(crate) struct Code<'a> {
     pub(crate) step: f64,
@@ -70,12 +70,12 @@ pub(crate) struct Code<'a> {
 impl Code<'_> {
     #[inline(always)]
     pub(crate) fn new(stored: &[u8]) -> Code<'_> {
-        let (head, elements) = stored.split_first_chunk().unwrap_or((&[0; HEAD_BYTES], &[]));
+        let (head, elements) = stored.split_first_chunk().unwrap_or((&[0; HEADER_BYTES], &[]));
         let number = |at: usize| f64::from(f32::from_le_bytes(head.as_chunks().0[at]));
         Code { step: number(0), norm: number(1), error: number(2), elements }
     }
 
-    /// Adds a multiple of the rounded vector to these numbers.
+    /// Adds `multiple` times the dequantized vector to `numbers`.
     #[inline(always)]
     pub(crate) fn add_to(self, numbers: &mut [f32], multiple: f64) {
         let factor = (self.step * multiple) as f32;
@@ -85,29 +85,29 @@ impl Code<'_> {
     }
 }
 
-/// A code with elements of up to 16 bits, to be compared with many stored ones.
+/// A quantized vector with 16-bit elements: the query side of dot products with stored 8-bit codes.
 #[derive(Debug, Default)]
-pub(crate) struct Rounded {
+pub(crate) struct WideCode {
     pub(crate) step: f64,
     pub(crate) norm: f64,
     pub(crate) error: f64,
     pub(crate) elements: Vec<i16>,
 }
 
-impl Rounded {
+impl WideCode {
     /// Quantizes a vector so that the element with the largest magnitude becomes `±steps_max`.
-    pub(crate) fn of(numbers: &[f64], metric: Metric, steps_max: i16) -> Rounded {
-        dispatch!(Level::new(), _simd => Rounded::round(numbers, metric, steps_max))
+    pub(crate) fn of(numbers: &[f64], metric: Metric, steps_max: i16) -> WideCode {
+        dispatch!(Level::new(), _simd => WideCode::round(numbers, metric, steps_max))
     }
 
     #[inline(always)]
-    fn round(numbers: &[f64], metric: Metric, steps_max: i16) -> Rounded {
+    fn round(numbers: &[f64], metric: Metric, steps_max: i16) -> WideCode {
         let (norm, mut elements) = (sum(numbers, numbers, |a, b| a * b).sqrt(), vec![0; numbers.len()]);
         if !SAFE_NORMS.contains(&norm) {
             let is_zero = numbers.iter().all(|number| *number == 0.0);
             let has_distances = !(norm.is_nan() || (is_zero && metric == Metric::Cosine));
             let error = if is_zero && has_distances { 0.0 } else { f64::INFINITY };
-            return Rounded { step: 0.0, norm: if has_distances { 0.0 } else { f64::NAN }, error, elements };
+            return WideCode { step: 0.0, norm: if has_distances { 0.0 } else { f64::NAN }, error, elements };
         }
         let scale = if metric == Metric::Cosine { norm.recip() } else { 1.0 };
         let mut largest_bits = 0;
@@ -117,11 +117,11 @@ impl Rounded {
         let step = f64::from((f64::from_bits(largest_bits) * scale / f64::from(steps_max)) as f32);
         let factor = scale / step;
         for (element, number) in elements.iter_mut().zip(numbers) {
-            *element = (number * factor + ROUNDER).to_bits() as i16;
+            *element = (number * factor + ROUNDING_BIAS).to_bits() as i16;
         }
         let squares = sum(&elements, &elements, |a, b| f64::from(a) * f64::from(b));
         let errors = sum(numbers, &elements, |number, element| (number * scale - f64::from(element) * step).powi(2));
-        Rounded { step, norm: squares.sqrt() * step, error: errors.sqrt(), elements }
+        WideCode { step, norm: squares.sqrt() * step, error: errors.sqrt(), elements }
     }
 
     /// Overwrites `self` with a stored code, reusing the allocation.
@@ -133,7 +133,7 @@ impl Rounded {
         for (wide, &narrow) in elements.iter_mut().zip(narrow) {
             *wide = (narrow as i8).into();
         }
-        *self = Rounded { step, norm, error, elements };
+        *self = WideCode { step, norm, error, elements };
     }
 
     /// Appends the stored form to `out`. The elements must fit in 8 bits.
@@ -158,7 +158,7 @@ impl Rounded {
 pub struct Estimator {
     pub(crate) metric: Metric,
     /// The query vector, quantized as finely as possible without overflowing a 32-bit dot product.
-    pub(crate) origin: Rounded,
+    pub(crate) query: WideCode,
     /// An upper bound on the relative floating-point error of an exact distance and of a code.
     slack: f64,
     level: Level,
@@ -169,42 +169,42 @@ impl Estimator {
     pub fn new(numbers: &[f64], metric: Metric) -> Estimator {
         let steps_max = i16::try_from(i32::MAX as usize / 128 / numbers.len()).unwrap_or(i16::MAX);
         let slack = (numbers.len() / 8 + 64) as f64 * f64::from(f32::EPSILON);
-        Estimator { metric, origin: Rounded::of(numbers, metric, steps_max), slack, level: Level::new() }
+        Estimator { metric, query: WideCode::of(numbers, metric, steps_max), slack, level: Level::new() }
     }
 
     /// The cost of comparing one code, roughly in nanoseconds.
     pub fn work(&self) -> usize {
-        15 + self.origin.elements.len() / 16
+        15 + self.query.elements.len() / 16
     }
 
     /// Whether codes can bound the distances to this query. False for a zero vector under COSINE, for example.
     pub fn is_useful(&self) -> bool {
-        self.origin.error.is_finite()
+        self.query.error.is_finite()
     }
 
-    /// The bounds of the least distance to any of these codes; none if there is no code.
+    /// Bounds on the query's distance to the nearest of the concatenated `codes`. `None` if `codes` is empty.
     pub fn bounds(&self, mut codes: &[u8]) -> Option<Bounds> {
-        let each = std::iter::from_fn(|| codes.split_off(..code_bytes(self.origin.elements.len())));
+        let each = std::iter::from_fn(|| codes.split_off(..code_bytes(self.query.elements.len())));
         each.map(|code| dispatch!(self.level, simd => self.bounds_of(simd, Code::new(code))))
             .reduce(|a, b| Bounds { low: a.low.min(b.low), high: a.high.min(b.high) })
     }
 
     #[inline(always)]
     fn bounds_of<S: Simd>(&self, simd: S, code: Code<'_>) -> Bounds {
-        let (Estimator { origin, slack, .. }, Code { norm, error, .. }) = (self, code);
+        let (Estimator { query, slack, .. }, Code { norm, error, .. }) = (self, code);
         if norm.is_nan() {
             return Bounds { low: f64::NAN, high: f64::NAN };
-        } else if (error + origin.error).is_infinite() {
+        } else if (error + query.error).is_infinite() {
             return Bounds { low: f64::NEG_INFINITY, high: f64::INFINITY };
         }
         let (rounded, width) = if self.metric == Metric::L2 {
-            let (rounded, errors) = (origin.squared_distance(simd, code), error + origin.error);
-            let noise = 4.0 * slack * (norm * norm + origin.norm * origin.norm) + UNDERFLOW;
+            let (rounded, errors) = (query.squared_distance(simd, code), error + query.error);
+            let noise = 4.0 * slack * (norm * norm + query.norm * query.norm) + UNDERFLOW;
             (rounded, errors * (2.0 * (rounded + noise).sqrt() + errors) + noise)
         } else {
-            let whole = origin.norm + origin.error;
-            let width = whole * error + origin.error * norm + slack * (1.0 + whole * (norm + error));
-            (1.0 - origin.product(simd, code), width)
+            let whole = query.norm + query.error;
+            let width = whole * error + query.error * norm + slack * (1.0 + whole * (norm + error));
+            (1.0 - query.product(simd, code), width)
         };
         Bounds { low: rounded - width, high: rounded + width }
     }

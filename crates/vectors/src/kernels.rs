@@ -1,6 +1,7 @@
 //! The inner loops. Each is inlined into a `dispatch!`, which compiles it for SSE, AVX2 and AVX-512, or for NEON.
 //!
-//! They use plain loops: an adapter such as `fold` may be left as a call, and would then have only the basic instructions.
+//! The kernels use plain `for` loops. An iterator adapter such as `fold` may not be inlined, and would then be compiled
+//! without the wider SIMD instructions.
 
 use std::ops::Add;
 
@@ -9,7 +10,7 @@ use fearless_simd::{f32x16, i8x16, i8x32, i16x16, i16x32, i32x16, u8x16, u8x32, 
 
 /// Vectors are padded to a multiple of this many elements before rotation.
 pub(crate) const STRIDE: usize = 32;
-/// The largest value in a table of [`look_up`]. Two of them fit into a byte.
+/// The largest value in a lookup table of [`fast_scan`], chosen so that the sum of two fits in a byte.
 pub(crate) const TABLE_MAX: u8 = 127;
 
 /// Asks the processor to load these bytes into its cache, without waiting for them. Stable Rust has this only for x86.
@@ -33,7 +34,8 @@ fearless_simd::kernel!(
     }
 );
 
-/// The sum of a term for each pair of elements. Term `i` goes to lane `i % 16`, and the lanes are added last.
+/// Sums `term(left[i], right[i])` in a fixed order, so that all CPUs give the same result. It keeps 16 partial sums,
+/// and adds them last.
 #[inline(always)]
 pub(crate) fn sum<A: Copy, B: Copy, T>(left: &[A], right: &[B], term: impl Fn(A, B) -> T) -> T
 where
@@ -51,7 +53,7 @@ where
     std::hint::black_box(lanes).into_iter().chain(rest).fold(T::default(), T::add)
 }
 
-/// The inner product with the signed elements of a code.
+/// The dot product of a 16-bit query vector with an 8-bit code, whose bytes are read as `i8`.
 #[inline(always)]
 pub(crate) fn dot<S: Simd>(simd: S, wide: &[i16], code: &[u8]) -> i32 {
     let ((wide, mut wide_rest), (code, mut code_rest)) = (wide.as_chunks(), code.as_chunks());
@@ -72,7 +74,7 @@ pub(crate) fn dot<S: Simd>(simd: S, wide: &[i16], code: &[u8]) -> i32 {
     sum
 }
 
-/// The signs of [`rotate`]. They are part of the stored format.
+/// The pseudo-random sign flips of [`rotate`]. Stored IVF lists depend on them, so they must never change.
 static SIGNS: [[f32; 16]; 61] = {
     let (mut signs, mut at, mut state) = ([[1.0; 16]; 61], 0, 1u64);
     while at < 16 * signs.len() {
@@ -89,13 +91,13 @@ static SIGNS: [[f32; 16]; 61] = {
 ///
 /// A round interleaves the sums and differences of the two halves. That is the Hadamard transform's butterfly, for any even length.
 #[inline(always)]
-pub(crate) fn rotate<S: Simd>(simd: S, vector: &mut Vec<f32>, spare: &mut Vec<f32>) {
-    spare.resize(vector.len(), 0.0);
+pub(crate) fn rotate<S: Simd>(simd: S, vector: &mut Vec<f32>, scratch: &mut Vec<f32>) {
+    scratch.resize(vector.len(), 0.0);
     let mut signs = SIGNS.iter().cycle();
     for _ in 0..vector.len().ilog2() + 5 {
         let (first, second) = vector.split_at(vector.len() / 2);
         let halves = first.as_chunks().0.iter().zip(second.as_chunks().0);
-        for (((a, b), out), signs) in halves.zip(spare.as_chunks_mut::<STRIDE>().0).zip(&mut signs) {
+        for (((a, b), out), signs) in halves.zip(scratch.as_chunks_mut::<STRIDE>().0).zip(&mut signs) {
             let signs = f32x16::load_array_ref(simd, signs) * std::f32::consts::FRAC_1_SQRT_2;
             let a = f32x16::load_array_ref(simd, a) * signs;
             let b = f32x16::load_array_ref(simd, b) * std::f32::consts::FRAC_1_SQRT_2;
@@ -103,7 +105,7 @@ pub(crate) fn rotate<S: Simd>(simd: S, vector: &mut Vec<f32>, spare: &mut Vec<f3
             low.store_slice(&mut out[..16]);
             high.store_slice(&mut out[16..]);
         }
-        std::mem::swap(vector, spare);
+        std::mem::swap(vector, scratch);
     }
 }
 
@@ -112,8 +114,8 @@ pub(crate) fn rotate<S: Simd>(simd: S, vector: &mut Vec<f32>, spare: &mut Vec<f3
 /// Each 16 bytes of `bits` hold one byte of each entry. At the same offset, a pair of `tables` holds the 16 values for that byte's low and high
 /// nibble. See André, Kermarrec and Le Scouarnec, "Cache locality is not enough", VLDB 2015.
 #[inline(always)]
-pub(crate) fn look_up<S: Simd>(simd: S, tables: &[[[u8; 64]; 2]], bits: &[[u8; 64]]) -> u32x16<S> {
-    /// The maximum number of strides whose sum fits in 16 bits.
+pub(crate) fn fast_scan<S: Simd>(simd: S, tables: &[[[u8; 64]; 2]], bits: &[[u8; 64]]) -> u32x16<S> {
+    /// The number of 32-dimension chunks that can be accumulated before a 16-bit sum could overflow.
     const STRIDES_MAX: usize = u16::MAX as usize / (8 * TABLE_MAX as usize);
     let mut sums = u32x16::splat(simd, 0);
     for (tables, bits) in tables.chunks(STRIDES_MAX).zip(bits.chunks(STRIDES_MAX)) {
@@ -168,7 +170,7 @@ mod tests {
                     let ([low, high], start) = (tables[at / 64], at % 64 / 16 * 16);
                     plain[at % 16] += u32::from(low[start + byte % 16] + high[start + byte / 16]);
                 }
-                assert_eq!(dispatch!(level, simd => look_up(simd, tables, bits.as_chunks().0).to_array()), plain);
+                assert_eq!(dispatch!(level, simd => fast_scan(simd, tables, bits.as_chunks().0).to_array()), plain);
             }
         }
     }

@@ -1,7 +1,8 @@
 //! Approximate nearest-neighbour search for indexes and vector sets: an inverted file (IVF) with RaBitQ quantization. The crate is pure: its callers
 //! store the bytes.
 //!
-//! A *code* is a vector quantized to 8 bits per element, a *centroid* is a cluster's centroid, and a *list* is a cluster's IVF list.
+//! A *code* is a vector quantized to 8 bits per element (SQ8), and a *list* is one cluster's inverted list, with 1 bit
+//! per element.
 //!
 //! ```text
 //!  vector ──encode──> code, 8 bits an element ──cluster──> centroids ──ListWriter──> lists, 1 bit an element
@@ -47,7 +48,7 @@ mod refinement;
 mod scan;
 mod top_k;
 
-pub use centroid_index::{Outlined, outline};
+pub use centroid_index::{CoarseQuantizer, centroid_index};
 pub use cluster::{Cluster, cluster, nearest_centroid};
 pub use codes::{Bounds, Estimator, code_bytes, decode, encode, error_of};
 pub use list::{BLOCK_ENTRIES, ListWriter, block_bytes, list_ids, remove_from_list};

@@ -17,22 +17,22 @@
 use fearless_simd::prelude::*;
 use fearless_simd::{Level, dispatch, f32x16, u8x64};
 
-use crate::codes::{Code, Rounded};
-use crate::kernels::{STRIDE, TABLE_MAX, look_up, rotate, sum};
+use crate::codes::{Code, WideCode};
+use crate::kernels::{STRIDE, TABLE_MAX, fast_scan, rotate, sum};
 use crate::metric::Metric;
 use crate::refinement::Refinement;
 
-/// The number of entries in a block.
+/// The number of vectors in one block of an IVF list. SIMD scans them together.
 pub const BLOCK_ENTRIES: usize = 16;
 const COLUMN_BYTES: usize = 4 * BLOCK_ENTRIES;
-const HEAD_BYTES: usize = 3 * COLUMN_BYTES;
+const HEADER_BYTES: usize = 3 * COLUMN_BYTES;
 const UNUSED: [u8; 4] = [u8::MAX; 4];
-/// The variance of `<query, signs>` for a query of length 1: one minus two over pi.
+/// The error variance of a 1-bit distance estimate, for a unit query and a `factor` of 1: `1 - 2/π`.
 const VARIANCE: f32 = 1.0 - std::f32::consts::FRAC_2_PI;
 
-/// The size of a block.
+/// The size in bytes of one block of an IVF list.
 pub const fn block_bytes(dimensions: usize) -> usize {
-    HEAD_BYTES + dimensions.next_multiple_of(STRIDE) / 8 * BLOCK_ENTRIES
+    HEADER_BYTES + dimensions.next_multiple_of(STRIDE) / 8 * BLOCK_ENTRIES
 }
 
 /// The id of an entry; `None` if its slot is unused.
@@ -41,7 +41,7 @@ pub(crate) fn id_at(block: &[u8], entry: usize) -> Option<u32> {
     Some(block.as_chunks().0[entry]).filter(|id| *id != UNUSED).map(u32::from_le_bytes)
 }
 
-/// The ids in a list.
+/// The ids of all vectors in an encoded IVF list.
 pub fn list_ids(list: &[u8], dimensions: usize) -> impl Iterator<Item = u32> {
     list.chunks_exact(block_bytes(dimensions)).flat_map(|block| (0..BLOCK_ENTRIES).filter_map(|at| id_at(block, at)))
 }
@@ -52,8 +52,8 @@ pub fn remove_from_list(list: &mut Vec<u8>, dimensions: usize, id: u32) -> bool 
     let (bytes, last) = (block_bytes(dimensions), list_ids(list, dimensions).count() - 1);
     let bytes_of = |entry: usize| {
         let (start, at) = (entry / BLOCK_ENTRIES * bytes, entry % BLOCK_ENTRIES);
-        let head = (4 * at..HEAD_BYTES).step_by(COLUMN_BYTES).flat_map(|first| first..first + 4);
-        head.chain((HEAD_BYTES + at..bytes).step_by(BLOCK_ENTRIES)).map(move |byte| start + byte)
+        let head = (4 * at..HEADER_BYTES).step_by(COLUMN_BYTES).flat_map(|first| first..first + 4);
+        head.chain((HEADER_BYTES + at..bytes).step_by(BLOCK_ENTRIES)).map(move |byte| start + byte)
     };
     for (to, from) in bytes_of(place).zip(bytes_of(last)) {
         list[to] = list[from];
@@ -64,7 +64,7 @@ pub fn remove_from_list(list: &mut Vec<u8>, dimensions: usize, id: u32) -> bool 
 }
 
 /// Adds `amount` to an entry's `base`, and so to every distance estimate for the entry.
-pub(crate) fn raise(list: &mut [u8], dimensions: usize, entry: usize, amount: f32) {
+pub(crate) fn add_bias(list: &mut [u8], dimensions: usize, entry: usize, amount: f32) {
     let bases = &mut list[entry / BLOCK_ENTRIES * block_bytes(dimensions) + COLUMN_BYTES..];
     let base = &mut bases.as_chunks_mut().0[entry % BLOCK_ENTRIES];
     *base = (f32::from_le_bytes(*base) + amount).to_le_bytes();
@@ -76,24 +76,25 @@ pub struct ListWriter {
     metric: Metric,
     negated_centroid: Vec<f32>,
     rotated_centroid: Vec<f32>,
-    offset: Vec<f32>,
-    spare: Vec<f32>,
+    residual: Vec<f32>,
+    scratch: Vec<f32>,
 }
 
 impl ListWriter {
     /// Creates a writer for the centroid `centroid`, which may be any code with a finite error.
     pub fn new(centroid: &[u8], metric: Metric) -> ListWriter {
-        let (centroid, mut spare) = (Code::new(centroid), Vec::new());
+        let (centroid, mut scratch) = (Code::new(centroid), Vec::new());
         let [negated_centroid, mut rotated_centroid] = [-1.0, 1.0].map(|multiple| {
             let mut numbers = vec![0.0; centroid.elements.len().next_multiple_of(STRIDE)];
             centroid.add_to(&mut numbers, multiple);
             numbers
         });
-        dispatch!(Level::new(), simd => rotate(simd, &mut rotated_centroid, &mut spare));
-        ListWriter { metric, negated_centroid, rotated_centroid, offset: Vec::new(), spare }
+        dispatch!(Level::new(), simd => rotate(simd, &mut rotated_centroid, &mut scratch));
+        ListWriter { metric, negated_centroid, rotated_centroid, residual: Vec::new(), scratch }
     }
 
-    /// Appends the entry for a code to a list, or to its last piece. The id is below `u32::MAX`.
+    /// Quantizes an 8-bit code to 1 bit per element, and appends it to `list`, which may be just the last blocks of an
+    /// IVF list. `id` must be less than `u32::MAX`.
     pub fn push(&mut self, id: u32, code: &[u8], list: &mut Vec<u8>) {
         let bytes = block_bytes(self.rotated_centroid.len());
         let last = list.rchunks_exact(bytes).next();
@@ -108,26 +109,26 @@ impl ListWriter {
     /// Like `push`, but also appends the entry's second bit per element to `refinements`.
     pub fn push_refined(&mut self, id: u32, code: &[u8], list: &mut Vec<u8>, refinements: &mut Vec<u8>) {
         self.push(id, code, list);
-        let ListWriter { metric, rotated_centroid, offset, spare, .. } = self;
-        dispatch!(Level::new(), simd => Refinement::write(simd, (offset, rotated_centroid), *metric, spare, refinements));
+        let ListWriter { metric, rotated_centroid, residual, scratch, .. } = self;
+        dispatch!(Level::new(), simd => Refinement::write(simd, (residual, rotated_centroid), *metric, scratch, refinements));
     }
 
     #[inline(always)]
     fn write<S: Simd>(&mut self, simd: S, id: u32, code: Code<'_>, block: &mut [u8], entry: usize) {
-        let ListWriter { metric, negated_centroid, rotated_centroid, offset, spare } = self;
-        offset.clone_from(negated_centroid);
-        code.add_to(offset, 1.0);
-        rotate(simd, offset, spare);
+        let ListWriter { metric, negated_centroid, rotated_centroid, residual, scratch } = self;
+        residual.clone_from(negated_centroid);
+        code.add_to(residual, 1.0);
+        rotate(simd, residual, scratch);
         let [base, factor] = metric.base_and_factor(
-            sum(offset, offset, |a, b| a * b),
-            sum(offset, offset, |a, _| a.abs()),
-            sum(offset, rotated_centroid, |a, b| if a > 0.0 { b } else { -b }),
+            sum(residual, residual, |a, b| a * b),
+            sum(residual, residual, |a, _| a.abs()),
+            sum(residual, rotated_centroid, |a, b| if a > 0.0 { b } else { -b }),
         );
-        let (head, bits) = block.split_at_mut(HEAD_BYTES);
+        let (head, bits) = block.split_at_mut(HEADER_BYTES);
         for (column, word) in head.chunks_mut(COLUMN_BYTES).zip([id, base.to_bits(), factor.to_bits()]) {
             column.as_chunks_mut().0[entry] = word.to_le_bytes();
         }
-        for (numbers, rows) in offset.as_chunks().0.iter().zip(bits.chunks_exact_mut(2 * BLOCK_ENTRIES)) {
+        for (numbers, rows) in residual.as_chunks().0.iter().zip(bits.chunks_exact_mut(2 * BLOCK_ENTRIES)) {
             let signs = f32x16::load_array_ref(simd, numbers).simd_gt(0.0).to_bitmask();
             rows[entry] = signs as u8;
             rows[BLOCK_ENTRIES + entry] = (signs >> 8) as u8;
@@ -140,34 +141,34 @@ pub(crate) struct BlockEstimates<S: Simd> {
     /// Each entry's estimated distance from the query, minus the centroid's.
     pub(crate) offsets: f32x16<S>,
     pub(crate) factors: f32x16<S>,
-    /// The dot product of the query with each entry's signs.
+    /// The dot product of the rotated query with each entry's 1-bit code, read as ±1.
     pub(crate) products: f32x16<S>,
 }
 
 /// A query's lookup tables: for each group of four elements, its dot product with all 16 sign patterns, quantized to 7 bits.
 #[derive(Debug)]
-pub(crate) struct Tables {
+pub(crate) struct LookupTables {
     values: Vec<[[u8; 64]; 2]>,
     /// The quantization step of `values`.
     step: f32,
 }
 
-impl Tables {
+impl LookupTables {
     /// The table value that represents a dot product of 0.
     const ZERO: f32 = (TABLE_MAX / 2) as f32;
 
     #[inline(always)]
-    pub(crate) fn new<S: Simd>(simd: S, query: &Rounded) -> Tables {
+    pub(crate) fn new<S: Simd>(simd: S, query: &WideCode) -> LookupTables {
         let mut rotated = Vec::from_iter(query.elements.iter().map(|&element| f32::from(element)));
         rotated.resize(rotated.len().next_multiple_of(STRIDE), 0.0);
         rotate(simd, &mut rotated, &mut Vec::new());
         let fours = rotated.as_chunks::<4>().0;
         let largest = fours.iter().map(|four| four.iter().map(|number| number.abs()).sum()).fold(1.0, f32::max);
-        let (mut values, factor) = (vec![[[0; 64]; 2]; rotated.len() / STRIDE], Tables::ZERO / largest);
+        let (mut values, factor) = (vec![[[0; 64]; 2]; rotated.len() / STRIDE], LookupTables::ZERO / largest);
         let signs: [[f32; 16]; 4] =
             [1, 2, 4, 8].map(|bit| std::array::from_fn(|pattern| if pattern & bit == 0 { -factor } else { factor }));
         for (at, four) in fours.iter().enumerate() {
-            let mut products = f32x16::splat(simd, Tables::ZERO + 0.5);
+            let mut products = f32x16::splat(simd, LookupTables::ZERO + 0.5);
             for (signs, &number) in signs.iter().zip(four) {
                 products += f32x16::load_array_ref(simd, signs) * number;
             }
@@ -176,7 +177,7 @@ impl Tables {
                 *value = product as u8;
             }
         }
-        Tables { values, step: query.step as f32 / factor }
+        LookupTables { values, step: query.step as f32 / factor }
     }
 
     /// An estimate's standard deviation, divided by the entry's factor. `squares` is the query's squared distance from the centroid; for IP, the
@@ -191,7 +192,7 @@ impl Tables {
     }
 
     /// An entry's 2-bit distance estimate minus the centroid's distance, and its standard deviation. `product` is the entry's 1-bit dot product.
-    /// `squares` is as in [`Tables::deviation`].
+    /// `squares` is as in [`LookupTables::deviation`].
     pub(crate) fn refine(&self, refinement: &Refinement<'_>, product: f32, squares: f32) -> (f32, f32) {
         let mut sum = 0;
         for ([low, high], bytes) in self.values.iter().zip(refinement.signs.as_chunks::<4>().0) {
@@ -206,15 +207,15 @@ impl Tables {
     /// The sum of table values that represents a dot product of 0.
     #[inline(always)]
     fn zero_sum(&self) -> f32 {
-        Tables::ZERO * (8 * self.values.len()) as f32
+        LookupTables::ZERO * (8 * self.values.len()) as f32
     }
 
     #[inline(always)]
     pub(crate) fn estimate<S: Simd>(&self, simd: S, block: &[u8]) -> BlockEstimates<S> {
-        let (head, bits) = block.as_chunks().0.split_at(HEAD_BYTES / COLUMN_BYTES);
+        let (head, bits) = block.as_chunks().0.split_at(HEADER_BYTES / COLUMN_BYTES);
         let bases: f32x16<S> = u8x64::load_array_ref(simd, &head[1]).bitcast();
         let factors: f32x16<S> = u8x64::load_array_ref(simd, &head[2]).bitcast();
-        let sums: f32x16<S> = look_up(simd, &self.values, bits).cast_signed().to_float();
+        let sums: f32x16<S> = fast_scan(simd, &self.values, bits).cast_signed().to_float();
         let products = (sums - self.zero_sum()) * self.step;
         BlockEstimates { offsets: bases - factors * products, factors, products }
     }
@@ -256,7 +257,7 @@ mod tests {
         }
     }
 
-    /// With another rotation, stored lists would lose their recall without any error.
+    /// Pins the stored format: if the rotation changed, existing IVF lists would silently lose recall.
     #[test]
     fn the_stored_bytes_stay_the_same() {
         let hash =

@@ -6,9 +6,10 @@
 //!  distance ≈ distance to the centroid + base - factor × (<query, signs> + <query, second signs> / 2)
 //! ```
 //!
-//! So an element of the rotated offset is rounded to -1.5, -0.5, 0.5 or 1.5 times the root of the elements' mean square. A scan reads thousands
-//! of entries, but only the refinements of its few dozen candidates. See Gao and others, "Practical and asymptotically optimal quantization
-//! of high-dimensional vectors in Euclidean space for approximate nearest neighbor search", SIGMOD 2025.
+//! With both bits, each element of the rotated residual is quantized to -1.5, -0.5, 0.5 or 1.5 times the elements' RMS.
+//! A scan reads thousands of entries, but the second bits of only a few dozen candidates. See Gao and others,
+//! "Practical and asymptotically optimal quantization of high-dimensional vectors in Euclidean space for approximate
+//! nearest neighbor search", SIGMOD 2025.
 
 use fearless_simd::f32x16;
 use fearless_simd::prelude::*;
@@ -16,17 +17,17 @@ use fearless_simd::prelude::*;
 use crate::kernels::{STRIDE, sum};
 use crate::metric::Metric;
 
-const HEAD_BYTES: usize = 8;
+const HEADER_BYTES: usize = 8;
 const SECOND_WEIGHT: f32 = 0.5;
-/// The variance of the sum of both products, for a query of length 1.
+/// The error variance of a 2-bit distance estimate, for a unit query and a `factor` of 1.
 const VARIANCE: f32 = 0.106;
 
-/// The size of a refinement.
+/// The size in bytes of one vector's second quantization bits, including their header.
 pub const fn refinement_bytes(dimensions: usize) -> usize {
-    HEAD_BYTES + dimensions.next_multiple_of(STRIDE) / 8
+    HEADER_BYTES + dimensions.next_multiple_of(STRIDE) / 8
 }
 
-/// A refinement as it is stored.
+/// A borrowed view of one vector's second quantization bits, with the coefficients of its 2-bit distance estimate.
 pub(crate) struct Refinement<'a> {
     base: f32,
     factor: f32,
@@ -34,19 +35,20 @@ pub(crate) struct Refinement<'a> {
 }
 
 impl Refinement<'_> {
-    /// Appends the refinement of the residual `offset`. `offset` and `centroid` must be rotated already. `rounded` is a scratch buffer.
+    /// Computes the second quantization bits of `residual`, and appends them to `out`. `residual` and `centroid` must
+    /// be rotated already. `rounded` is a scratch buffer.
     #[inline(always)]
     pub(crate) fn write<S: Simd>(
         simd: S,
-        (offset, centroid): (&[f32], &[f32]),
+        (residual, centroid): (&[f32], &[f32]),
         metric: Metric,
         rounded: &mut [f32],
         out: &mut Vec<u8>,
     ) {
-        let (squares, start) = (sum(offset, offset, |a, b| a * b), out.len());
-        let (step, one) = ((squares / offset.len() as f32).sqrt(), f32x16::splat(simd, 1.0));
-        out.extend([0; HEAD_BYTES]);
-        for (numbers, rounded) in offset.as_chunks().0.iter().zip(rounded.chunks_exact_mut(16)) {
+        let (squares, start) = (sum(residual, residual, |a, b| a * b), out.len());
+        let (step, one) = ((squares / residual.len() as f32).sqrt(), f32x16::splat(simd, 1.0));
+        out.extend([0; HEADER_BYTES]);
+        for (numbers, rounded) in residual.as_chunks().0.iter().zip(rounded.chunks_exact_mut(16)) {
             let numbers = f32x16::load_array_ref(simd, numbers);
             let signs = numbers.simd_gt(0.0).select(one, -one);
             let are_above = numbers.simd_gt(signs * step);
@@ -54,13 +56,13 @@ impl Refinement<'_> {
             out.extend((are_above.to_bitmask() as u16).to_le_bytes());
         }
         let head =
-            metric.base_and_factor(squares, sum(rounded, offset, |a, b| a * b), sum(rounded, centroid, |a, b| a * b));
-        out[start..][..HEAD_BYTES].copy_from_slice(head.map(f32::to_le_bytes).as_flattened());
+            metric.base_and_factor(squares, sum(rounded, residual, |a, b| a * b), sum(rounded, centroid, |a, b| a * b));
+        out[start..][..HEADER_BYTES].copy_from_slice(head.map(f32::to_le_bytes).as_flattened());
     }
 
-    /// Finds an entry's refinement among those of its list.
+    /// Decodes record number `entry` from the second quantization bits of an IVF list. `None` if it is out of range.
     pub(crate) fn at(refinements: &[u8], dimensions: usize, entry: usize) -> Option<Refinement<'_>> {
-        let (head, signs) = refinements.chunks_exact(refinement_bytes(dimensions)).nth(entry)?.split_at(HEAD_BYTES);
+        let (head, signs) = refinements.chunks_exact(refinement_bytes(dimensions)).nth(entry)?.split_at(HEADER_BYTES);
         let [base, factor] = [0, 1].map(|at| f32::from_le_bytes(head.as_chunks().0[at]));
         Some(Refinement { base, factor, signs })
     }
@@ -70,7 +72,7 @@ impl Refinement<'_> {
         self.base - self.factor * (first + SECOND_WEIGHT * second)
     }
 
-    /// The standard deviation of `offset`. `squares` is as in `Tables::deviation`; `rounding` is the variance that lookup tables add to a product.
+    /// The standard deviation of `offset`. `squares` is as in `LookupTables::deviation`; `rounding` is the variance that lookup tables add to a product.
     pub(crate) fn deviation(&self, squares: f32, rounding: f32) -> f32 {
         self.factor * (VARIANCE * squares + (1.0 + SECOND_WEIGHT * SECOND_WEIGHT) * rounding).sqrt()
     }
@@ -96,7 +98,7 @@ mod tests {
         code
     }
 
-    /// A centroid, its list, and their refinements.
+    /// Builds a test cluster, and returns its centroid, its IVF list, and the list's second quantization bits.
     fn write(metric: Metric) -> [Vec<u8>; 3] {
         let codes = Vec::from_iter((0..VECTORS).map(|id| code(&point(id), metric)));
         let centroid = crate::cluster(&Vec::from_iter(codes.iter().map(Vec::as_slice)), codes.len()).remove(0).centroid;
@@ -111,7 +113,8 @@ mod tests {
     fn refined_bounds_are_twice_as_tight_and_fail_as_rarely() {
         for metric in [Metric::L2, Metric::Cosine, Metric::InnerProduct] {
             let ([centroid, list, refinements], query) = (write(metric), point(VECTORS));
-            // With this effort, a bound is one standard deviation below its estimate, and fails for about a sixth.
+            // With an effort of 4, a lower bound is one standard deviation below its estimate, so about a sixth of the
+            // true distances fall below it.
             let [coarse, fine] = [(); 2].map(|()| {
                 let mut scan = Scan::new(&query, metric, Goal::Nearest { count: VECTORS as usize, effort: 4 });
                 scan.add_centroids(0, &centroid);

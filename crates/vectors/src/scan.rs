@@ -1,7 +1,8 @@
 //! [`Scan`]: probes IVF lists, nearest centroid first, until further lists are unlikely to improve the result.
 //!
-//! There is no fixed `nprobe`. A scan ends after a *dry run*: a stretch of blocks without a better entry, whose length grows with the caller's
-//! effort. So it automatically reads more if the data clusters badly, if a filter is selective, or if the lists have many sources.
+//! There is no fixed `nprobe`. A scan stops once it has read enough blocks without improving its top-k; the caller's
+//! `effort` scales that number. So it automatically reads more if the data clusters badly, if a filter is selective, or
+//! if it spans many IVF indexes.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -12,42 +13,44 @@ use fearless_simd::{Level, dispatch};
 
 use crate::codes::{Code, Estimator, code_bytes};
 use crate::kernels::prefetch;
-use crate::list::{BLOCK_ENTRIES, BlockEstimates, Tables, block_bytes, id_at};
+use crate::list::{BLOCK_ENTRIES, BlockEstimates, LookupTables, block_bytes, id_at};
 use crate::metric::Metric;
 use crate::refinement::Refinement;
-use crate::top_k::{Best, Ordered};
+use crate::top_k::{SortableF32, TopK};
 
 /// The minimum k of the top-k that a scan tracks. A smaller top-k changes too rarely to show progress.
-const FOLLOWED_MIN: usize = 10;
+const TOP_K_MIN: usize = 10;
 /// A scan reads at least `effort * sqrt(max(lists, LISTS_MIN))` blocks without improvement before it stops early.
 const LISTS_MIN: usize = 64;
-/// The required run without improvement grows by `DRY_SHARE * sqrt(effort)` blocks for each block read before the run.
-const DRY_SHARE: f32 = 0.15;
+/// Makes long scans more patient: each block read up to the last top-k improvement adds `PATIENCE_GROWTH * sqrt(effort)`
+/// blocks to the early-stopping window.
+const PATIENCE_GROWTH: f32 = 0.15;
 /// One entry every N blocks is sampled to estimate the filter's selectivity.
-const SAMPLED_BLOCKS: usize = 4;
-/// The fraction of a cluster's squared radius that is added to its rank, since a wide cluster's members are farther away than its centroid. This
-/// value gave the best probe order for text and image embeddings.
-const SPREAD: f64 = 0.35;
-/// For IP, the best member of a list is taken to reach this share of the list's radius towards the query.
-const REACH: f64 = 0.35;
-/// The effort that an epsilon of 1 stands for.
-const EPSILON_EFFORT: f64 = 3000.0;
+const SAMPLE_INTERVAL_BLOCKS: usize = 4;
+/// Lists are probed in order of centroid distance plus this fraction of the cluster's squared radius, since a wide
+/// cluster's members are farther away than its centroid. The value was tuned on text and image embeddings.
+const RADIUS_PENALTY: f64 = 0.35;
+/// For ordering lists by inner product: a cluster's best member is assumed to lie this fraction of the radius from the
+/// centroid, in the query's direction.
+const IP_RADIUS_BONUS: f64 = 0.35;
+/// Converts the `epsilon` of a range search to the equivalent `effort` of a KNN search.
+const EFFORT_PER_EPSILON: f64 = 3000.0;
 const EFFORT_MAX: f32 = 1e9;
 /// The prefetch distances, in blocks and in centroids. A large index does not fit in the CPU cache.
-pub(crate) const BLOCKS_AHEAD: usize = 3;
-const CENTROIDS_AHEAD: usize = 6;
+pub(crate) const PREFETCH_BLOCKS: usize = 3;
+const PREFETCH_CENTROIDS: usize = 6;
 
-/// What a scan looks for.
+/// The kind of search: k nearest neighbours, or all vectors within a radius.
 #[derive(Clone, Copy, Debug)]
 pub enum Goal {
-    /// The nearest entries.
+    /// A k-nearest-neighbour search.
     Nearest {
         /// The number of neighbours (k), counting distinct ids.
         count: usize,
         /// Trades time for recall, like the `ef` of HNSW.
         effort: usize,
     },
-    /// All entries up to a distance.
+    /// A range search: all vectors within `radius` of the query.
     Within {
         /// The maximum distance.
         radius: f64,
@@ -56,19 +59,19 @@ pub enum Goal {
     },
 }
 
-/// A list that a scan wants to read.
+/// Identifies an inverted list among the IVF indexes that a scan covers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ListId {
     /// The caller's number for the set of centroids that the list belongs to, as passed to `add_centroids`.
     pub source: u32,
-    /// The index of the list's centroid within the source.
+    /// The list's number within its IVF index, which is also the position of its centroid.
     pub number: u32,
 }
 
 /// A list entry that may belong in the result. The caller checks its exact distance.
 #[derive(Clone, Copy, Debug)]
 pub struct Candidate {
-    /// The source of its list.
+    /// The IVF index that holds the vector; see [`ListId::source`].
     pub source: u32,
     /// The id that the entry was written with.
     pub id: u32,
@@ -78,7 +81,7 @@ pub struct Candidate {
 
 /// A candidate, with the data needed to refine its estimate.
 #[derive(Clone, Copy, Debug)]
-struct NearEntry {
+struct RefinableCandidate {
     candidate: Candidate,
     /// The index of the entry's centroid in `Scan::centroids`. `place` is the entry's index in its list.
     centroid: u32,
@@ -97,8 +100,8 @@ struct Centroid {
 
 /// The query-independent penalty for a cluster's width, added to its centroid's distance to rank its list.
 #[inline(always)]
-pub(crate) fn spread_of(centroid: Code<'_>, metric: Metric) -> f64 {
-    let spread = SPREAD * centroid.error * centroid.error;
+pub(crate) fn radius_penalty(centroid: Code<'_>, metric: Metric) -> f64 {
+    let spread = RADIUS_PENALTY * centroid.error * centroid.error;
     match metric {
         Metric::L2 => spread,
         Metric::Cosine => spread / 2.0,
@@ -106,30 +109,32 @@ pub(crate) fn spread_of(centroid: Code<'_>, metric: Metric) -> f64 {
     }
 }
 
-/// By how many standard deviations the `low` of a candidate is below its estimate.
+/// The width of the confidence margin: how many standard deviations a candidate's lower bound lies below its estimated
+/// distance.
 fn deviations_for(effort: f32) -> f32 {
     (0.6 + 0.2 * effort.sqrt()).min(6.0)
 }
 
-/// Decides when a scan has read enough.
+/// The early-stopping rule of an IVF scan, which counts the blocks read since the top-k last improved.
 #[derive(Debug, Default)]
-struct Patience {
+struct EarlyStopping {
     effort: f32,
     lists: usize,
-    /// The number of blocks read. `fruitful_blocks` is its value at the last improvement.
+    /// The number of blocks read. `last_improved_at` is its value at the last improvement.
     blocks: usize,
-    fruitful_blocks: usize,
+    last_improved_at: usize,
     /// The estimated number of entries that pass the filter among those read since the last improvement, in blocks.
     admitted_blocks: usize,
 }
 
-impl Patience {
-    fn is_over(&self) -> bool {
-        let dry = (self.blocks - self.fruitful_blocks) as f32;
+impl EarlyStopping {
+    fn should_stop(&self) -> bool {
+        let stalled = (self.blocks - self.last_improved_at) as f32;
         let least = self.effort * (self.lists.max(LISTS_MIN) as f32).sqrt();
-        // Rejected entries count, but for less: they say nothing about matches that are all in another region.
-        dry >= least + DRY_SHARE * self.effort.sqrt() * self.fruitful_blocks as f32
-            && (dry * self.admitted_blocks as f32).sqrt() >= least
+        // The second condition discounts entries that the filter rejected, by a geometric mean. The filter's matches
+        // may all lie in lists that have not been probed yet.
+        stalled >= least + PATIENCE_GROWTH * self.effort.sqrt() * self.last_improved_at as f32
+            && (stalled * self.admitted_blocks as f32).sqrt() >= least
     }
 }
 
@@ -137,46 +142,47 @@ impl Patience {
 #[derive(Debug)]
 pub struct Scan {
     estimator: Estimator,
-    pub(crate) tables: Tables,
+    pub(crate) tables: LookupTables,
     centroids: Vec<Centroid>,
     /// A min-heap of the unread lists: the rank in the high 32 bits, and the index in `centroids` in the low 32 bits.
     unread: BinaryHeap<Reverse<u64>>,
     /// The index in `centroids` of the list being read.
     current: u32,
-    patience: Patience,
+    stopping: EarlyStopping,
     /// An entry is a candidate if its estimate exceeds the pruning threshold by at most this many standard deviations.
     deviations: f32,
     /// The pruning threshold for [`Goal::Within`].
     radius: Option<f32>,
     /// The top-k estimates, each plus its quantization error and half a standard deviation. The largest is the threshold for [`Goal::Nearest`].
-    best: Best,
+    best: TopK,
     /// How many neighbours [`Goal::Nearest`] asks for.
     count: usize,
-    near: Vec<NearEntry>,
+    near: Vec<RefinableCandidate>,
 }
 
 impl Scan {
-    /// Begins a scan. Its candidates mean nothing unless [`Estimator::is_useful`].
+    /// Begins a scan for the query vector `numbers`. Its results are valid only if [`Estimator::is_useful`] holds for
+    /// that vector.
     pub fn new(numbers: &[f64], metric: Metric, goal: Goal) -> Scan {
         let estimator = Estimator::new(numbers, metric);
         let (count, effort, radius) = match goal {
             Goal::Nearest { count, effort } => (count, effort as f32, None),
             Goal::Within { radius, epsilon } => {
                 let epsilon = epsilon.min(EFFORT_MAX.into());
-                (0, (epsilon * EPSILON_EFFORT) as f32, Some((radius + radius.abs() * epsilon) as f32))
+                (0, (epsilon * EFFORT_PER_EPSILON) as f32, Some((radius + radius.abs() * epsilon) as f32))
             }
         };
         let effort = effort.clamp(1.0, EFFORT_MAX);
         Scan {
-            tables: dispatch!(Level::new(), simd => Tables::new(simd, &estimator.origin)),
+            tables: dispatch!(Level::new(), simd => LookupTables::new(simd, &estimator.query)),
             estimator,
             centroids: Vec::new(),
             unread: BinaryHeap::new(),
             current: 0,
-            patience: Patience { effort, ..Patience::default() },
+            stopping: EarlyStopping { effort, ..EarlyStopping::default() },
             deviations: deviations_for(effort),
             radius,
-            best: Best::new(count.max(FOLLOWED_MIN)),
+            best: TopK::new(count.max(TOP_K_MIN)),
             count,
             near: Vec::new(),
         }
@@ -192,10 +198,10 @@ impl Scan {
         50 + bytes / 12
     }
 
-    /// The memory that grows with the centroids and the candidates.
+    /// The heap memory of the scan's centroids and candidates, in bytes.
     pub fn bytes_len(&self) -> usize {
         self.centroids.capacity() * (size_of::<Centroid>() + size_of::<u64>())
-            + self.near.capacity() * size_of::<NearEntry>()
+            + self.near.capacity() * size_of::<RefinableCandidate>()
             + self.best.bytes_len()
     }
 
@@ -207,20 +213,20 @@ impl Scan {
     }
 
     pub(crate) fn dimensions(&self) -> usize {
-        self.estimator.origin.elements.len()
+        self.estimator.query.elements.len()
     }
 
     pub(crate) fn expect_lists(&mut self, count: usize) {
-        self.patience.lists += count;
+        self.stopping.lists += count;
     }
 
     pub(crate) fn push_centroids(&mut self, centroids: &[(ListId, &[u8])]) {
         let mut added = Vec::with_capacity(centroids.len());
         dispatch!(Level::new(), simd => for (at, &(list, code)) in centroids.iter().enumerate() {
-            prefetch(simd, centroids.get(at + CENTROIDS_AHEAD).map_or(&[], |later| later.1));
+            prefetch(simd, centroids.get(at + PREFETCH_CENTROIDS).map_or(&[], |later| later.1));
             let code = Code::new(code);
-            let (distance, rank) = self.measure(simd, code);
-            added.push(Reverse(Ordered::of(rank).with(self.centroids.len())));
+            let (distance, rank) = self.distance_and_rank(simd, code);
+            added.push(Reverse(SortableF32::of(rank).with(self.centroids.len())));
             self.centroids.push(Centroid { list, distance, step: code.step as f32, error: code.error as f32 });
         });
         self.unread.extend(added);
@@ -228,23 +234,25 @@ impl Scan {
 
     /// The query's distance to a centroid, and the rank of the centroid's list. Lists with lower ranks are read first.
     #[inline(always)]
-    pub(crate) fn measure<S: Simd>(&self, simd: S, centroid: Code<'_>) -> (f32, f32) {
-        let Estimator { metric, origin, .. } = &self.estimator;
-        let spread = spread_of(centroid, *metric);
-        let (distance, handicap) = match metric {
-            Metric::L2 => (origin.squared_distance(simd, centroid), spread),
-            Metric::Cosine => (origin.squared_distance(simd, centroid) / 2.0, spread),
-            Metric::InnerProduct => (1.0 - origin.product(simd, centroid), -REACH * origin.norm * centroid.error),
+    pub(crate) fn distance_and_rank<S: Simd>(&self, simd: S, centroid: Code<'_>) -> (f32, f32) {
+        let Estimator { metric, query, .. } = &self.estimator;
+        let spread = radius_penalty(centroid, *metric);
+        let (distance, penalty) = match metric {
+            Metric::L2 => (query.squared_distance(simd, centroid), spread),
+            Metric::Cosine => (query.squared_distance(simd, centroid) / 2.0, spread),
+            Metric::InnerProduct => {
+                (1.0 - query.product(simd, centroid), -IP_RADIUS_BONUS * query.norm * centroid.error)
+            }
         };
-        (distance as f32, (distance + handicap) as f32)
+        (distance as f32, (distance + penalty) as f32)
     }
 
     /// Whether the scan can stop: it has enough entries, and has found no better one for long enough.
     pub fn is_satisfied(&self) -> bool {
-        (self.radius.is_some() || self.best.is_full()) && self.patience.is_over()
+        (self.radius.is_some() || self.best.is_full()) && self.stopping.should_stop()
     }
 
-    /// The list to [read](Scan::read) next; none if the scan is satisfied, or has read all.
+    /// The next IVF list to pass to [`Scan::read`]. `None` if the scan stops early, or has read all lists.
     pub fn next_list(&mut self) -> Option<ListId> {
         if self.is_satisfied() {
             return None;
@@ -254,7 +262,7 @@ impl Scan {
     }
 
     /// Peeks at the list that `next_list` will return, unless the scan ends or gets a better centroid first.
-    pub fn following_list(&self) -> Option<ListId> {
+    pub fn peek_list(&self) -> Option<ListId> {
         self.unread.peek().map(|rank| self.centroids[rank.0 as u32 as usize].list)
     }
 
@@ -272,28 +280,29 @@ impl Scan {
     #[inline(always)]
     fn read_blocks<S: Simd>(&mut self, simd: S, list: &[u8], following: &[u8], admits: &mut dyn FnMut(u32) -> bool) {
         let centroid @ Centroid { list: ListId { source, .. }, distance, .. } = self.centroids[self.current as usize];
-        let (squares, rounding) = self.uncertainty(centroid);
+        let (squares, rounding) = self.error_terms(centroid);
         let deviation = self.tables.deviation(squares);
         let bytes = block_bytes(self.dimensions());
         for (at, block) in list.chunks_exact(bytes).enumerate() {
-            let ahead = (at + BLOCKS_AHEAD) * bytes;
+            let ahead = (at + PREFETCH_BLOCKS) * bytes;
             let later = if ahead < list.len() { list.get(ahead..) } else { following.get(ahead - list.len()..) };
             prefetch(simd, later.and_then(|later| later.get(..bytes)).unwrap_or_default());
-            self.patience.blocks += 1;
-            if self.patience.blocks.is_multiple_of(SAMPLED_BLOCKS) && id_at(block, 0).is_some_and(&mut *admits) {
-                self.patience.admitted_blocks += SAMPLED_BLOCKS;
+            self.stopping.blocks += 1;
+            if self.stopping.blocks.is_multiple_of(SAMPLE_INTERVAL_BLOCKS) && id_at(block, 0).is_some_and(&mut *admits)
+            {
+                self.stopping.admitted_blocks += SAMPLE_INTERVAL_BLOCKS;
             }
             let BlockEstimates { offsets, factors, products } = self.tables.estimate(simd, block);
             let (estimates, deviations) = (offsets + distance, factors * deviation);
             let (lows, highs) =
                 (estimates - deviations * self.deviations - rounding, estimates + deviations * 0.5 + rounding);
-            let mut near = lows.simd_le(self.best.worst().max(self.bar())).to_bitmask();
+            let mut near = lows.simd_le(self.best.worst().max(self.threshold())).to_bitmask();
             while near != 0 {
                 let entry = near.trailing_zeros() as usize;
                 near &= near - 1;
                 if let Some(id) = id_at(block, entry).filter(|&id| admits(id)) {
                     let (candidate, place) = (Candidate { source, id, low: lows[entry] }, at * BLOCK_ENTRIES + entry);
-                    self.near.push(NearEntry {
+                    self.near.push(RefinableCandidate {
                         candidate,
                         centroid: self.current,
                         place: place as u32,
@@ -305,41 +314,45 @@ impl Scan {
         }
     }
 
-    /// Returns a list's `squares` for [`Tables::deviation`], and the error of its estimates due to building entries from 8-bit codes. This error
-    /// matters only in a dense cluster, whose members have about the same quantization step as the centroid.
-    fn uncertainty(&self, Centroid { distance, step, error: radius, .. }: Centroid) -> (f32, f32) {
-        let Estimator { metric, origin, .. } = &self.estimator;
+    /// Returns two inputs of a list's error bounds: `squares` for [`LookupTables::deviation`], and the extra error that
+    /// arises because 1-bit codes are built from 8-bit codes, not from exact vectors. The latter matters only in a
+    /// dense cluster, where the centroid's quantization step approximates those of the members.
+    fn error_terms(&self, Centroid { distance, step, error: radius, .. }: Centroid) -> (f32, f32) {
+        let Estimator { metric, query, .. } = &self.estimator;
         let root = (self.dimensions() as f32).sqrt();
         // The norm of a code's quantization error, and the largest likely component of that error in one direction.
         let (error, directed) = (step * (0.3 * root + 0.5), 0.75 * step);
         let scale = match metric {
             Metric::L2 => 1.0,
             Metric::Cosine => 0.5,
-            Metric::InnerProduct => return (origin.norm.powi(2) as f32, origin.norm as f32 * directed),
+            Metric::InnerProduct => return (query.norm.powi(2) as f32, query.norm as f32 * directed),
         };
         let squares = distance.abs() / scale;
         (squares, scale * (2.0 * directed * (squares + radius * radius).sqrt() + error * error))
     }
 
-    fn bar(&self) -> f32 {
+    fn threshold(&self) -> f32 {
         self.radius.unwrap_or_else(|| self.best.worst())
     }
 
     fn note_progress(&mut self, candidate: Candidate, high: f32, rounding: f32) {
         let is_better = self.best.offer(candidate.source, candidate.id, high);
-        // Where codes cannot tell vectors apart, any of them may be the best.
+        // A tie within the 8-bit quantization error counts as an improvement, since either vector may be the nearer
+        // one.
         let is_tied = high - 2.0 * rounding <= self.best.worst();
         if is_better || is_tied || self.radius.is_some_and(|radius| candidate.low.midpoint(high) - rounding <= radius) {
-            self.patience.fruitful_blocks = self.patience.blocks;
-            self.patience.admitted_blocks = 0;
+            self.stopping.last_improved_at = self.stopping.blocks;
+            self.stopping.admitted_blocks = 0;
         }
     }
 
     /// The candidates by ascending `low`, each `(source, id)` once. For [`Goal::Nearest`] there are at least `count`, if enough entries pass the
     /// filter. The caller checks them in this order, until `low` exceeds the exact distance of its k-th neighbour.
     pub fn into_candidates(self) -> Vec<Candidate> {
-        let bar = self.bar();
-        in_order(self.near.iter().map(|entry| entry.candidate).filter(|candidate| candidate.low <= bar).collect())
+        let threshold = self.threshold();
+        dedup_and_sort(
+            self.near.iter().map(|entry| entry.candidate).filter(|candidate| candidate.low <= threshold).collect(),
+        )
     }
 
     /// Like `into_candidates`, but tightens the bounds with 2-bit estimates, so that the caller checks fewer candidates. Only for [`Goal::Nearest`],
@@ -353,32 +366,32 @@ impl Scan {
         mut self,
         mut refinements_of: impl FnMut(ListId) -> Result<B, E>,
     ) -> Result<Vec<Candidate>, E> {
-        let (bar, mut best, mut candidates) = (self.bar(), Best::new(self.count), Vec::new());
-        self.near.retain(|entry| entry.candidate.low <= bar);
-        self.near.sort_by_key(|entry| Ordered::of(entry.candidate.low));
-        for &NearEntry { mut candidate, centroid, place, product } in &self.near {
+        let (threshold, mut best, mut candidates) = (self.threshold(), TopK::new(self.count), Vec::new());
+        self.near.retain(|entry| entry.candidate.low <= threshold);
+        self.near.sort_by_key(|entry| SortableF32::of(entry.candidate.low));
+        for &RefinableCandidate { mut candidate, centroid, place, product } in &self.near {
             if candidate.low > best.worst() {
                 break;
             }
             let centroid = self.centroids[centroid as usize];
             if let Some(refinement) = Refinement::at(&refinements_of(centroid.list)?, self.dimensions(), place as usize)
             {
-                let (squares, rounding) = self.uncertainty(centroid);
+                let (squares, rounding) = self.error_terms(centroid);
                 let (offset, deviation) = self.tables.refine(&refinement, product, squares);
                 let estimate = centroid.distance + offset;
-                candidate.low = estimate - deviations_for(self.patience.effort) * deviation - rounding;
+                candidate.low = estimate - deviations_for(self.stopping.effort) * deviation - rounding;
                 best.offer(candidate.source, candidate.id, estimate + rounding);
             }
             candidates.push(candidate);
         }
-        Ok(in_order(candidates))
+        Ok(dedup_and_sort(candidates))
     }
 }
 
 /// Keeps the candidate with the smallest `low` for each `(source, id)`, and sorts by `low`.
-fn in_order(mut candidates: Vec<Candidate>) -> Vec<Candidate> {
-    candidates.sort_unstable_by_key(|candidate| (candidate.source, candidate.id, Ordered::of(candidate.low)));
+fn dedup_and_sort(mut candidates: Vec<Candidate>) -> Vec<Candidate> {
+    candidates.sort_unstable_by_key(|candidate| (candidate.source, candidate.id, SortableF32::of(candidate.low)));
     candidates.dedup_by_key(|candidate| (candidate.source, candidate.id));
-    candidates.sort_by_key(|candidate| Ordered::of(candidate.low));
+    candidates.sort_by_key(|candidate| SortableF32::of(candidate.low));
     candidates
 }

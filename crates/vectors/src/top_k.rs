@@ -1,17 +1,17 @@
-//! [`Best`]: the top-k distance estimates of a scan. The k-th smallest is the pruning threshold, which the code calls the *bar*.
+//! [`TopK`]: the k smallest distance estimates of an IVF scan. The k-th smallest is the pruning threshold.
 
 use std::collections::{BTreeSet, BinaryHeap};
 
-/// A float as an integer that sorts alike, and is faster to compare.
+/// An `f32` mapped to a `u32` with the same sort order, which is faster to compare.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Ordered(u32);
+pub(crate) struct SortableF32(u32);
 
-impl Ordered {
+impl SortableF32 {
     const SIGN: u32 = 1 << 31;
 
     #[inline(always)]
-    pub(crate) fn of(number: f32) -> Ordered {
-        Ordered(if number.is_sign_negative() { !number.to_bits() } else { number.to_bits() | Ordered::SIGN })
+    pub(crate) fn of(number: f32) -> SortableF32 {
+        SortableF32(if number.is_sign_negative() { !number.to_bits() } else { number.to_bits() | SortableF32::SIGN })
     }
 
     /// Packs this value (high 32 bits) and an index (low 32 bits) into one sort key.
@@ -21,22 +21,22 @@ impl Ordered {
     }
 
     fn number(self) -> f32 {
-        f32::from_bits(if self.0 < Ordered::SIGN { !self.0 } else { self.0 ^ Ordered::SIGN })
+        f32::from_bits(if self.0 < SortableF32::SIGN { !self.0 } else { self.0 ^ SortableF32::SIGN })
     }
 }
 
 /// A max-heap of the `count` smallest distance estimates so far.
 #[derive(Debug)]
-pub(crate) struct Best {
-    estimates: BinaryHeap<Ordered>,
+pub(crate) struct TopK {
+    estimates: BinaryHeap<SortableF32>,
     count: usize,
     /// Every `(source, id)` that was ever added to the heap. An id with several vectors must count once.
     counted: BTreeSet<(u32, u32)>,
 }
 
-impl Best {
-    pub(crate) fn new(count: usize) -> Best {
-        Best { estimates: BinaryHeap::new(), count, counted: BTreeSet::new() }
+impl TopK {
+    pub(crate) fn new(count: usize) -> TopK {
+        TopK { estimates: BinaryHeap::new(), count, counted: BTreeSet::new() }
     }
 
     pub(crate) fn bytes_len(&self) -> usize {
@@ -56,7 +56,7 @@ impl Best {
     pub(crate) fn offer(&mut self, source: u32, id: u32, estimate: f32) -> bool {
         let is_better = estimate < self.worst() && self.counted.insert((source, id));
         if is_better {
-            self.estimates.push(Ordered::of(estimate));
+            self.estimates.push(SortableF32::of(estimate));
             if self.estimates.len() > self.count {
                 self.estimates.pop();
             }

@@ -1,4 +1,4 @@
-//! Collectors keep what a command needs of its matches: the top k rows, or one range's partial result.
+//! Collectors accumulate a query's matches: into a top-k heap, or into the partial result of one shard (key range).
 
 pub(crate) mod partial_result;
 pub(crate) mod top_k;

@@ -1,4 +1,4 @@
-//! [`PartialResult`]: what one range returns to the coordinator of a search across ranges.
+//! [`PartialResult`]: what one shard (key range) returns to the coordinator of a distributed search.
 
 use bytes::Bytes;
 
@@ -36,13 +36,14 @@ pub struct PartialResult {
     /// statistics.
     #[prost(bytes = "bytes", repeated, tag = 2)]
     pub items: Vec<Bytes>,
-    /// The number of the matches that are not on the shortlist.
+    /// The number of matches that were only counted, and whose keys are not in `items`.
     #[prost(uint64, tag = 3)]
     pub unlisted: u64,
     /// The number of segments, for FT.PROFILE.
     #[prost(uint32, tag = 4)]
     pub segments: u32,
-    /// Whether the shortlist was omitted because ranking needs the scoring statistics of the whole index.
+    /// Whether the shard left `items` empty because it needs the scoring statistics of the whole index to rank its
+    /// matches.
     #[prost(bool, tag = 5)]
     pub needs_sums: bool,
     /// The vector search counters, for FT.PROFILE.
@@ -84,7 +85,7 @@ impl VectorWork {
         }
     }
 
-    /// Redis's name for the plan.
+    /// The vector search mode that FT.PROFILE reports, under Redis's name for it.
     pub(crate) fn mode(self) -> &'static str {
         match VectorSearch::try_from(self.search) {
             Ok(VectorSearch::Range) | Err(_) => "RANGE_QUERY",
@@ -96,7 +97,7 @@ impl VectorWork {
 }
 
 impl Counts {
-    /// Adds the counts of other documents.
+    /// Adds the statistics of a disjoint set of documents, such as another shard's.
     pub fn add(&mut self, other: Counts) {
         self.documents = self.documents.saturating_add(other.documents);
         self.length = self.length.saturating_add(other.length);

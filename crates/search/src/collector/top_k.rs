@@ -6,9 +6,9 @@ use std::collections::BinaryHeap;
 use crate::budget::Budget;
 use crate::error::Error;
 
-/// The rows with the lowest ranks so far.
+/// Keeps the `rows_max` rows with the smallest sort keys (ranks) seen so far.
 pub(crate) struct TopK<R, T> {
-    /// The worst row is on top.
+    /// A max-heap by rank, so the next row to evict is on top.
     heap: BinaryHeap<Ranked<R, T>>,
     rows_max: usize,
 }
@@ -29,7 +29,8 @@ impl<R: Ord, T> TopK<R, T> {
         self.heap.peek().filter(|_| self.heap.len() == self.rows_max).map(|worst| &worst.rank)
     }
 
-    /// Adds a row if it is among the best. `bytes` is the memory that the rank and the row point to.
+    /// Adds a row if its rank is in the top k. `bytes` is the heap memory of the rank and the row, which is charged to
+    /// `budget`.
     pub(crate) fn offer(&mut self, rank: R, row: T, bytes: usize, budget: &dyn Budget) -> Result<(), Error> {
         budget.spend(50 + bytes / 8)?;
         if self.heap.len() == self.rows_max {
@@ -38,7 +39,7 @@ impl<R: Ord, T> TopK<R, T> {
             }
             budget.release(self.heap.pop().map_or(0, |worst| worst.held_bytes));
         }
-        // This pays for the row's share of the final sorting too.
+        // The charge covers both the heap insertion and the row's share of the final sort.
         budget.spend((40 + bytes / 16) * (self.heap.len() + 2).ilog2() as usize)?;
         let held_bytes = bytes + 2 * size_of::<Ranked<R, T>>();
         budget.hold(held_bytes)?;
@@ -71,7 +72,7 @@ impl<R: Ord, T> PartialEq for Ranked<R, T> {
 
 impl<R: Ord, T> Eq for Ranked<R, T> {}
 
-/// An integer that sorts as the number does. Both zeros are equal, and NaN is last.
+/// Maps a float to a `u64` with the same sort order. -0.0 equals 0.0, and NaN sorts last.
 #[inline]
 pub(crate) fn rank_of(number: f64) -> u64 {
     match number {

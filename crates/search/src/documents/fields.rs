@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use dstore_json::Path;
 
-/// Fields of a hash, or paths in a JSON document.
+/// The set of hash fields or JSON paths to load from a document.
 #[derive(Clone, Debug, Default)]
 pub struct Fields {
     /// The fields by identifier, each with its JSON path; `None` for a hash field.
@@ -14,12 +14,12 @@ pub struct Fields {
     is_whole_hash: bool,
 }
 
-/// A path among [`Fields`].
+/// A JSON path to load from a document, and whether its values must be parsed.
 #[derive(Clone, Debug)]
 pub struct FieldPath {
-    /// Selects the values.
+    /// The parsed JSONPath.
     pub path: Arc<Path>,
-    /// Whether its values are only copied into the reply. Arrays and objects then need no parsing.
+    /// Whether the selected values are only copied into the reply. Arrays and objects then need no parsing.
     pub is_only_shown: bool,
 }
 
@@ -40,7 +40,7 @@ impl Fields {
         self.named.is_empty() && !self.is_whole_hash
     }
 
-    pub(crate) fn are_among(&self, others: &Fields) -> bool {
+    pub(crate) fn is_subset_of(&self, others: &Fields) -> bool {
         !self.is_whole_hash && self.names().all(|name| others.has(name))
     }
 
@@ -59,7 +59,7 @@ impl Fields {
         self.named.keys()
     }
 
-    /// The valid paths, with their identifiers.
+    /// The JSON paths to load, each with its source text. Paths that failed to parse are left out.
     pub fn paths(&self) -> impl Iterator<Item = (&Bytes, &FieldPath)> {
         self.named.iter().filter_map(|(identifier, path)| Some((identifier, path.as_ref()?)))
     }

@@ -15,16 +15,16 @@ use crate::segment::{Pages, Segment};
 /// A value that a path selects in a JSON document.
 #[derive(Clone, Debug)]
 pub enum Selected {
-    /// Any value.
+    /// A fully parsed JSON value.
     Parsed(Value),
     /// The serialized text of an array or object that is only copied into the reply. Parsed, it could take a hundred times the memory.
     Compact(Bytes),
 }
 
-/// The values at some paths of a JSON document, by the identifiers of the paths.
+/// The values loaded from a JSON document, keyed by the text of the path that selected them.
 pub type Selections = BTreeMap<Bytes, Vec<Selected>>;
 
-/// The value of a key, as far as its [`Fields`] were read.
+/// The loaded part of a document: only the requested [`Fields`].
 #[derive(Clone, Copy, Debug)]
 pub enum Content<'a> {
     /// The fields of a hash, with their values.
@@ -33,14 +33,14 @@ pub enum Content<'a> {
     Json(&'a Selections),
 }
 
-/// A key with its value.
+/// A hash or JSON document, with its key and its loaded fields.
 #[derive(Clone, Copy, Debug)]
 pub struct Document<'a> {
-    /// The key as clients name it.
+    /// The document's Redis key, without any storage prefix.
     pub key: &'a [u8],
-    /// The version of its last write.
+    /// The version of the last write to the key.
     pub version: u64,
-    /// Its value.
+    /// The fields that were loaded.
     pub content: Content<'a>,
     /// Whether reading the fields that the index uses exceeded the per-document limits. `content` is then empty.
     pub exceeds_limits: bool,
@@ -62,10 +62,11 @@ impl<'a> Document<'a> {
 /// A callback for documents. Returning an error ends the iteration.
 pub type Visitor<'v> = dyn FnMut(Document<'_>) -> Result<(), Error> + 'v;
 
-/// The keys that have an index's type and one of its prefixes. They must not change during a command, which may visit them several times.
+/// A consistent snapshot of an index's documents: the keys that have its type and one of its prefixes. A command may
+/// read them several times, so they must not change meanwhile.
 ///
-/// Each document has a live row in one segment, or is unindexed and matched directly, or is in a remote range and known through
-/// [`Documents::exchange`]. A visitor may call any method but `visit`.
+/// Each document is in exactly one state: live in one local segment; not yet indexed, and matched directly; or on a
+/// remote shard, reached through [`Documents::exchange`]. A [`Visitor`] callback may call any method except `visit`.
 pub trait Documents: Pages {
     /// The segments of the index.
     fn segments(&self) -> Result<&[Segment], Error>;
@@ -75,9 +76,10 @@ pub trait Documents: Pages {
     fn load(&self, key: &[u8], each: &mut Visitor<'_>) -> Result<(), Error>;
     /// Like `load`, but reads `fields`. Fails if they exceed the limits of the command.
     fn load_fields(&self, key: &[u8], fields: &Fields, each: &mut Visitor<'_>) -> Result<(), Error>;
-    /// Trades the local scoring statistics, of segments and unindexed documents, for those of the whole index. Also returns the partial results of
-    /// the [shard requests](crate::execute_shard_request()) to remote ranges, whose keys can then be loaded. `None` if the whole index is local. Remote ranges are
-    /// asked once per command: a second query of the command gets the same results.
+    /// Runs the distributed phase of a search. Takes the local scoring statistics, and returns the merged responses to
+    /// the [shard requests](crate::execute_shard_request()), with the statistics of the whole index. The returned keys
+    /// can then be loaded. `None` if the whole index is local. Shards are asked once per command: a second call gets
+    /// the same results.
     fn exchange(&self, _own: &dyn Fn() -> Counts) -> Result<Option<PartialResult>, Error> {
         Ok(None)
     }
@@ -89,7 +91,7 @@ pub trait Documents: Pages {
     }
 }
 
-/// The items (tags, keys or FT.INFO statistics) that remote ranges return for a command without a query.
+/// The tags, keys or FT.INFO statistics that remote shards return for a command without a query, such as FT.TAGVALS.
 pub(crate) fn listed_elsewhere(documents: &dyn Documents) -> Result<Vec<Bytes>, Error> {
     Ok(documents.exchange(&Counts::default)?.unwrap_or_default().items)
 }
@@ -99,6 +101,6 @@ pub(crate) fn listed_elsewhere(documents: &dyn Documents) -> Result<Vec<Bytes>, 
 pub struct Backlog {
     /// The number of recently written keys that await indexing.
     pub changed: usize,
-    /// The number of documents that the initial scan has not reached.
+    /// The number of existing documents that the backfill of a new index has not reached.
     pub unscanned: usize,
 }

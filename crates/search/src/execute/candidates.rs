@@ -5,33 +5,34 @@ use std::ops::Range;
 use dstore_vectors::Goal;
 use roaring::{MultiOps, RoaringBitmap};
 
-use super::lists::take_candidates;
+use super::lists::take_ivf_candidates;
 use crate::budget::{Budget, Scope};
 use crate::collector::partial_result::{VectorSearch, VectorWork};
 use crate::documents::Documents;
 use crate::error::Error;
-use crate::execute::matcher::{Limit, TermId, Terms, limit_of};
+use crate::execute::matcher::{SlopConstraint, TermId, Terms, slop_constraint_of};
 use crate::index::IndexDefinition;
 use crate::query::{Condition, Interval, Node, Query, VectorClause};
 use crate::schema::FieldMask;
-use crate::segment::format::{Details, POSTINGS, TERMS, TermKind, item_table, numbers, points, value_of};
-use crate::segment::postings::{Cursor, add_rows};
+use crate::segment::format::{POSTINGS, PostingPayload, TERMS, TermKind, numbers, points, term_value, value_table};
+use crate::segment::postings::{Cursor, add_term_rows};
 use crate::segment::{Pages, Segment};
 use crate::tokenizer::PatternKind;
 
-/// Up to this many rows are always tested by their column values instead of through postings, whatever the number of terms.
-const FEW_ROWS: u64 = 16;
-/// The work to reach and decode a posting. One with many positions counts for more.
-pub(super) const POSTING_WORK: usize = 20;
-const MANY_POSITIONS: usize = 32;
+/// With at most this many candidate rows, a numeric or geo filter always checks their column values instead of reading
+/// postings.
+const COLUMN_SCAN_ROWS: u64 = 16;
+/// The cost of seeking to a posting and decoding it, in budget units. A long position list is charged extra.
+pub(super) const POSTING_COST: usize = 20;
+const LONG_POSTING_BYTES: usize = 32;
 /// The longest phrase that is checked here, with one cursor per word. Longer ones go to the matcher, where repeated words share a cursor.
 const PHRASE_WORDS_MAX: usize = 32;
 
-/// A term of the query that a segment has.
+/// A query term that was found in a segment's term dictionary, with the rows that contain it.
 pub(super) struct StoredTerm {
     pub(super) id: TermId,
     /// The term's ordinal: its row in the segment's tables of terms and postings.
-    pub(super) place: u32,
+    pub(super) ordinal: u32,
     pub(super) rows: RoaringBitmap,
 }
 
@@ -50,7 +51,7 @@ pub(super) fn find_terms(
         for pattern in &probe.patterns {
             let term = kind.term(field, pattern.prefix());
             let span = match pattern.kind {
-                PatternKind::Exact => texts.find(&term)?.map(|place| place..place + 1),
+                PatternKind::Exact => texts.find(&term)?.map(|ordinal| ordinal..ordinal + 1),
                 _ => Some(texts.between(&term, &term)?),
             };
             spans.extend(span.map(|span| (span, probe.tag_field)));
@@ -59,21 +60,21 @@ pub(super) fn find_terms(
     spans.sort_by_key(|(span, _)| span.start);
     let (mut found, mut unread) = (Vec::new(), 0);
     for (span, tag_field) in spans {
-        let places = span.start.max(unread)..span.end;
-        pages.spend(30 * places.len())?;
+        let ordinals = span.start.max(unread)..span.end;
+        pages.spend(30 * ordinals.len())?;
         unread = unread.max(span.end);
-        for place in places {
-            let Some(id) = terms.sought(tag_field, value_of(texts.get(place)?))? else { continue };
+        for ordinal in ordinals {
+            let Some(id) = terms.query_term_id(tag_field, term_value(texts.get(ordinal)?))? else { continue };
             let mut rows = RoaringBitmap::new();
-            add_rows(&mut entries, place, &mut rows)?;
+            add_term_rows(&mut entries, ordinal, &mut rows)?;
             scope.hold(4 * size_of::<StoredTerm>() + rows.serialized_size())?;
-            found.push(StoredTerm { id, place, rows });
+            found.push(StoredTerm { id, ordinal, rows });
         }
     }
     Ok(found)
 }
 
-/// All rows that match, and perhaps others. Only an approximate VECTOR_RANGE may leave out a match.
+/// A superset of the rows (doc ids) that match a query. Only an approximate VECTOR_RANGE may miss a match.
 pub(super) struct Candidates {
     pub(super) rows: RoaringBitmap,
     /// Whether every row is known to match.
@@ -87,7 +88,7 @@ impl Candidates {
 }
 
 /// Finds the candidates of one query in one segment.
-pub(super) struct Sieve<'a> {
+pub(super) struct CandidateFinder<'a> {
     pub(super) index: &'a IndexDefinition,
     pub(super) query: &'a Query,
     pub(super) segment: &'a Segment,
@@ -96,8 +97,8 @@ pub(super) struct Sieve<'a> {
     pub(super) probes: Vec<Vec<&'a StoredTerm>>,
 }
 
-impl Sieve<'_> {
-    /// The candidates of a node among some rows.
+impl CandidateFinder<'_> {
+    /// Evaluates a query node on the rows in `among`, and returns those that may match.
     pub(super) fn node(&self, node: &Node, among: &RoaringBitmap) -> Result<Candidates, Error> {
         self.pages.spend(100 + among.serialized_size() / 16)?;
         Ok(match &node.condition {
@@ -119,19 +120,21 @@ impl Sieve<'_> {
                 let terms = self.segment.column(TERMS, self.pages)?.between(&south, &north)?;
                 let test = |items: &[u8]| points(items).any(|point| circle.contains(point));
                 let in_term = |term: &[u8]| term.get(south.len()..).is_some_and(test);
-                Candidates::exact(self.with_value(*field, terms, among, in_term, test)?)
+                Candidates::exact(self.filter_by_range(*field, terms, among, in_term, test)?)
             }
             Condition::Near { clause, radius } => {
-                Candidates { rows: self.near(clause, *radius, among)?, are_exact: false }
+                Candidates { rows: self.rows_within_radius(clause, *radius, among)?, are_exact: false }
             }
             Condition::Shape { field, .. } => {
-                Candidates { rows: self.with_items(*field, among, 10, |_| true)?, are_exact: false }
+                Candidates { rows: self.filter_by_column(*field, among, 10, |_| true)?, are_exact: false }
             }
-            Condition::Missing { field } => Candidates::exact(among - self.with_items(*field, among, 10, |_| true)?),
+            Condition::Missing { field } => {
+                Candidates::exact(among - self.filter_by_column(*field, among, 10, |_| true)?)
+            }
             Condition::And(children, _) => {
                 let all = self.intersection(children, among)?;
-                match limit_of(node, self.query) {
-                    Some(limit) if !all.rows.is_empty() => self.within_limit(children, limit, all.rows)?,
+                match slop_constraint_of(node, self.query) {
+                    Some(limit) if !all.rows.is_empty() => self.filter_by_slop(children, limit, all.rows)?,
                     _ => all,
                 }
             }
@@ -170,22 +173,27 @@ impl Sieve<'_> {
     fn cursor(&self, term: &StoredTerm) -> Result<Cursor<'_>, Error> {
         let mut entries = self.segment.column(POSTINGS, self.pages)?;
         let mut cursor = Cursor::new(&entries);
-        cursor.open(&mut entries, term.place).map(|_| cursor)
+        cursor.open(&mut entries, term.ordinal).map(|_| cursor)
     }
 
-    /// The rows that have a word in one of these fields.
+    /// The rows of `among` in which `term` occurs in one of the TEXT fields in `fields`.
     fn in_fields(&self, term: &StoredTerm, fields: FieldMask, among: &RoaringBitmap) -> Result<RoaringBitmap, Error> {
         let (rows, mut cursor) = (&term.rows & among, self.cursor(term)?);
-        self.pages.spend(200 + POSTING_WORK * rows.len() as usize)?;
-        select(&rows, |row| {
+        self.pages.spend(200 + POSTING_COST * rows.len() as usize)?;
+        filter_rows(&rows, |row| {
             cursor.advance(row)?;
-            Ok(Details::decode(cursor.details())?.fields & fields != 0)
+            Ok(PostingPayload::decode(cursor.payload())?.fields & fields != 0)
         })
     }
 
     /// Filters `rows`, which match all children, by the slop and order constraint. Unless each child is a single term, as in a phrase, the rows are
     /// returned unfiltered for the matcher to check.
-    fn within_limit(&self, children: &[Node], limit: Limit, rows: RoaringBitmap) -> Result<Candidates, Error> {
+    fn filter_by_slop(
+        &self,
+        children: &[Node],
+        limit: SlopConstraint,
+        rows: RoaringBitmap,
+    ) -> Result<Candidates, Error> {
         let mut cursors = Vec::new();
         for child in children {
             if let Condition::Probe(probe) = child.condition
@@ -197,33 +205,39 @@ impl Sieve<'_> {
                 return Ok(Candidates { rows, are_exact: false });
             }
         }
-        self.pages.spend(POSTING_WORK * children.len() * rows.len() as usize)?;
+        self.pages.spend(POSTING_COST * children.len() * rows.len() as usize)?;
         let mut lists = vec![Vec::new(); children.len()];
-        let near = select(&rows, |row| {
+        let near = filter_rows(&rows, |row| {
             let scope = Scope::new(self.pages);
             for (cursor, list) in cursors.iter_mut().zip(&mut lists) {
                 cursor.advance(row)?;
-                if let bytes @ MANY_POSITIONS.. = cursor.details().len() {
+                if let bytes @ LONG_POSTING_BYTES.. = cursor.payload().len() {
                     scope.spend(4 * bytes).and_then(|()| scope.hold(size_of::<i64>() * bytes))?;
                 }
                 list.clear();
-                list.extend(Details::decode(cursor.details())?.positions().map(i64::from));
+                list.extend(PostingPayload::decode(cursor.payload())?.positions().map(i64::from));
             }
-            limit.admits_positions(&lists, self.pages)
+            limit.matches_positions(&lists, self.pages)
         });
         near.map(Candidates::exact)
     }
 
     /// The rows that may be within a vector radius. An approximate IVF scan may miss a few matches.
-    fn near(&self, clause: &VectorClause, radius: f64, among: &RoaringBitmap) -> Result<RoaringBitmap, Error> {
+    fn rows_within_radius(
+        &self,
+        clause: &VectorClause,
+        radius: f64,
+        among: &RoaringBitmap,
+    ) -> Result<RoaringBitmap, Error> {
         let (estimator, scope, mut rows) = (clause.origin.estimator(), Scope::new(self.pages), among.clone());
         let goal = Goal::Within { radius, epsilon: clause.epsilon };
-        let listed = take_candidates(&mut [(self.segment, &mut rows)], (clause, &estimator), goal, self.pages, &scope)?;
+        let listed =
+            take_ivf_candidates(&mut [(self.segment, &mut rows)], (clause, &estimator), goal, self.pages, &scope)?;
         rows.extend(listed.iter().map(|candidate| candidate.id));
         self.pages.note(VectorWork::of(VectorSearch::Range, rows.len()));
         let may_be_near =
             |codes: &[u8]| estimator.bounds(codes).is_some_and(|it| clause.origin.is_within(it.low, radius));
-        self.with_items(clause.field, &rows, estimator.work(), may_be_near)
+        self.filter_by_column(clause.field, &rows, estimator.work(), may_be_near)
     }
 
     fn in_interval(&self, field: usize, interval: &Interval, among: &RoaringBitmap) -> Result<RoaringBitmap, Error> {
@@ -231,12 +245,14 @@ impl Sieve<'_> {
         let [first, last] = [low, high].map(|bound| TermKind::Number.of_number(field, bound.number));
         let terms = self.segment.column(TERMS, self.pages)?.between(&first, &last)?;
         let in_term = |term: &[u8]| (low.inclusive || *term != *first) && (high.inclusive || *term != *last);
-        self.with_value(field, terms, among, in_term, |items| numbers(items).any(|number| interval.contains(number)))
+        self.filter_by_range(field, terms, among, in_term, |items| {
+            numbers(items).any(|number| interval.contains(number))
+        })
     }
 
-    /// The rows that have one of `terms` that passes `in_term`. If `among` is small relative to `terms`, its rows' column values are tested with
-    /// `in_items` instead.
-    fn with_value(
+    /// Evaluates a numeric or geo filter on `among`. Unions the postings of the term ordinals `terms` that pass
+    /// `in_term`. If `among` is small, tests each row's column values with `in_items` instead.
+    fn filter_by_range(
         &self,
         field: usize,
         terms: Range<u32>,
@@ -244,8 +260,8 @@ impl Sieve<'_> {
         in_term: impl Fn(&[u8]) -> bool,
         in_items: impl Fn(&[u8]) -> bool,
     ) -> Result<RoaringBitmap, Error> {
-        if among.len() <= FEW_ROWS + 2 * terms.len() as u64 {
-            return self.with_items(field, among, 30, in_items);
+        if among.len() <= COLUMN_SCAN_ROWS + 2 * terms.len() as u64 {
+            return self.filter_by_column(field, among, 30, in_items);
         }
         self.pages.spend(30 * terms.len())?;
         let (mut texts, mut entries) =
@@ -253,14 +269,14 @@ impl Sieve<'_> {
         let mut rows = RoaringBitmap::new();
         for term in terms {
             if in_term(texts.get(term)?) {
-                add_rows(&mut entries, term, &mut rows)?;
+                add_term_rows(&mut entries, term, &mut rows)?;
             }
         }
         Ok(rows & among)
     }
 
     /// The rows of `among` in which the field is present, and whose column values pass `test`.
-    fn with_items(
+    fn filter_by_column(
         &self,
         field: usize,
         among: &RoaringBitmap,
@@ -268,13 +284,13 @@ impl Sieve<'_> {
         test: impl Fn(&[u8]) -> bool,
     ) -> Result<RoaringBitmap, Error> {
         self.pages.spend(work * among.len() as usize)?;
-        let mut items = self.segment.column(item_table(field), self.pages)?;
-        select(among, |row| Ok(items.get(row)?.get(1..).is_some_and(&test)))
+        let mut items = self.segment.column(value_table(field), self.pages)?;
+        filter_rows(among, |row| Ok(items.get(row)?.get(1..).is_some_and(&test)))
     }
 }
 
-/// The rows that pass a test, which gets them in order.
-pub(super) fn select(
+/// The rows for which `test` returns true. It is called in ascending row order.
+pub(super) fn filter_rows(
     rows: &RoaringBitmap,
     mut test: impl FnMut(u32) -> Result<bool, Error>,
 ) -> Result<RoaringBitmap, Error> {

@@ -9,7 +9,7 @@ use crate::documents::fields::Fields;
 use crate::documents::{Document, Documents};
 use crate::error::Error;
 use crate::execute::matcher::{Detail, Distances, Hit, Matcher};
-use crate::execute::score::{self, Evidence, Scoring, Totals};
+use crate::execute::score::{self, CorpusTotals, Scoring, ScoringInputs};
 use crate::index::IndexDefinition;
 use crate::index::field_values::{Admission, FieldValues, fields_to_read};
 use crate::query::{Condition, Query};
@@ -18,20 +18,21 @@ use crate::segment::Segment;
 use crate::segment::format::Norms;
 
 /// A match that is not yet scored: its scoring inputs and vector distances.
-pub(super) struct Found {
-    pub(super) evidence: Evidence,
+pub(super) struct UnscoredMatch {
+    pub(super) scoring_inputs: ScoringInputs,
     pub(super) distances: Distances,
 }
 
-impl Found {
+impl UnscoredMatch {
     /// A placeholder for a match whose score and terms are not needed.
-    pub(super) fn unexplained() -> Found {
-        let evidence = Evidence { hit: Hit::Unscored, prior: 0.0, length: 0, frequency_max: 0, spread: 1 };
-        Found { evidence, distances: Distances::new() }
+    pub(super) fn placeholder() -> UnscoredMatch {
+        let scoring_inputs =
+            ScoringInputs { hit: Hit::Unscored, static_score: 0.0, length: 0, frequency_max: 0, proximity_penalty: 1 };
+        UnscoredMatch { scoring_inputs, distances: Distances::new() }
     }
 
     pub(super) fn bytes_len(&self) -> usize {
-        self.evidence.hit.bytes_len() + size_of_val(&self.distances[..])
+        self.scoring_inputs.hit.bytes_len() + size_of_val(&self.distances[..])
     }
 }
 
@@ -41,8 +42,8 @@ pub(super) struct DocumentMatcher<'a> {
     pub(super) documents: &'a dyn Documents,
     pub(super) detail: Detail,
     pub(super) matcher: Matcher<'a>,
-    pub(super) totals: Totals,
-    /// The result of [`tested_fields`], computed on first use.
+    pub(super) totals: CorpusTotals,
+    /// The result of [`fields_for_matching`], computed on first use.
     fields: Option<Fields>,
 }
 
@@ -56,11 +57,15 @@ impl<'a> DocumentMatcher<'a> {
         scope: &'a dyn Budget,
     ) -> Result<DocumentMatcher<'a>, Error> {
         let matcher = Matcher::new(index, query, detail, scope)?;
-        Ok(DocumentMatcher { index, query, documents, detail, matcher, totals: Totals::default(), fields: None })
+        Ok(DocumentMatcher { index, query, documents, detail, matcher, totals: CorpusTotals::default(), fields: None })
     }
 
     /// Finds the query's terms in a segment, and adds the segment to the scoring statistics.
-    pub(super) fn count_segment(&mut self, segment: &Segment, scope: &dyn Budget) -> Result<Vec<StoredTerm>, Error> {
+    pub(super) fn add_segment_statistics(
+        &mut self,
+        segment: &Segment,
+        scope: &dyn Budget,
+    ) -> Result<Vec<StoredTerm>, Error> {
         let found = find_terms(segment, self.query, &mut self.matcher.terms, self.documents, scope)?;
         if self.detail > Detail::Verdict {
             let listed = segment.listed(self.documents)?;
@@ -76,21 +81,22 @@ impl<'a> DocumentMatcher<'a> {
     /// Replaces the local scoring statistics with those of the whole index, and returns the partial results of remote ranges. All local documents
     /// must have been counted.
     pub(super) fn exchange(&mut self) -> Result<PartialResult, Error> {
-        let Totals { documents, length } = self.totals;
+        let CorpusTotals { documents, length } = self.totals;
         let own = || match self.detail {
             Detail::Verdict => Counts::default(),
             _ => Counts { documents, length, terms: self.matcher.terms.counts() },
         };
         let Some(partial_result) = self.documents.exchange(&own)? else { return Ok(PartialResult::default()) };
         if self.detail > Detail::Verdict {
-            self.totals = Totals { documents: partial_result.counts.documents, length: partial_result.counts.length };
-            partial_result.counts.terms.iter().try_for_each(|count| self.matcher.terms.set_count(count))?;
+            self.totals =
+                CorpusTotals { documents: partial_result.counts.documents, length: partial_result.counts.length };
+            partial_result.counts.terms.iter().try_for_each(|count| self.matcher.terms.set_doc_frequency(count))?;
         }
         Ok(partial_result)
     }
 
-    /// Whether the test of a document analyses its TEXT fields.
-    pub(super) fn reads_texts(&self) -> bool {
+    /// Whether matching or scoring a document requires tokenizing its TEXT fields.
+    pub(super) fn needs_tokenizing(&self) -> bool {
         self.index.schema.text_fields(|_, _| true) != 0
             && (self.detail > Detail::Verdict || self.query.probes.iter().any(|probe| probe.tag_field.is_none()))
     }
@@ -100,14 +106,14 @@ impl<'a> DocumentMatcher<'a> {
     }
 
     /// Matches a document against the query. If `is_new`, also adds it to the scoring statistics.
-    pub(super) fn test(&mut self, document: Document<'_>, is_new: bool) -> Result<Option<Found>, Error> {
+    pub(super) fn test(&mut self, document: Document<'_>, is_new: bool) -> Result<Option<UnscoredMatch>, Error> {
         let scope = Scope::new(self.documents);
         let Admission::Indexed(field_values) = FieldValues::of(self.index, document, &scope)? else { return Ok(None) };
         let length = self.matcher.read(&field_values)?;
         if is_new {
             self.totals.documents += 1;
             self.totals.length = self.totals.length.saturating_add(length.into());
-            self.matcher.terms.count_document();
+            self.matcher.terms.add_to_doc_frequencies();
         }
         if self.query.options.in_keys.as_ref().is_some_and(|keys| !keys.contains(document.key)) {
             return Ok(None);
@@ -115,14 +121,15 @@ impl<'a> DocumentMatcher<'a> {
         let norms = Norms { length, frequency_max: self.matcher.terms.frequency_max(), score: field_values.score };
         self.matcher
             .test(&field_values, &scope)?
-            .map(|matched| self.found(matched, norms, field_values.payload))
+            .map(|matched| self.unscored_match(matched, norms, field_values.payload))
             .transpose()
     }
 
     /// Loads and matches an indexed document that the scoring statistics already include.
-    pub(super) fn test_key(&mut self, key: &[u8]) -> Result<Option<Found>, Error> {
+    pub(super) fn match_key(&mut self, key: &[u8]) -> Result<Option<UnscoredMatch>, Error> {
         let (documents, mut found) = (self.documents, None);
-        let fields = self.fields.take().unwrap_or_else(|| tested_fields(self.index, self.query, self.reads_texts()));
+        let fields =
+            self.fields.take().unwrap_or_else(|| fields_for_matching(self.index, self.query, self.needs_tokenizing()));
         documents.load_fields(key, &fields, &mut |document| self.test(document, false).map(|tested| found = tested))?;
         self.fields = Some(fields);
         Ok(found)
@@ -130,21 +137,25 @@ impl<'a> DocumentMatcher<'a> {
 
     /// Collects the scoring inputs for the matcher's current document, which has matched.
     #[inline]
-    pub(super) fn found(
+    pub(super) fn unscored_match(
         &self,
         (hit, distances): (Hit, Distances),
         norms: Norms,
         payload: Option<&[u8]>,
-    ) -> Result<Found, Error> {
+    ) -> Result<UnscoredMatch, Error> {
         let Norms { length, frequency_max, score } = norms;
-        let spread = if self.detail >= Detail::Positions { self.matcher.spread(&hit)? } else { 1 };
-        let prior = score::prior(&self.query.options, score, payload);
-        Ok(Found { evidence: Evidence { hit, prior, length, frequency_max, spread }, distances })
+        let proximity_penalty =
+            if self.detail >= Detail::Positions { self.matcher.proximity_penalty(&hit)? } else { 1 };
+        let static_score = score::static_score(&self.query.options, score, payload);
+        Ok(UnscoredMatch {
+            scoring_inputs: ScoringInputs { hit, static_score, length, frequency_max, proximity_penalty },
+            distances,
+        })
     }
 }
 
 /// The fields that decide whether a document matches, and its score.
-fn tested_fields(index: &IndexDefinition, query: &Query, reads_texts: bool) -> Fields {
+fn fields_for_matching(index: &IndexDefinition, query: &Query, needs_tokenizing: bool) -> Fields {
     let mut named = BTreeSet::from_iter(query.probes.iter().filter_map(|probe| probe.tag_field));
     named.extend(query.nearest.as_ref().map(|nearest| nearest.clause.field));
     query.root.walk(&mut |node| {
@@ -165,6 +176,6 @@ fn tested_fields(index: &IndexDefinition, query: &Query, reads_texts: bool) -> F
     });
 
     fields_to_read(index, |at| {
-        named.contains(&at) || (reads_texts && matches!(index.schema.fields[at].kind, Kind::Text(_)))
+        named.contains(&at) || (needs_tokenizing && matches!(index.schema.fields[at].kind, Kind::Text(_)))
     })
 }

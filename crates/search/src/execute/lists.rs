@@ -1,9 +1,12 @@
 //! The approximate part of KNN and VECTOR_RANGE: the choice of the plan, and the scan of the IVF lists.
 //!
-//! Both plans start with the filter as a bitmap of rows. *Filter first* compares the 8-bit codes of all these rows, and is exact. *Lists first* reads
-//! the lists of the nearest centroids, and tests their closest entries against the bitmap.
+//! Both plans start with the filter as a bitmap of rows. `BruteForce` is an exact brute-force search over the 8-bit
+//! codes of these rows. `IvfScan` probes the IVF lists of the nearest centroids, and checks their closest entries
+//! against the bitmap.
 
-use dstore_vectors::{Candidate, Estimator, Goal, ListId, Outlined, Scan, block_bytes, code_bytes, refinement_bytes};
+use dstore_vectors::{
+    Candidate, CoarseQuantizer, Estimator, Goal, ListId, Scan, block_bytes, code_bytes, refinement_bytes,
+};
 use roaring::RoaringBitmap;
 
 use crate::budget::{Budget, Scope};
@@ -11,24 +14,27 @@ use crate::collector::partial_result::VectorWork;
 use crate::documents::Documents;
 use crate::error::Error;
 use crate::query::{Plan, VectorClause};
-use crate::segment::{Group, Segment};
+use crate::segment::{IvfGroup, Segment};
 
-/// The plan is exact for up to `EXACT_ROWS + EXACT_ROWS_FOR_EACH * max(K, effort)` matches. Lists would save no time there.
-const EXACT_ROWS: u64 = 2_000;
-const EXACT_ROWS_FOR_EACH: u64 = 8;
+/// Brute force is used if the filter matches at most `BRUTE_FORCE_ROWS + BRUTE_FORCE_ROWS_PER_NEIGHBOUR * max(K, EF_RUNTIME)` rows. An
+/// IVF scan would be no faster.
+const BRUTE_FORCE_ROWS: u64 = 2_000;
+const BRUTE_FORCE_ROWS_PER_NEIGHBOUR: u64 = 8;
 /// The number of blocks in a typical IVF list.
-const USUAL_BLOCKS: usize = 7;
-/// If all lists together exceed this size, they miss the processor's cache, and their work counts `MEMORY_SLOWNESS` times.
+const TYPICAL_LIST_BLOCKS: usize = 7;
+/// IVF lists with a larger total size miss the CPU cache, so the cost of scanning them is multiplied by
+/// `CACHE_MISS_FACTOR`.
 const PROCESSOR_CACHE_BYTES: usize = 16 << 20;
-const MEMORY_SLOWNESS: usize = 3;
-/// The extra margin, in standard deviations, within which entries get a 2-bit estimate. A cached refinement costs far less than a document.
+const CACHE_MISS_FACTOR: usize = 3;
+/// Widens the candidate margin by this many standard deviations if 2-bit estimates are available. Extra candidates are
+/// cheap then: a 2-bit estimate rules out most without loading the document.
 const REFINED_DEVIATIONS: f32 = 0.8;
-/// The work for each byte of a refinement, which is read without vector instructions.
+/// The cost per byte of computing a 2-bit distance estimate, which uses no SIMD, in budget units.
 const REFINEMENT_BYTE_WORK: usize = 2;
 
 /// If an IVF scan is the better plan, runs it and returns its candidates. Rows covered by IVF lists are then removed from the bitmaps, which keep
 /// only the rows to compare directly. A candidate's `source` is an index into `segments`. The result's memory is charged to `scope`.
-pub(super) fn take_candidates(
+pub(super) fn take_ivf_candidates(
     segments: &mut [(&Segment, &mut RoaringBitmap)],
     (clause, estimator): (&VectorClause, &Estimator),
     goal: Goal,
@@ -45,33 +51,33 @@ pub(super) fn take_candidates(
         Goal::Nearest { count, effort } => count.max(effort) as u64,
         Goal::Within { .. } => 0,
     };
-    let are_few = matches.saturating_sub(EXACT_ROWS) / EXACT_ROWS_FOR_EACH <= wanted;
-    let plan = clause.plan.unwrap_or(if are_few { Plan::FilterFirst } else { Plan::ListsFirst });
-    if plan == Plan::FilterFirst || groups.is_empty() || !estimator.is_useful() {
+    let are_few = matches.saturating_sub(BRUTE_FORCE_ROWS) / BRUTE_FORCE_ROWS_PER_NEIGHBOUR <= wanted;
+    let plan = clause.plan.unwrap_or(if are_few { Plan::BruteForce } else { Plan::IvfScan });
+    if plan == Plan::BruteForce || groups.is_empty() || !estimator.is_useful() {
         return Ok(Vec::new());
     }
-    let mut strays = vec![None; segments.len()];
+    let mut unquantized_rows = vec![None; segments.len()];
     for (at, group) in &groups {
-        let found = group.strays()? & &*segments[*at].1;
+        let found = group.unquantized_rows()? & &*segments[*at].1;
         *segments[*at].1 -= &found;
-        *strays[*at].get_or_insert_with(RoaringBitmap::new) |= found;
+        *unquantized_rows[*at].get_or_insert_with(RoaringBitmap::new) |= found;
     }
     let mut candidates = scan(&groups, segments, clause, goal, documents)?;
     scope.hold(size_of_val(&candidates[..]))?;
     for candidate in &mut candidates {
         candidate.source = groups[candidate.source as usize].0 as u32;
     }
-    for ((_, rows), strays) in segments.iter_mut().zip(strays) {
-        if let Some(strays) = strays {
-            **rows = strays;
+    for ((_, rows), unquantized_rows) in segments.iter_mut().zip(unquantized_rows) {
+        if let Some(unquantized_rows) = unquantized_rows {
+            **rows = unquantized_rows;
         }
     }
     Ok(candidates)
 }
 
-/// Runs a single scan over the IVF lists of all groups. Each group is paired with its index into `segments`.
+/// Runs one scan over several IVF indexes (`groups`). Each is paired with the position of its segment in `segments`.
 fn scan(
-    groups: &[(usize, Group<'_>)],
+    groups: &[(usize, IvfGroup<'_>)],
     segments: &[(&Segment, &mut RoaringBitmap)],
     clause: &VectorClause,
     mut goal: Goal,
@@ -82,14 +88,16 @@ fn scan(
     let lists: usize = sizes.clone().sum();
     let mut blocks = 0;
     if let Goal::Nearest { count, effort } = &mut goal {
-        // Segments overlap in vector space, so their clusters are wider than those of one merged segment. More effort makes up for that.
+        // Segments overlap in vector space, so their clusters are wider than those of one merged segment. Probing more
+        // lists restores the recall.
         let overlap = lists as f64 / sizes.fold(1, usize::max) as f64;
         *effort = (*effort as f64 * overlap.sqrt().sqrt()).round() as usize;
-        blocks = effort.saturating_mul(3 * lists.isqrt()).saturating_add(*count).min(USUAL_BLOCKS * lists);
+        blocks = effort.saturating_mul(3 * lists.isqrt()).saturating_add(*count).min(TYPICAL_LIST_BLOCKS * lists);
     }
     // The expected work is charged in advance, so that a long search moves to another thread before it has blocked the event loop.
     let block_bytes = block_bytes(numbers.len());
-    let slowness = if lists * USUAL_BLOCKS * block_bytes > PROCESSOR_CACHE_BYTES { MEMORY_SLOWNESS } else { 1 };
+    let slowness =
+        if lists * TYPICAL_LIST_BLOCKS * block_bytes > PROCESSOR_CACHE_BYTES { CACHE_MISS_FACTOR } else { 1 };
     let mut prepaid = slowness * Scan::work(blocks * block_bytes);
     documents.spend(prepaid + slowness * Scan::work(lists * code_bytes(numbers.len()) / 3) + 10 * numbers.len())?;
     let (mut scan, scope, mut held_bytes) =
@@ -99,17 +107,17 @@ fn scan(
         scan.widen(REFINED_DEVIATIONS);
     }
     let centroids = groups.iter().map(|(_, group)| group.centroids()).collect::<Result<Vec<_>, _>>()?;
-    let mut outlined = Outlined::default();
-    for (centroids, outline) in &centroids {
-        scope.hold(centroids.len() + outline.len())?;
-        outlined.add(&mut scan, centroids, outline);
+    let mut quantizer = CoarseQuantizer::default();
+    for (centroids, centroid_index) in &centroids {
+        scope.hold(centroids.len() + centroid_index.len())?;
+        quantizer.add(&mut scan, centroids, centroid_index);
     }
     let opened = groups.iter().map(|(_, group)| group.open_lists()).collect::<Result<Vec<_>, _>>()?;
     let (mut work, mut following) = (VectorWork::default(), None);
     let read = |list: ListId| opened[list.source as usize].get(list.number).map(|chunk| (list, chunk));
-    while let Some(next) = outlined.next_list(&mut scan) {
+    while let Some(next) = quantizer.next_list(&mut scan) {
         let (_, list) = following.filter(|(id, _)| *id == next).map_or_else(|| read(next), Ok)?;
-        following = scan.following_list().map(read).transpose()?;
+        following = scan.peek_list().map(read).transpose()?;
         let rows = &segments[groups[next.source as usize].0].1;
         scan.read_before(&list, following.as_ref().map_or(&[], |(_, chunk)| chunk), &mut |row| rows.contains(row));
         let (cost, grown) = (slowness * Scan::work(list.len()), scan.bytes_len() - held_bytes);

@@ -1,4 +1,4 @@
-//! The matches of a query among all documents, with their scores.
+//! Query execution: finds and scores the matches in segments, unindexed documents and remote shards.
 //!
 //! ```text
 //!  segment ──> candidates ──> their postings ───────────┐
@@ -8,7 +8,8 @@
 //! Most scores depend on corpus statistics, which are complete only after a pass over the unindexed documents. Until then the matches of
 //! that pass are buffered, without their documents. If the buffer overflows, it is dropped, and a second pass finds them again.
 //!
-//! Remote ranges count their own documents, and return the keys of their best matches. These are matched again here, like unindexed documents.
+//! Remote shards (key ranges) return their corpus statistics and the keys of their best matches. These documents are
+//! loaded and matched again here.
 
 mod candidates;
 mod document_matcher;
@@ -25,10 +26,10 @@ use std::collections::binary_heap::PeekMut;
 
 use bytes::Bytes;
 
-use self::document_matcher::{DocumentMatcher, Found};
+use self::document_matcher::{DocumentMatcher, UnscoredMatch};
 use self::matcher::{Detail, Hit, Terms};
-use self::nearest::Neighbours;
-use self::rows::{RowReader, Selection};
+use self::nearest::KnnCollector;
+use self::rows::{RowMatcher, SegmentCandidates};
 use crate::budget::{Budget, Scope};
 use crate::collector::partial_result::PartialResult;
 use crate::documents::fields::Fields;
@@ -40,8 +41,8 @@ use crate::query::{Query, Scorer};
 use crate::segment::Column;
 use crate::segment::format::{KEYS, SortValue, sort_table};
 
-/// The most memory for matches that wait for their scores: about 15,000 of them.
-const WAITING_BYTES_MAX: usize = 4 << 20;
+/// The memory limit for matches that are buffered until the corpus statistics are complete: about 15,000 matches.
+const BUFFERED_BYTES_MAX: usize = 4 << 20;
 
 /// A document that matches.
 #[derive(Clone, Copy)]
@@ -63,7 +64,7 @@ impl<'a> Match<'a> {
     }
 }
 
-/// A match whose document may have to be loaded again.
+/// A match identified by its key. Its document is loaded only on demand.
 pub(crate) struct MatchedKey<'a> {
     pub(crate) key: &'a [u8],
     pub(crate) score: f64,
@@ -102,20 +103,20 @@ pub(crate) fn for_each_match(
     each: &mut dyn FnMut(Match<'_>) -> Result<(), Error>,
 ) -> Result<(), Error> {
     let wanted = Wanted { scores: with_scores, in_order: true, ..Wanted::default() };
-    let are_covered = fields.are_among(&covered_fields(index));
+    let are_covered = fields.is_subset_of(&covered_fields(index));
     for_each_key(index, query, wanted, documents, &mut |matched| {
         let MatchedKey { key, score, distances, hit, terms, .. } = matched;
-        let show = &mut |document: Document<'_>| each(Match { document, score, distances, hit, terms });
+        let emit = &mut |document: Document<'_>| each(Match { document, score, distances, hit, terms });
         if are_covered {
-            matched.with_document(fields, documents, show)
+            matched.with_document(fields, documents, emit)
         } else {
-            documents.load_fields(key, fields, show)
+            documents.load_fields(key, fields, emit)
         }
     })
     .map(drop)
 }
 
-/// What a caller needs of the matches.
+/// Options that say what to collect for each match, and in which order.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Wanted {
     pub(crate) scores: bool,
@@ -126,7 +127,7 @@ pub(crate) struct Wanted {
     pub(crate) best: Option<usize>,
 }
 
-type Receiver<'r> = dyn FnMut(MatchedKey<'_>) -> Result<(), Error> + 'r;
+type MatchCallback<'r> = dyn FnMut(MatchedKey<'_>) -> Result<(), Error> + 'r;
 
 /// Like [`for_each_match`], but leaves loading the documents to the caller. Returns the number of matches that were not passed to `each`.
 pub(crate) fn for_each_key(
@@ -134,30 +135,30 @@ pub(crate) fn for_each_key(
     query: &Query,
     wanted: Wanted,
     documents: &dyn Documents,
-    each: &mut Receiver<'_>,
+    each: &mut MatchCallback<'_>,
 ) -> Result<u64, Error> {
     let scope = Scope::new(documents);
     let detail = if wanted.scores { score::detail(query) } else { Detail::Verdict };
-    let mut scan = Scan::new(DocumentMatcher::new(index, query, detail, documents, &scope)?, &scope)?;
-    let mut unshown = scan.elsewhere.unlisted;
+    let mut searcher = Searcher::new(DocumentMatcher::new(index, query, detail, documents, &scope)?, &scope)?;
+    let mut skipped = searcher.remote.unlisted;
     if let Some(count) = wanted.best {
-        for selection in &mut scan.selections {
-            unshown = unshown.saturating_add(top::keep_best(selection, count, &mut scan.document_matcher)?);
+        for selection in &mut searcher.selections {
+            skipped = skipped.saturating_add(top::prune_to_top_k(selection, count, &mut searcher.document_matcher)?);
         }
     }
     let mut highest: f64 = 0.0;
     if detail > Detail::Verdict && query.options.scorer == Scorer::Bm25StdNorm {
-        scan.deliver(wanted, &mut |matched| {
+        searcher.emit_matches(wanted, &mut |matched| {
             highest = highest.max(matched.score);
             Ok(())
         })?;
     }
     if highest > 0.0 {
-        scan.deliver(wanted, &mut |matched| each(MatchedKey { score: matched.score / highest, ..matched }))?;
+        searcher.emit_matches(wanted, &mut |matched| each(MatchedKey { score: matched.score / highest, ..matched }))?;
     } else {
-        scan.deliver(wanted, each)?;
+        searcher.emit_matches(wanted, each)?;
     }
-    Ok(unshown)
+    Ok(skipped)
 }
 
 /// A partial result with the sorted keys of all matches. If `with_scores` is set, also exchanges the scoring statistics.
@@ -169,8 +170,8 @@ pub(crate) fn list_matches(
 ) -> Result<PartialResult, Error> {
     let (scope, mut keys) = (Scope::new(documents), Vec::new());
     let detail = if with_scores { score::detail(query) } else { Detail::Verdict };
-    let mut scan = Scan::new(DocumentMatcher::new(index, query, detail, documents, &scope)?, &scope)?;
-    scan.deliver(Wanted::default(), &mut |MatchedKey { key, .. }| {
+    let mut searcher = Searcher::new(DocumentMatcher::new(index, query, detail, documents, &scope)?, &scope)?;
+    searcher.emit_matches(Wanted::default(), &mut |MatchedKey { key, .. }| {
         documents.hold(key.len() + size_of::<Bytes>()).map(|()| keys.push(Bytes::copy_from_slice(key)))
     })?;
     keys.sort();
@@ -180,19 +181,19 @@ pub(crate) fn list_matches(
 /// The number of matches.
 pub(crate) fn count_matches(index: &IndexDefinition, query: &Query, documents: &dyn Documents) -> Result<u64, Error> {
     let (scope, mut count) = (Scope::new(documents), 0);
-    let mut scan = Scan::new(DocumentMatcher::new(index, query, Detail::Verdict, documents, &scope)?, &scope)?;
-    for mut selection in scan.selections.drain(..) {
-        selection.make_exact(&mut scan.document_matcher)?;
+    let mut searcher = Searcher::new(DocumentMatcher::new(index, query, Detail::Verdict, documents, &scope)?, &scope)?;
+    for mut selection in searcher.selections.drain(..) {
+        selection.verify_candidates(&mut searcher.document_matcher)?;
         count += selection.candidates.rows.len();
     }
-    scan.deliver(Wanted::default(), &mut |_| {
+    searcher.emit_matches(Wanted::default(), &mut |_| {
         count += 1;
         Ok(())
     })?;
-    Ok(count.saturating_add(scan.elsewhere.unlisted))
+    Ok(count.saturating_add(searcher.remote.unlisted))
 }
 
-/// The terms of a query, each with the number of documents that have it; and the number of all documents.
+/// Returns the query's terms with their document frequencies, and the total number of documents in the index.
 pub(crate) fn count_terms<'a>(
     index: &'a IndexDefinition,
     query: &'a Query,
@@ -200,9 +201,9 @@ pub(crate) fn count_terms<'a>(
 ) -> Result<(Terms<'a>, u64), Error> {
     let mut document_matcher = DocumentMatcher::new(index, query, Detail::Frequencies, documents, documents)?;
     for segment in documents.segments()? {
-        document_matcher.count_segment(segment, &Scope::new(documents))?;
+        document_matcher.add_segment_statistics(segment, &Scope::new(documents))?;
     }
-    walk(&mut document_matcher, true, |_, _, _| Ok(()))?;
+    for_each_unindexed_match(&mut document_matcher, true, |_, _, _| Ok(()))?;
     document_matcher.exchange()?;
     Ok((document_matcher.matcher.terms, document_matcher.totals.documents))
 }
@@ -231,85 +232,95 @@ pub fn indexed_keys(index: &IndexDefinition, documents: &dyn Documents) -> Resul
 }
 
 /// A match with its key.
-type Kept = (Vec<u8>, Found);
+type BufferedMatch = (Vec<u8>, UnscoredMatch);
 
 /// A search that has its scoring statistics, and is ready to emit matches.
-struct Scan<'a> {
+struct Searcher<'a> {
     document_matcher: DocumentMatcher<'a>,
-    selections: Vec<Selection<'a>>,
-    /// The buffered matches among unindexed documents, or all results of KNN. `None` if `deliver` must visit the unindexed documents itself.
-    kept: Option<Vec<Kept>>,
-    /// The matches in other ranges.
-    elsewhere: PartialResult,
+    selections: Vec<SegmentCandidates<'a>>,
+    /// The buffered matches among unindexed documents, or all results of KNN. `None` if `emit_matches` must visit the unindexed documents itself.
+    kept: Option<Vec<BufferedMatch>>,
+    /// The merged partial results of the remote shards.
+    remote: PartialResult,
 }
 
-impl<'a> Scan<'a> {
+impl<'a> Searcher<'a> {
     /// Selects each segment's candidates, runs KNN if any, and completes the scoring statistics. Memory is charged to `scope`.
-    fn new(mut document_matcher: DocumentMatcher<'a>, scope: &dyn Budget) -> Result<Scan<'a>, Error> {
+    fn new(mut document_matcher: DocumentMatcher<'a>, scope: &dyn Budget) -> Result<Searcher<'a>, Error> {
         let mut selections = Vec::new();
         for segment in
-            if named_keys(&document_matcher).is_some() { &[] } else { document_matcher.documents.segments()? }
+            if direct_lookup_keys(&document_matcher).is_some() { &[] } else { document_matcher.documents.segments()? }
         {
-            selections.extend(Selection::of(segment, &mut document_matcher, scope)?);
+            selections.extend(SegmentCandidates::of(segment, &mut document_matcher, scope)?);
         }
-        let (kept, elsewhere) = match &document_matcher.query.nearest {
+        let (kept, remote) = match &document_matcher.query.nearest {
             Some(nearest) => {
-                let mut neighbours = Neighbours::new(nearest, document_matcher.query.options.prefers_short_keys, scope);
-                neighbours.offer_rows(std::mem::take(&mut selections), &mut document_matcher)?;
-                walk(&mut document_matcher, true, |_, document, found| neighbours.offer(document.key, found))?;
+                let mut neighbours =
+                    KnnCollector::new(nearest, document_matcher.query.options.prefers_short_keys, scope);
+                neighbours.collect_segments(std::mem::take(&mut selections), &mut document_matcher)?;
+                for_each_unindexed_match(&mut document_matcher, true, |_, document, found| {
+                    neighbours.offer(document.key, found)
+                })?;
                 for key in exchange(&mut document_matcher)?.items {
-                    document_matcher.test_key(&key)?.map_or(Ok(()), |found| neighbours.offer(&key, found))?;
+                    document_matcher.match_key(&key)?.map_or(Ok(()), |found| neighbours.offer(&key, found))?;
                 }
                 (Some(neighbours.into_sorted()), PartialResult::default())
             }
             None if document_matcher.detail > Detail::Verdict => {
-                (keep_all(&mut document_matcher, scope)?, exchange(&mut document_matcher)?)
+                (buffer_unindexed_matches(&mut document_matcher, scope)?, exchange(&mut document_matcher)?)
             }
             None => (None, exchange(&mut document_matcher)?),
         };
-        Ok(Scan { document_matcher, selections, kept, elsewhere })
+        Ok(Searcher { document_matcher, selections, kept, remote })
     }
 
-    fn deliver(&mut self, wanted: Wanted, each: &mut Receiver<'_>) -> Result<(), Error> {
-        let Scan { document_matcher, selections, kept, elsewhere } = self;
+    fn emit_matches(&mut self, wanted: Wanted, each: &mut MatchCallback<'_>) -> Result<(), Error> {
+        let Searcher { document_matcher, selections, kept, remote } = self;
         let mut delivery =
-            Delivery { wanted, each, listed: &elsewhere.items, streams: Vec::new(), ahead: BinaryHeap::new() };
+            MatchEmitter { wanted, each, listed: &remote.items, streams: Vec::new(), heap: BinaryHeap::new() };
         if !wanted.in_order {
-            // Charged in advance, so that a search too costly for the event loop stops before it has spent its time there.
+            // The work is charged in advance, so that a search too costly for the event loop is stopped before it
+            // blocks that loop.
             document_matcher
                 .documents
                 .spend(selections.iter().map(|it| 40 * it.candidates.rows.len() as usize).sum())?;
         }
         selections.iter().try_for_each(|selection| delivery.add(selection, document_matcher))?;
         match kept {
-            Some(kept) => kept.iter().try_for_each(|(key, found)| delivery.show(key, None, found, document_matcher))?,
-            None => walk(document_matcher, false, |document_matcher, document, found| {
-                delivery.show(document.key, Some(document), &found, document_matcher)
+            Some(kept) => kept.iter().try_for_each(|(key, found)| delivery.emit(key, None, found, document_matcher))?,
+            None => for_each_unindexed_match(document_matcher, false, |document_matcher, document, found| {
+                delivery.emit(document.key, Some(document), &found, document_matcher)
             })?,
         }
-        delivery.show_listed_before(None, document_matcher)?;
-        delivery.show_rows_before(None, document_matcher)
+        delivery.emit_remote_before(None, document_matcher)?;
+        delivery.emit_rows_before(None, document_matcher)
     }
 }
 
-/// The keys of INKEYS, unless scoring needs statistics over all documents.
-fn named_keys<'a>(document_matcher: &DocumentMatcher<'a>) -> Option<&'a std::collections::BTreeSet<Bytes>> {
+/// The keys of the INKEYS option, if loading only these can answer the query. `None` if scoring needs statistics over
+/// all documents.
+fn direct_lookup_keys<'a>(document_matcher: &DocumentMatcher<'a>) -> Option<&'a std::collections::BTreeSet<Bytes>> {
     document_matcher.query.options.in_keys.as_ref().filter(|_| document_matcher.detail == Detail::Verdict)
 }
 
-/// Calls [`DocumentMatcher::exchange`], unless only the keys of INKEYS matter: these are loaded directly, in whichever range they are.
+/// Fetches the remote shards' results with [`DocumentMatcher::exchange`]. Skips that if the keys of INKEYS are loaded
+/// directly instead.
 fn exchange(document_matcher: &mut DocumentMatcher<'_>) -> Result<PartialResult, Error> {
-    if named_keys(document_matcher).is_some() { Ok(PartialResult::default()) } else { document_matcher.exchange() }
+    if direct_lookup_keys(document_matcher).is_some() {
+        Ok(PartialResult::default())
+    } else {
+        document_matcher.exchange()
+    }
 }
 
-/// Calls `each` for every match among the unindexed documents, or among `named_keys` if set. If `is_first`, also adds every visited document to the
+/// Calls `each` for every match among the unindexed documents, or among `direct_lookup_keys` if set. If `is_first`, also adds every visited document to the
 /// scoring statistics.
-fn walk<'a>(
+fn for_each_unindexed_match<'a>(
     document_matcher: &mut DocumentMatcher<'a>,
     is_first: bool,
-    mut each: impl FnMut(&mut DocumentMatcher<'a>, Document<'_>, Found) -> Result<(), Error>,
+    mut each: impl FnMut(&mut DocumentMatcher<'a>, Document<'_>, UnscoredMatch) -> Result<(), Error>,
 ) -> Result<(), Error> {
-    let (documents, named) = (document_matcher.documents, named_keys(document_matcher));
+    let (documents, named) = (document_matcher.documents, direct_lookup_keys(document_matcher));
     let mut visit = |document: Document<'_>| {
         document_matcher.test(document, is_first)?.map_or(Ok(()), |found| each(document_matcher, document, found))
     };
@@ -319,13 +330,16 @@ fn walk<'a>(
     }
 }
 
-/// Runs the first pass over the unindexed documents, and buffers its matches. `None` if they exceed `WAITING_BYTES_MAX`.
-fn keep_all(document_matcher: &mut DocumentMatcher<'_>, budget: &dyn Budget) -> Result<Option<Vec<Kept>>, Error> {
+/// Runs the first pass over the unindexed documents, and buffers its matches. `None` if they exceed `BUFFERED_BYTES_MAX`.
+fn buffer_unindexed_matches(
+    document_matcher: &mut DocumentMatcher<'_>,
+    budget: &dyn Budget,
+) -> Result<Option<Vec<BufferedMatch>>, Error> {
     let (mut kept, mut held_bytes) = (Some(Vec::new()), 0);
-    walk(document_matcher, true, |_, document, found| {
+    for_each_unindexed_match(document_matcher, true, |_, document, found| {
         let Some(matches) = &mut kept else { return Ok(()) };
-        let bytes = 2 * size_of::<Kept>() + document.key.len() + found.bytes_len();
-        if held_bytes + bytes > WAITING_BYTES_MAX {
+        let bytes = 2 * size_of::<BufferedMatch>() + document.key.len() + found.bytes_len();
+        if held_bytes + bytes > BUFFERED_BYTES_MAX {
             kept = None;
             budget.release(held_bytes);
         } else {
@@ -339,32 +353,36 @@ fn keep_all(document_matcher: &mut DocumentMatcher<'_>, budget: &dyn Budget) -> 
 }
 
 /// Emits matches to the callback. If key order is required, it merges the rows of all segments with the unindexed and remote documents.
-struct Delivery<'a, 'r> {
+struct MatchEmitter<'a, 'r> {
     wanted: Wanted,
-    each: &'a mut Receiver<'r>,
+    each: &'a mut MatchCallback<'r>,
     /// The keys from remote ranges that are still to be emitted.
     listed: &'a [Bytes],
-    /// For each segment: its reader, its key column, and its candidates after the one in `ahead`.
-    streams: Vec<(RowReader<'a>, Column<'a>, roaring::bitmap::Iter<'a>)>,
-    /// The next key and row of each stream.
-    ahead: BinaryHeap<Reverse<(Vec<u8>, u32, usize)>>,
+    /// For each segment: its reader, its key column, and its candidates after the one in `heap`.
+    streams: Vec<(RowMatcher<'a>, Column<'a>, roaring::bitmap::Iter<'a>)>,
+    /// A min-heap for the k-way merge by key: `(key, row, index in streams)` of each segment's next candidate.
+    heap: BinaryHeap<Reverse<(Vec<u8>, u32, usize)>>,
 }
 
-impl<'a> Delivery<'a, '_> {
-    fn add(&mut self, selection: &'a Selection<'a>, document_matcher: &mut DocumentMatcher<'_>) -> Result<(), Error> {
+impl<'a> MatchEmitter<'a, '_> {
+    fn add(
+        &mut self,
+        selection: &'a SegmentCandidates<'a>,
+        document_matcher: &mut DocumentMatcher<'_>,
+    ) -> Result<(), Error> {
         let Wanted { scores, in_order, sort_field, .. } = self.wanted;
         let column = |table| selection.segment.column(table, selection.documents);
         let (mut keys, mut sort_values) = (column(KEYS)?, sort_field.map(sort_table).map(column).transpose()?);
         let (mut reader, mut rows) =
-            (RowReader::new(selection, scores || in_order, document_matcher)?, selection.candidates.rows.iter());
+            (RowMatcher::new(selection, scores || in_order, document_matcher)?, selection.candidates.rows.iter());
         if in_order && let Some(row) = rows.next() {
-            self.ahead.push(Reverse((keys.get(row)?.to_vec(), row, self.streams.len())));
+            self.heap.push(Reverse((keys.get(row)?.to_vec(), row, self.streams.len())));
             self.streams.push((reader, keys, rows));
             return Ok(());
         }
         for row in rows {
             let Some(found) = reader.test(row, document_matcher)? else { continue };
-            let mut matched = matched(keys.get(row)?, &found, scores, document_matcher);
+            let mut matched = matched_key(keys.get(row)?, &found, scores, document_matcher);
             if let Some(values) = &mut sort_values {
                 matched.sort_value = SortValue::decode(values.get(row)?);
             }
@@ -373,18 +391,18 @@ impl<'a> Delivery<'a, '_> {
         Ok(())
     }
 
-    fn show(
+    fn emit(
         &mut self,
         key: &[u8],
         document: Option<Document<'_>>,
-        found: &Found,
+        found: &UnscoredMatch,
         document_matcher: &mut DocumentMatcher<'_>,
     ) -> Result<(), Error> {
-        self.show_listed_before(Some(key), document_matcher)?;
-        self.show_next(key, document, found, document_matcher)
+        self.emit_remote_before(Some(key), document_matcher)?;
+        self.emit_next(key, document, found, document_matcher)
     }
 
-    fn show_listed_before(
+    fn emit_remote_before(
         &mut self,
         end: Option<&[u8]>,
         document_matcher: &mut DocumentMatcher<'_>,
@@ -396,35 +414,34 @@ impl<'a> Delivery<'a, '_> {
             documents.load(key, &mut |document| {
                 document_matcher
                     .test(document, false)?
-                    .map_or(Ok(()), |found| self.show_next(key, Some(document), &found, document_matcher))
+                    .map_or(Ok(()), |found| self.emit_next(key, Some(document), &found, document_matcher))
             })?;
         }
         Ok(())
     }
 
-    fn show_next(
+    fn emit_next(
         &mut self,
         key: &[u8],
         document: Option<Document<'_>>,
-        found: &Found,
+        found: &UnscoredMatch,
         document_matcher: &mut DocumentMatcher<'_>,
     ) -> Result<(), Error> {
-        self.show_rows_before(Some(key), document_matcher)?;
+        self.emit_rows_before(Some(key), document_matcher)?;
         document_matcher.documents.spend(30 + found.bytes_len())?;
-        (self.each)(MatchedKey { document, ..matched(key, found, self.wanted.scores, document_matcher) })
+        (self.each)(MatchedKey { document, ..matched_key(key, found, self.wanted.scores, document_matcher) })
     }
 
-    fn show_rows_before(
+    fn emit_rows_before(
         &mut self,
         end: Option<&[u8]>,
         document_matcher: &mut DocumentMatcher<'_>,
     ) -> Result<(), Error> {
-        while let Some(mut lowest) = self.ahead.peek_mut().filter(|lowest| end.is_none_or(|end| lowest.0.0[..] < *end))
-        {
+        while let Some(mut lowest) = self.heap.peek_mut().filter(|lowest| end.is_none_or(|end| lowest.0.0[..] < *end)) {
             let Reverse((key, row, at)) = &mut *lowest;
             let (reader, keys, rows) = &mut self.streams[*at];
             if let Some(found) = reader.test(*row, document_matcher)? {
-                (self.each)(matched(key, &found, self.wanted.scores, document_matcher))?;
+                (self.each)(matched_key(key, &found, self.wanted.scores, document_matcher))?;
             }
             match rows.next() {
                 Some(next) => {
@@ -439,13 +456,21 @@ impl<'a> Delivery<'a, '_> {
 }
 
 #[inline]
-fn matched<'a>(
+fn matched_key<'a>(
     key: &'a [u8],
-    found: &'a Found,
+    found: &'a UnscoredMatch,
     with_score: bool,
     document_matcher: &'a DocumentMatcher<'a>,
 ) -> MatchedKey<'a> {
-    let (Found { evidence, distances }, terms) = (found, &document_matcher.matcher.terms);
-    let score = if with_score { document_matcher.scoring().score(evidence) } else { 0.0 };
-    MatchedKey { key, score, distances, sort_value: SortValue::Unknown, document: None, hit: &evidence.hit, terms }
+    let (UnscoredMatch { scoring_inputs, distances }, terms) = (found, &document_matcher.matcher.terms);
+    let score = if with_score { document_matcher.scoring().score(scoring_inputs) } else { 0.0 };
+    MatchedKey {
+        key,
+        score,
+        distances,
+        sort_value: SortValue::Unknown,
+        document: None,
+        hit: &scoring_inputs.hit,
+        terms,
+    }
 }

@@ -3,33 +3,33 @@
 
 use dstore_vectors::{Bounds, Estimator, Goal};
 
-use super::document_matcher::{DocumentMatcher, Found};
-use super::lists::take_candidates;
-use super::rows::Selection;
+use super::document_matcher::{DocumentMatcher, UnscoredMatch};
+use super::lists::take_ivf_candidates;
+use super::rows::SegmentCandidates;
 use crate::budget::{Budget, Scope};
 use crate::collector::partial_result::{VectorSearch, VectorWork};
 use crate::collector::top_k::{TopK, rank_of};
 use crate::error::Error;
-use crate::query::{Condition, Nearest};
+use crate::query::{Condition, KnnClause};
 use crate::schema::Source;
-use crate::segment::format::{KEYS, item_table};
+use crate::segment::format::{KEYS, value_table};
 
 /// The nearest matches so far.
-pub(super) struct Neighbours<'a> {
-    nearest: &'a Nearest,
+pub(super) struct KnnCollector<'a> {
+    nearest: &'a KnnClause,
     prefers_short_keys: bool,
     /// The top-k, ordered by distance, then by key length if `prefers_short_keys`, then by key.
-    best: TopK<(u64, (usize, Vec<u8>)), Found>,
+    best: TopK<(u64, (usize, Vec<u8>)), UnscoredMatch>,
     /// Accounts for the memory of `best`.
     budget: &'a dyn Budget,
 }
 
-impl<'a> Neighbours<'a> {
-    pub(super) fn new(nearest: &'a Nearest, prefers_short_keys: bool, budget: &'a dyn Budget) -> Neighbours<'a> {
-        Neighbours { nearest, prefers_short_keys, best: TopK::new(nearest.count), budget }
+impl<'a> KnnCollector<'a> {
+    pub(super) fn new(nearest: &'a KnnClause, prefers_short_keys: bool, budget: &'a dyn Budget) -> KnnCollector<'a> {
+        KnnCollector { nearest, prefers_short_keys, best: TopK::new(nearest.count), budget }
     }
 
-    pub(super) fn offer(&mut self, key: &[u8], found: Found) -> Result<(), Error> {
+    pub(super) fn offer(&mut self, key: &[u8], found: UnscoredMatch) -> Result<(), Error> {
         let distance = self.nearest.clause.yields.and_then(|name| found.distances[name]).map_or(0, rank_of);
         let bytes = key.len() + found.bytes_len();
         let length = if self.prefers_short_keys { key.len() } else { 0 };
@@ -37,22 +37,22 @@ impl<'a> Neighbours<'a> {
     }
 
     /// Finds the nearest matches in the segments, and adds them to the top-k.
-    pub(super) fn offer_rows<'s>(
+    pub(super) fn collect_segments<'s>(
         &mut self,
-        mut selections: Vec<Selection<'s>>,
+        mut selections: Vec<SegmentCandidates<'s>>,
         document_matcher: &mut DocumentMatcher<'s>,
     ) -> Result<(), Error> {
         if self.nearest.count == 0 {
             return Ok(());
         }
-        selections.iter_mut().try_for_each(|selection| selection.make_exact(document_matcher))?;
+        selections.iter_mut().try_for_each(|selection| selection.verify_candidates(document_matcher))?;
         let (scope, documents) = (Scope::new(self.budget), document_matcher.documents);
         let (clause, estimator) = (&self.nearest.clause, self.nearest.clause.origin.estimator());
-        // Checking the 8-bit code first pays only if testing a document means parsing JSON or text. One hash field costs no more to load than a code,
-        // and leaves the segment cache to the IVF lists.
-        let tries_codes = document_matcher.index.source() == Source::Json || document_matcher.reads_texts();
-        for Hopeful { low, at, row, is_from_list } in
-            find_hopefuls((self.nearest, &estimator), &mut selections, document_matcher, &scope)?
+        // Pruning by the 8-bit code before loading a document pays off only if the document needs JSON parsing or
+        // tokenizing. A hash field is as cheap to load as a code, and does not evict IVF lists from the segment cache.
+        let tries_codes = document_matcher.index.source() == Source::Json || document_matcher.needs_tokenizing();
+        for KnnCandidate { low, at, row, is_from_list } in
+            find_knn_candidates((self.nearest, &estimator), &mut selections, document_matcher, &scope)?
         {
             let column = |table| selections[at].segment.column(table, documents);
             if let Some(&(bar, _)) = self.best.bar() {
@@ -61,29 +61,29 @@ impl<'a> Neighbours<'a> {
                 }
                 let is_beyond =
                     |items: &[u8]| bounds_of(items, &estimator).is_none_or(|bounds| bar < rank_of(bounds.low));
-                if is_from_list && tries_codes && is_beyond(column(item_table(clause.field))?.get(row)?) {
+                if is_from_list && tries_codes && is_beyond(column(value_table(clause.field))?.get(row)?) {
                     continue;
                 }
             }
             let mut keys = column(KEYS)?;
             let key = keys.get(row)?;
-            document_matcher.test_key(key)?.map_or(Ok(()), |found| self.offer(key, found))?;
+            document_matcher.match_key(key)?.map_or(Ok(()), |found| self.offer(key, found))?;
         }
         Ok(())
     }
 
     /// The neighbours with their keys, nearest first.
-    pub(super) fn into_sorted(self) -> Vec<(Vec<u8>, Found)> {
+    pub(super) fn into_sorted(self) -> Vec<(Vec<u8>, UnscoredMatch)> {
         self.best.into_sorted().map(|((_, (_, key)), found)| (key, found)).collect()
     }
 }
 
-/// A row that may be among the nearest.
+/// A KNN candidate whose exact distance has not been computed yet.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct Hopeful {
+struct KnnCandidate {
     /// The lower bound on the row's distance, as a sortable integer (`rank_of`).
     low: u64,
-    /// The index of the row's segment in the selections.
+    /// The row's segment, as an index into the search's list of `SegmentCandidates`.
     at: usize,
     row: u32,
     is_from_list: bool,
@@ -94,18 +94,18 @@ fn bounds_of(items: &[u8], estimator: &Estimator) -> Option<Bounds> {
 }
 
 /// The rows that neither IVF lists nor 8-bit codes rule out, by ascending lower bound. Their memory is charged to `scope`.
-fn find_hopefuls(
-    (nearest, estimator): (&Nearest, &Estimator),
-    selections: &mut [Selection<'_>],
+fn find_knn_candidates(
+    (nearest, estimator): (&KnnClause, &Estimator),
+    selections: &mut [SegmentCandidates<'_>],
     document_matcher: &DocumentMatcher<'_>,
     scope: &dyn Budget,
-) -> Result<Vec<Hopeful>, Error> {
-    let (&Nearest { count, ref clause }, documents) = (nearest, document_matcher.documents);
+) -> Result<Vec<KnnCandidate>, Error> {
+    let (&KnnClause { count, ref clause }, documents) = (nearest, document_matcher.documents);
     let goal = Goal::Nearest { count, effort: clause.effort };
     let mut segments = Vec::from_iter(selections.iter_mut().map(|it| (it.segment, &mut it.candidates.rows)));
-    let listed = take_candidates(&mut segments, (clause, estimator), goal, documents, scope)?;
-    scope.hold(2 * size_of::<Hopeful>() * listed.len())?;
-    let mut hopefuls = Vec::from_iter(listed.iter().map(|it| Hopeful {
+    let listed = take_ivf_candidates(&mut segments, (clause, estimator), goal, documents, scope)?;
+    scope.hold(2 * size_of::<KnnCandidate>() * listed.len())?;
+    let mut knn_candidates = Vec::from_iter(listed.iter().map(|it| KnnCandidate {
         low: rank_of(it.low.into()),
         at: it.source as usize,
         row: it.id,
@@ -115,14 +115,14 @@ fn find_hopefuls(
     let (compared, mut highs): (u64, _) = (segments.iter().map(|(_, rows)| rows.len()).sum(), TopK::new(count));
     scope.spend(estimator.work() * compared as usize)?;
     for (at, (segment, rows)) in segments.iter().enumerate() {
-        let mut items = segment.column(item_table(clause.field), documents)?;
+        let mut items = segment.column(value_table(clause.field), documents)?;
         for row in &**rows {
             let Some(bounds) = bounds_of(items.get(row)?, estimator) else { continue };
             let low = rank_of(bounds.low);
             if highs.bar().is_none_or(|high| low <= *high) {
                 highs.offer(rank_of(bounds.high), (), 0, scope)?;
-                scope.hold(2 * size_of::<Hopeful>())?;
-                hopefuls.push(Hopeful { low, at, row, is_from_list: false });
+                scope.hold(2 * size_of::<KnnCandidate>())?;
+                knn_candidates.push(KnnCandidate { low, at, row, is_from_list: false });
             }
         }
     }
@@ -131,6 +131,6 @@ fn find_hopefuls(
         if is_filtered { VectorSearch::FilteredKnn } else { VectorSearch::Knn },
         compared + listed.len() as u64,
     ));
-    hopefuls.sort_unstable();
-    Ok(hopefuls)
+    knn_candidates.sort_unstable();
+    Ok(knn_candidates)
 }

@@ -1,21 +1,22 @@
 //! Top-k pruning for BM25STD: finds the best rows of a segment without running the matcher on all its matches.
 //!
-//! A row's score is at most the sum of its terms' contributions, whether or not their subqueries match. These upper bounds (*ceilings*) take one pass
-//! over each term's postings. Only a row whose bound reaches the top-k threshold is scored exactly.
+//! A row's score is at most the sum of its terms' contributions, whether or not their subqueries match. Computing these
+//! upper bounds takes one pass over each term's postings. Only a row whose bound reaches the top-k threshold is scored
+//! exactly.
 
-use super::candidates::POSTING_WORK;
+use super::candidates::POSTING_COST;
 use super::document_matcher::DocumentMatcher;
-use super::rows::{RowReader, Selection};
+use super::rows::{RowMatcher, SegmentCandidates};
 use crate::budget::{Budget, Scope};
 use crate::collector::top_k::{TopK, rank_of};
 use crate::error::Error;
 use crate::execute::score::bm25;
 use crate::query::{Condition, Node, Scorer};
-use crate::segment::format::{Details, KEYS, NORMS, Norms, POSTINGS};
+use crate::segment::format::{KEYS, NORMS, Norms, POSTINGS, PostingPayload};
 use crate::segment::postings::Cursor;
 
 /// A safety factor for upper bounds. A bound is summed in a different order than the score, so rounding may leave it slightly too low.
-const ROUNDING: f64 = 1.0 + 1e-9;
+const ROUNDING_MARGIN: f64 = 1.0 + 1e-9;
 
 /// The effective weights of a query's leaves: each multiplied by the weights of its ancestors.
 #[derive(Default)]
@@ -41,16 +42,16 @@ impl Weights {
 }
 
 /// Accumulates the upper bound on one row's score.
-struct Ceiling {
+struct ScoreBound {
     row: u32,
-    prior: f32,
-    damping: f64,
+    static_score: f32,
+    length_norm: f64,
     sum: f64,
 }
 
 /// Removes the matches outside the segment's top `count`, if pruning applies. Returns how many. The scoring statistics must be complete.
-pub(super) fn keep_best(
-    selection: &mut Selection<'_>,
+pub(super) fn prune_to_top_k(
+    selection: &mut SegmentCandidates<'_>,
     count: usize,
     document_matcher: &mut DocumentMatcher<'_>,
 ) -> Result<u64, Error> {
@@ -62,8 +63,8 @@ pub(super) fn keep_best(
         return Ok(0);
     }
     let scope = Scope::new(selection.documents);
-    let (ceilings, margin) = ceilings(selection, document_matcher, &scope)?;
-    let (mut best, mut reader) = (TopK::new(count), RowReader::new(selection, true, document_matcher)?);
+    let (score_bounds, margin) = score_bounds(selection, document_matcher, &scope)?;
+    let (mut best, mut reader) = (TopK::new(count), RowMatcher::new(selection, true, document_matcher)?);
     let mut keys = document_matcher
         .query
         .options
@@ -71,9 +72,9 @@ pub(super) fn keep_best(
         .then(|| selection.segment.column(KEYS, selection.documents))
         .transpose()?;
     // Ties in score and key length go to the lowest key, which is the lowest row.
-    for Ceiling { row, prior, sum, .. } in ceilings {
-        let ceiling = f64::from(prior.abs()) * sum * margin;
-        let highest = if ceiling.is_nan() { 0 } else { rank_of(-ceiling) };
+    for ScoreBound { row, static_score, sum, .. } in score_bounds {
+        let bound = f64::from(static_score.abs()) * sum * margin;
+        let highest = if bound.is_nan() { 0 } else { rank_of(-bound) };
         if best.bar().is_some_and(|((bar, _), _)| *bar < highest) {
             continue;
         }
@@ -81,7 +82,12 @@ pub(super) fn keep_best(
         if best.bar().is_none_or(|(bar, _)| (highest, length) < *bar)
             && let Some(found) = reader.test(row, document_matcher)?
         {
-            best.offer(((rank_of(-document_matcher.scoring().score(&found.evidence)), length), row), (), 0, &scope)?;
+            best.offer(
+                ((rank_of(-document_matcher.scoring().score(&found.scoring_inputs)), length), row),
+                (),
+                0,
+                &scope,
+            )?;
         }
     }
     selection.candidates.rows = best.into_sorted().map(|((_, row), ())| row).collect();
@@ -89,48 +95,49 @@ pub(super) fn keep_best(
 }
 
 /// The upper bounds on the candidates' scores, and the safety factor that covers their rounding errors.
-fn ceilings(
-    selection: &Selection<'_>,
+fn score_bounds(
+    selection: &SegmentCandidates<'_>,
     document_matcher: &DocumentMatcher<'_>,
     scope: &Scope<'_>,
-) -> Result<(Vec<Ceiling>, f64), Error> {
-    let (Selection { segment, documents, candidates, terms }, scoring) = (selection, document_matcher.scoring());
+) -> Result<(Vec<ScoreBound>, f64), Error> {
+    let (SegmentCandidates { segment, documents, candidates, terms }, scoring) =
+        (selection, document_matcher.scoring());
     let mut weights = Weights { probes: vec![0.0; document_matcher.query.probes.len()], ..Weights::default() };
     weights.add(&document_matcher.query.root, 1.0);
     let (mut norms, mut entries, count) =
         (segment.column(NORMS, *documents)?, segment.column(POSTINGS, *documents)?, candidates.rows.len() as usize);
-    scope.spend(POSTING_WORK * count)?;
-    scope.hold(size_of::<Ceiling>() * count)?;
-    let mut ceilings = Vec::with_capacity(count);
+    scope.spend(POSTING_COST * count)?;
+    scope.hold(size_of::<ScoreBound>() * count)?;
+    let mut score_bounds = Vec::with_capacity(count);
     for row in &candidates.rows {
-        let Norms { length, score: prior, .. } = Norms::decode(norms.get(row)?);
-        let damping = scoring.damping(length);
-        let sum = if weights.everything == 0.0 { 0.0 } else { weights.everything * bm25(1.0, 1.0, damping) };
-        ceilings.push(Ceiling { row, prior, damping, sum });
+        let Norms { length, score: static_score, .. } = Norms::decode(norms.get(row)?);
+        let length_norm = scoring.length_norm(length);
+        let sum = if weights.everything == 0.0 { 0.0 } else { weights.everything * bm25(1.0, 1.0, length_norm) };
+        score_bounds.push(ScoreBound { row, static_score, length_norm, sum });
     }
     let (mut cursor, mut parts) = (Cursor::new(&entries), weights.everything);
-    for &(term, place) in terms {
+    for &(term, ordinal) in terms {
         let weight: f64 =
             document_matcher.matcher.terms.get(term).probes.iter().map(|probe| weights.probes[*probe]).sum();
-        let (rarity, mut rest, mut steps) = (scoring.rarity(term).abs(), &mut ceilings[..], 10);
+        let (idf, mut rest, mut steps) = (scoring.idf(term).abs(), &mut score_bounds[..], 10);
         parts += weight;
-        cursor.open(&mut entries, place)?;
+        cursor.open(&mut entries, ordinal)?;
         while let Some(next) = rest.first().filter(|_| weight != 0.0)
             && let Some(row) = cursor.advance(next.row)?
         {
             // Rows ascend strictly, so `row` is at most `row - next.row` entries ahead. That limits the binary search.
             let near = rest.len().min((row - next.row) as usize);
-            let skipped = rest[..near].partition_point(|ceiling| ceiling.row < row);
-            let found = rest.get_mut(skipped).filter(|ceiling| ceiling.row == row);
+            let skipped = rest[..near].partition_point(|bound| bound.row < row);
+            let found = rest.get_mut(skipped).filter(|bound| bound.row == row);
             let passed = skipped + usize::from(found.is_some());
-            if let Some(ceiling) = found {
-                ceiling.sum +=
-                    weight * bm25(rarity, Details::decode(cursor.details())?.frequency.into(), ceiling.damping);
+            if let Some(bound) = found {
+                bound.sum +=
+                    weight * bm25(idf, PostingPayload::decode(cursor.payload())?.frequency.into(), bound.length_norm);
             }
             (rest, steps) = (&mut rest[passed..], steps + 1);
         }
-        scope.spend(POSTING_WORK * steps)?;
+        scope.spend(POSTING_COST * steps)?;
     }
     // A sum of at most two unweighted terms is the same in any order, so it needs no safety factor.
-    Ok((ceilings, if parts <= 2.0 && !weights.are_uneven { 1.0 } else { ROUNDING }))
+    Ok((score_bounds, if parts <= 2.0 && !weights.are_uneven { 1.0 } else { ROUNDING_MARGIN }))
 }

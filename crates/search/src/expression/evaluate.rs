@@ -2,12 +2,13 @@
 
 use std::cmp::Ordering;
 
-use super::functions::{Body, Call, Function, quoted};
+use super::functions::{Call, Function, Implementation, quoted};
 use super::{Expression, Node, Operator, Value, time};
 use crate::budget::{Budget, Scope};
 use crate::error::{Error, excerpt, refuse};
 
-/// Gives the value of the property at a position of [`Expression::properties`], if it has one.
+/// A callback that returns a property's value, given its index in [`Expression::properties`]. `None` if the value is
+/// missing.
 type Properties<'p, 'v> = &'p dyn Fn(usize) -> Option<&'v Value>;
 
 impl Expression {
@@ -32,7 +33,7 @@ impl Evaluator<'_, '_> {
             Node::Chain(first, rest) => self.chain(first, rest)?,
             Node::Call(function, arguments) => self.call(function, arguments)?,
         };
-        // This also pays for one pass over the value by the operator or function that gets it.
+        // The charge also covers one pass over the value by the operator or function that consumes it.
         self.budget.spend(value.bytes_len())?;
         Ok(value)
     }
@@ -49,7 +50,7 @@ impl Evaluator<'_, '_> {
         for (operator, right) in rest {
             left = match (operator, left.is_true()) {
                 (Operator::And, decided @ false) | (Operator::Or, decided @ true) => decided.into(),
-                _ => operate(*operator, left.plain(), self.value_of(right)?.plain())?,
+                _ => apply_operator(*operator, left.plain(), self.value_of(right)?.plain())?,
             };
         }
         Ok(left)
@@ -58,9 +59,9 @@ impl Evaluator<'_, '_> {
     fn call(&self, function: &Function, arguments: &[Node]) -> Result<Value, Error> {
         let number = |at: usize| self.value_of(&arguments[at]).map(|value| value.to_number());
         Ok(match function.body {
-            Body::Math(compute) => Value::Number(number(0)?.map_or(f64::NAN, compute)),
-            Body::Calendar(part) => time::calendar(number(0)?, part),
-            Body::General(compute) => {
+            Implementation::Math(compute) => Value::Number(number(0)?.map_or(f64::NAN, compute)),
+            Implementation::Calendar(part) => time::calendar(number(0)?, part),
+            Implementation::General(compute) => {
                 let scope = Scope::new(self.budget);
                 let mut values = Vec::new();
                 for argument in arguments {
@@ -68,12 +69,14 @@ impl Evaluator<'_, '_> {
                 }
                 compute(&Call { name: function.name, values: &values, budget: &scope })?
             }
-            Body::Case => self.value_of(&arguments[if self.value_of(&arguments[0])?.is_true() { 1 } else { 2 }])?,
-            Body::Exists => match &arguments[0] {
+            Implementation::Case => {
+                self.value_of(&arguments[if self.value_of(&arguments[0])?.is_true() { 1 } else { 2 }])?
+            }
+            Implementation::Exists => match &arguments[0] {
                 Node::Property(position) => (self.properties)(*position).is_some().into(),
                 other => self.value_of(other).map(|_| true.into())?,
             },
-            Body::MatchedTerms => {
+            Implementation::MatchedTerms => {
                 let wanted = if arguments.len() > 1 { number(1)?.filter(|&count| count >= 1.0) } else { None };
                 let count = wanted.map_or(usize::MAX, |count| count as usize);
                 let Node::Property(position) = arguments[0] else { unreachable!("the parser adds the property") };
@@ -88,7 +91,7 @@ impl Evaluator<'_, '_> {
     }
 }
 
-fn operate(operator: Operator, left: &Value, right: &Value) -> Result<Value, Error> {
+fn apply_operator(operator: Operator, left: &Value, right: &Value) -> Result<Value, Error> {
     let arithmetic = |compute: fn(f64, f64) -> f64| match left.to_number().zip(right.to_number()) {
         Some((left, right)) => Ok(Value::Number(compute(left, right))),
         None => refuse("Could not convert value to a number"),

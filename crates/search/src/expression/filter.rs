@@ -1,4 +1,4 @@
-//! [`Filter`]: the expression that chooses the documents of an index.
+//! [`Filter`]: the FILTER expression of FT.CREATE, which decides whether a document is indexed.
 
 use super::{Expression, KEY, Value};
 use crate::budget::{Budget, Scope};

@@ -11,59 +11,59 @@ use crate::geo::Point;
 pub(super) struct Function {
     pub(super) name: &'static str,
     arity: RangeInclusive<usize>,
-    pub(super) body: Body,
+    pub(super) body: Implementation,
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Body {
-    /// Takes a number, and gives NaN for any other value.
+pub(super) enum Implementation {
+    /// A function of one number. A non-numeric argument gives NaN.
     Math(fn(f64) -> f64),
-    /// Takes a Unix time, and gives null for any other value.
-    Calendar(time::Part),
+    /// A function of one Unix timestamp. Any other argument gives null.
+    Calendar(time::CalendarFn),
     General(fn(&Call<'_>) -> Result<Value, Error>),
-    // These three do not evaluate all of their arguments.
+    // `Case`, `Exists` and `MatchedTerms` evaluate their arguments lazily, so the evaluator implements them itself.
     Case,
     Exists,
     MatchedTerms,
 }
 
-const fn row(name: &'static str, arity: RangeInclusive<usize>, body: Body) -> Function {
+const fn row(name: &'static str, arity: RangeInclusive<usize>, body: Implementation) -> Function {
     Function { name, arity, body }
 }
 
 static FUNCTIONS: &[Function] = &[
-    row("case", 3..=3, Body::Case),
-    row("exists", 1..=1, Body::Exists),
-    row("matched_terms", 0..=1, Body::MatchedTerms),
-    row("to_number", 1..=1, Body::General(to_number)),
-    row("to_str", 1..=1, Body::General(|call| Ok(Value::Text(call.values[0].to_text())))),
-    row("abs", 1..=1, Body::Math(f64::abs)),
-    row("ceil", 1..=1, Body::Math(f64::ceil)),
-    row("exp", 1..=1, Body::Math(f64::exp)),
-    row("floor", 1..=1, Body::Math(f64::floor)),
-    row("log", 1..=1, Body::Math(f64::ln)),
-    row("log2", 1..=1, Body::Math(f64::log2)),
-    row("sqrt", 1..=1, Body::Math(f64::sqrt)),
-    row("contains", 2..=2, Body::General(strings::contains)),
-    row("format", 1..=usize::MAX, Body::General(strings::format)),
-    row("lower", 1..=1, Body::General(|call| Ok(strings::map(call, <[u8]>::to_ascii_lowercase)))),
-    row("split", 1..=3, Body::General(strings::split)),
-    row("startswith", 2..=2, Body::General(|call| Ok(call.text(0)?.starts_with(call.text(1)?).into()))),
-    row("strlen", 1..=1, Body::General(|call| Ok(call.text(0)?.len().into()))),
-    row("substr", 3..=3, Body::General(strings::substring)),
-    row("upper", 1..=1, Body::General(|call| Ok(strings::map(call, <[u8]>::to_ascii_uppercase)))),
-    row("parsetime", 1..=2, Body::General(time::parse)),
-    row("timefmt", 1..=2, Body::General(time::format)),
-    row("minute", 1..=1, Body::Calendar(|seconds, _| seconds - seconds % 60)),
-    row("hour", 1..=1, Body::Calendar(|seconds, _| seconds - seconds % 3600)),
-    row("day", 1..=1, Body::Calendar(|_, date| time::midnight(date))),
-    row("month", 1..=1, Body::Calendar(|_, date| time::midnight(date.first_of_month()))),
-    row("dayofweek", 1..=1, Body::Calendar(|_, date| date.weekday().to_sunday_zero_offset().into())),
-    row("dayofmonth", 1..=1, Body::Calendar(|_, date| date.day().into())),
-    row("dayofyear", 1..=1, Body::Calendar(|_, date| (date.day_of_year() - 1).into())),
-    row("monthofyear", 1..=1, Body::Calendar(|_, date| (date.month() - 1).into())),
-    row("year", 1..=1, Body::Calendar(|_, date| date.year().into())),
-    row("geodistance", 2..=4, Body::General(geodistance)),
+    row("case", 3..=3, Implementation::Case),
+    row("exists", 1..=1, Implementation::Exists),
+    row("matched_terms", 0..=1, Implementation::MatchedTerms),
+    row("to_number", 1..=1, Implementation::General(to_number)),
+    row("to_str", 1..=1, Implementation::General(|call| Ok(Value::Text(call.values[0].to_text())))),
+    row("abs", 1..=1, Implementation::Math(f64::abs)),
+    row("ceil", 1..=1, Implementation::Math(f64::ceil)),
+    row("exp", 1..=1, Implementation::Math(f64::exp)),
+    row("floor", 1..=1, Implementation::Math(f64::floor)),
+    row("log", 1..=1, Implementation::Math(f64::ln)),
+    row("log2", 1..=1, Implementation::Math(f64::log2)),
+    row("sqrt", 1..=1, Implementation::Math(f64::sqrt)),
+    row("contains", 2..=2, Implementation::General(strings::contains)),
+    row("format", 1..=usize::MAX, Implementation::General(strings::format)),
+    row("lower", 1..=1, Implementation::General(|call| Ok(strings::map(call, <[u8]>::to_ascii_lowercase)))),
+    row("split", 1..=3, Implementation::General(strings::split)),
+    row("startswith", 2..=2, Implementation::General(|call| Ok(call.text(0)?.starts_with(call.text(1)?).into()))),
+    row("strlen", 1..=1, Implementation::General(|call| Ok(call.text(0)?.len().into()))),
+    row("substr", 3..=3, Implementation::General(strings::substring)),
+    row("upper", 1..=1, Implementation::General(|call| Ok(strings::map(call, <[u8]>::to_ascii_uppercase)))),
+    row("parsetime", 1..=2, Implementation::General(time::parse)),
+    row("timefmt", 1..=2, Implementation::General(time::format)),
+    row("minute", 1..=1, Implementation::Calendar(|seconds, _| seconds - seconds % 60)),
+    row("hour", 1..=1, Implementation::Calendar(|seconds, _| seconds - seconds % 3600)),
+    row("day", 1..=1, Implementation::Calendar(|_, date| time::midnight(date))),
+    row("month", 1..=1, Implementation::Calendar(|_, date| time::midnight(date.first_of_month()))),
+    row("dayofweek", 1..=1, Implementation::Calendar(|_, date| date.weekday().to_sunday_zero_offset().into())),
+    row("dayofmonth", 1..=1, Implementation::Calendar(|_, date| date.day().into())),
+    row("dayofyear", 1..=1, Implementation::Calendar(|_, date| (date.day_of_year() - 1).into())),
+    row("monthofyear", 1..=1, Implementation::Calendar(|_, date| (date.month() - 1).into())),
+    row("year", 1..=1, Implementation::Calendar(|_, date| date.year().into())),
+    row("geodistance", 2..=4, Implementation::General(geodistance)),
 ];
 
 impl Function {
@@ -119,7 +119,7 @@ fn to_number(call: &Call<'_>) -> Result<Value, Error> {
     }
 }
 
-/// Metres between two points, rounded to centimetres. Each point is one text or two numbers.
+/// The distance between two points in metres, rounded to centimetres. Each point is a "lon,lat" string or two numbers.
 fn geodistance(call: &Call<'_>) -> Result<Value, Error> {
     let point = |values: &[Value]| {
         let point = match values {

@@ -12,7 +12,7 @@ pub(super) enum Token<'a> {
     Symbol(&'a [u8]),
     Operator(Operator),
     /// Any other byte, such as a parenthesis or a comma.
-    Mark(u8),
+    Punct(u8),
     End,
 }
 
@@ -58,18 +58,18 @@ impl<'a> Lexer<'a> {
             self.token = Token::End;
             return;
         };
-        let (token, len) = scan(rest).unwrap_or((Token::Mark(first), 1));
+        let (token, len) = scan(rest).unwrap_or((Token::Punct(first), 1));
         self.token = token;
         self.start = self.text.len() - rest.len();
         self.end = self.start + len;
         match token {
             Token::Number(_) | Token::Quoted(_) | Token::Symbol(_) => self.near = &rest[..len],
             Token::Property(name) => self.near = name,
-            Token::Operator(_) | Token::Mark(_) | Token::End => {}
+            Token::Operator(_) | Token::Punct(_) | Token::End => {}
         }
     }
 
-    /// Takes the next token if it is this one.
+    /// Consumes the next token if it equals `token`. Returns whether it did.
     pub(super) fn accept(&mut self, token: Token<'_>) -> bool {
         let found = self.token == token;
         if found {

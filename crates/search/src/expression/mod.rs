@@ -19,7 +19,7 @@ pub(crate) use filter::Filter;
 use functions::Function;
 pub(crate) use value::Value;
 
-/// The longest expression. It bounds the time to parse one.
+/// The maximum length of an expression, which bounds parsing time.
 pub const EXPRESSION_BYTES_MAX: usize = 128 << 10;
 /// The maximum nesting depth of an expression, which bounds the stack. A chain such as `a || b || c` counts as one level.
 pub const EXPRESSION_DEPTH_MAX: usize = 128;
@@ -39,10 +39,10 @@ pub(crate) struct Expression {
 #[derive(Clone, Debug)]
 enum Node {
     Literal(Value),
-    /// A position in the expression's properties.
+    /// A reference such as `@price`, as an index into `Expression::properties`.
     Property(usize),
     Not(Box<Node>),
-    /// An operand, and operations on it from left to right.
+    /// A left-associative chain such as `a + b - c`: the first operand, then each operator with its right operand.
     Chain(Box<Node>, Vec<(Operator, Node)>),
     Call(&'static Function, Vec<Node>),
 }

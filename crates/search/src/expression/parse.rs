@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::functions::{Body, Function};
+use super::functions::{Function, Implementation};
 use super::lexer::{Lexer, Token, unescaped};
 use super::{EXPRESSION_BYTES_MAX, EXPRESSION_DEPTH_MAX, Expression, MATCHED_TERMS, Node, Operator, Value};
 use crate::error::{Error, excerpt, refuse};
@@ -21,7 +21,7 @@ enum Precedence {
 }
 
 impl Operator {
-    /// The operator's own precedence, and the lowest one within its right operand.
+    /// The operator's precedence, and the minimum precedence with which its right operand is parsed.
     fn precedences(self) -> (Precedence, Precedence) {
         use Operator::*;
         match self {
@@ -58,7 +58,8 @@ struct Parser<'a> {
 }
 
 impl Parser<'_> {
-    /// Reads an operand, and the following operations of at least this precedence. All recursion passes here.
+    /// Parses an operand and all following operators of precedence `lowest` or higher. All recursion goes through this
+    /// function, so it enforces the depth limit.
     fn operations(&mut self, lowest: Precedence) -> Result<Node, Error> {
         if self.depth > EXPRESSION_DEPTH_MAX {
             return refuse(format!("An expression is limited to a depth of {EXPRESSION_DEPTH_MAX}"));
@@ -91,16 +92,16 @@ impl Parser<'_> {
                 let zero = Box::new(Node::Literal(Value::Number(0.0)));
                 return Ok(Node::Chain(zero, vec![(sign, self.operations(Precedence::Sign)?)]));
             }
-            Token::Mark(b'!') => {
+            Token::Punct(b'!') => {
                 self.lexer.advance();
                 return Ok(Node::Not(Box::new(self.operations(Precedence::Comparison)?)));
             }
-            Token::Mark(b'(') => {
+            Token::Punct(b'(') => {
                 self.lexer.advance();
                 let inside = self.operations(Precedence::Logic)?;
-                return self.lexer.require(Token::Mark(b')')).map(|()| inside);
+                return self.lexer.require(Token::Punct(b')')).map(|()| inside);
             }
-            Token::Operator(_) | Token::Mark(_) | Token::End => return Err(self.lexer.syntax_error()),
+            Token::Operator(_) | Token::Punct(_) | Token::End => return Err(self.lexer.syntax_error()),
         };
         self.lexer.advance();
         Ok(leaf)
@@ -115,18 +116,18 @@ impl Parser<'_> {
 
     fn call(&mut self, name: &[u8]) -> Result<Node, Error> {
         self.lexer.advance();
-        if !self.lexer.accept(Token::Mark(b'(')) {
+        if !self.lexer.accept(Token::Punct(b'(')) {
             return refuse(format!("Unknown symbol '{}'", excerpt(name)));
         }
         let mut arguments = Vec::new();
-        while !self.lexer.accept(Token::Mark(b')')) {
+        while !self.lexer.accept(Token::Punct(b')')) {
             if !arguments.is_empty() {
-                self.lexer.require(Token::Mark(b','))?;
+                self.lexer.require(Token::Punct(b','))?;
             }
             arguments.push(self.operations(Precedence::Logic)?);
         }
         let function = Function::find(name, arguments.len())?;
-        if matches!(function.body, Body::MatchedTerms) {
+        if matches!(function.body, Implementation::MatchedTerms) {
             arguments.insert(0, self.property(Bytes::from_static(MATCHED_TERMS)));
         }
         Ok(Node::Call(function, arguments))

@@ -1,4 +1,4 @@
-//! The functions on texts. As in Redis, they count bytes, not characters.
+//! The string functions of expressions. As in Redis, offsets and lengths count bytes, not characters.
 
 use bytes::Bytes;
 use memchr::memmem::Finder;
@@ -7,12 +7,12 @@ use super::Value;
 use super::functions::Call;
 use crate::error::{Error, refuse};
 
-/// Converts a text, and gives null for any other value.
+/// Applies `convert` to the call's first argument. Returns null if that is not a string.
 pub(super) fn map(call: &Call<'_>, convert: fn(&[u8]) -> Vec<u8>) -> Value {
     call.values[0].as_text().map_or(Value::Null, |text| Value::Text(convert(text).into()))
 }
 
-/// Counts occurrences, which may overlap.
+/// `contains(text, part)`: the number of occurrences of `part` in `text`, including overlapping ones.
 pub(super) fn contains(call: &Call<'_>) -> Result<Value, Error> {
     let (mut text, part) = (call.text(0)?, call.text(1)?);
     if part.is_empty() {
@@ -28,7 +28,8 @@ pub(super) fn contains(call: &Call<'_>) -> Result<Value, Error> {
     Ok(Value::from(count))
 }
 
-/// A negative offset counts from the end. A negative length leaves out that many bytes at the end.
+/// `substr(text, offset, length)`. A negative offset counts from the end. A negative length leaves out that many bytes
+/// at the end.
 pub(super) fn substring(call: &Call<'_>) -> Result<Value, Error> {
     fn split(text: &[u8], at: i64) -> Option<(&[u8], &[u8])> {
         let at = usize::try_from(if at < 0 { at + text.len() as i64 } else { at }).ok()?;

@@ -23,7 +23,7 @@ impl Budget for Unlimited {
     fn release(&self, _: usize) {}
 }
 
-/// The result or the error as text. `@gone` has no value, and every other property is 5.
+/// Evaluates an expression, and formats its result or error. `@gone` has no value, and every other property is 5.
 fn result(text: &str) -> String {
     let value = Expression::parse(text.as_bytes()).and_then(|expression| {
         expression.evaluate(&|at| (expression.properties[at] != "gone").then_some(&Value::Number(5.0)), &Unlimited)
@@ -98,7 +98,7 @@ fn a_filter_rejects_a_document_for_which_it_fails() {
     assert_eq!(accepts("@height > 9"), Ok(false));
 }
 
-/// Sums and products with as few parentheses as possible, and their values.
+/// Generates sums and products with minimal parentheses, each with its expected value.
 fn arithmetic() -> impl Strategy<Value = (String, f64)> {
     (-9..9).prop_map(|number: i32| (number.to_string(), f64::from(number))).prop_recursive(4, 32, 3, |inner| {
         (inner.clone(), inner.clone(), inner)

@@ -1,4 +1,4 @@
-//! The functions on Unix times. All are in UTC, and end with the year 9999.
+//! The date and time functions of expressions. They use Unix timestamps in UTC, up to the year 9999.
 
 use jiff::Timestamp;
 use jiff::civil::Date;
@@ -14,8 +14,8 @@ const DEFAULT_FORMAT: &str = "%FT%TZ";
 pub(super) const FORMAT_BYTES_MAX: usize = 1024;
 const DAY_S: i64 = 86_400;
 
-/// Computes a number from a Unix time and its date.
-pub(super) type Part = fn(i64, Date) -> i64;
+/// A calendar function such as `dayofweek`. It gets a Unix timestamp and that timestamp's UTC date.
+pub(super) type CalendarFn = fn(i64, Date) -> i64;
 
 fn timestamp(seconds: f64) -> Option<Timestamp> {
     Timestamp::from_second(seconds as i64).ok().filter(|_| !seconds.is_nan())
@@ -26,7 +26,7 @@ pub(super) fn midnight(date: Date) -> i64 {
     date.duration_since(jiff::civil::date(1970, 1, 1)).as_secs()
 }
 
-pub(super) fn calendar(seconds: Option<f64>, part: Part) -> Value {
+pub(super) fn calendar(seconds: Option<f64>, part: CalendarFn) -> Value {
     let Some(time) = seconds.filter(|&seconds| seconds >= 0.0).and_then(timestamp) else { return Value::Null };
     Value::Number(part(time.as_second(), TimeZone::UTC.to_datetime(time).date()) as f64)
 }

@@ -1,4 +1,4 @@
-//! [`Value`]: what a property holds, and what an expression computes.
+//! [`Value`]: the dynamically typed operands and results of expressions.
 
 use std::cmp::Ordering;
 
@@ -22,7 +22,8 @@ pub(crate) enum Value {
     Text(Bytes),
     List(Vec<Value>),
     Map(Vec<(Bytes, Value)>),
-    /// A scalar for computing, paired with the text that replies show instead, such as the array of all values at a path.
+    /// A JSON value from dialect 3 on: expressions use the first value at the path, while replies show the text, an
+    /// array of all values.
     Printed(Box<Value>, Bytes),
 }
 
@@ -53,12 +54,13 @@ impl Value {
         Ok(show_json(selected, dialect, budget)?.map(|all| Value::Printed(Box::new(value), all)))
     }
 
-    /// Copies a text. A slice would keep more memory than [`Value::bytes_len`] counts.
+    /// Creates a string value by copying `text`. A shared slice would keep more memory alive than [`Value::bytes_len`]
+    /// counts.
     pub(crate) fn from_text(text: &[u8]) -> Value {
         Value::Text(Bytes::copy_from_slice(text))
     }
 
-    /// The value without its `Printed` wrapper.
+    /// The value that expressions compute with: the inner value of `Printed`, or else `self`.
     pub(crate) fn plain(&self) -> &Value {
         if let Value::Printed(value, _) = self { value } else { self }
     }
@@ -67,7 +69,7 @@ impl Value {
         if let Value::Text(text) = self.plain() { Some(text) } else { None }
     }
 
-    /// A number, or a text that spells one. The empty text is 0, as in Redis.
+    /// Converts a number or a numeric string to `f64`. The empty string is 0, as in Redis.
     pub(crate) fn to_number(&self) -> Option<f64> {
         match self {
             Value::Number(number) => Some(*number),

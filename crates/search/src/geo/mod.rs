@@ -7,7 +7,7 @@ use crate::error::{Error, refuse};
 use crate::numbers::parse_float;
 
 const EARTH_RADIUS_M: f64 = 6_372_797.560856;
-/// Redis indexes no point nearer to a pole.
+/// The largest absolute latitude that can be indexed, as in Redis: the limit of the Web Mercator projection.
 const LATITUDE_MAX: f64 = 85.05112878;
 const POINT_BYTES_MAX: usize = 128;
 

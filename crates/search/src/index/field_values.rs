@@ -1,12 +1,12 @@
 //! [`FieldValues`]: the typed values of a document's schema fields.
 //!
-//! A value of the wrong type keeps its document out of the index, so every field is checked. That copies nothing. Words, tags and the
-//! elements of vectors are extracted later, and only from the fields that a query needs.
+//! A value of the wrong type keeps its document out of the index, so every field is validated up front, without
+//! copying. Words, tags and vector elements are extracted later, and only from the fields that a query needs.
 
 use dstore_json::Value;
 use smallvec::SmallVec;
 
-use crate::budget::{Budget, Capped};
+use crate::budget::{Budget, CappedBudget};
 use crate::documents::fields::Fields;
 use crate::documents::{Content, Document};
 use crate::error::{Error, excerpt};
@@ -38,17 +38,18 @@ type Items<'a> = SmallVec<[Item<'a>; 1]>;
 pub(crate) struct FieldValues<'a> {
     /// Each field's values in schema order; `None` if the field is missing. A null or an empty array is not missing, but has no items.
     fields: Vec<Option<Items<'a>>>,
-    /// Decides which synonyms apply to the document; see `Skips::epoch`.
+    /// Selects the synonyms that apply to the document, since those added with SKIPINITIALSCAN ignore older documents.
+    /// See `ScanSkips::epoch`.
     pub(crate) epoch: u64,
     pub(crate) language: Language,
     pub(crate) score: f32,
     pub(crate) payload: Option<&'a [u8]>,
 }
 
-/// Whether a document is in the index.
+/// The outcome of validating a document for an index: its field values, or the reason why it is excluded.
 pub(crate) enum Admission<'a> {
     Indexed(FieldValues<'a>),
-    /// The index's FILTER or SKIPINITIALSCAN leaves it out.
+    /// The index's FILTER or SKIPINITIALSCAN excludes the document.
     Filtered,
     /// The field at this position of the schema has a value of the wrong type.
     Failed {
@@ -59,12 +60,13 @@ pub(crate) enum Admission<'a> {
     ExceedsLimits,
 }
 
-/// The fields that an index covers: those of its schema, its filter and its options.
+/// All fields that must be loaded to index a document: those of the schema and the FILTER, and the language, score and
+/// payload fields.
 pub fn covered_fields(index: &IndexDefinition) -> Fields {
     fields_to_read(index, |_| true)
 }
 
-/// The fields that [`FieldValues`] reads, if only some positions of the schema are `wanted`.
+/// Like [`covered_fields`], but includes only the schema fields whose positions `wanted` accepts.
 pub(crate) fn fields_to_read(index: &IndexDefinition, wanted: impl Fn(usize) -> bool) -> Fields {
     let (IndexDefinition { schema, options, .. }, mut fields) = (index, Fields::default());
     let own = schema.fields.iter().enumerate().filter(|(at, _)| wanted(*at)).map(|(_, field)| &field.locator);
@@ -87,12 +89,12 @@ impl<'a> FieldValues<'a> {
         budget: &dyn Budget,
     ) -> Result<Admission<'a>, Error> {
         budget.spend(50 + 30 * index.schema.fields.len())?;
-        if index.skips.hides_document(document.version) {
+        if index.skips.skips_document(document.version) {
             return Ok(Admission::Filtered);
         } else if document.exceeds_limits {
             return Ok(Admission::ExceedsLimits);
         }
-        let capped = Capped::new(budget, WORK_MAX, COVERED_BYTES_MAX);
+        let capped = CappedBudget::new(budget, WORK_MAX, COVERED_BYTES_MAX);
         let admission = FieldValues::read(index, document, &capped);
         if capped.is_exceeded() { Ok(Admission::ExceedsLimits) } else { admission }
     }
@@ -107,7 +109,7 @@ impl<'a> FieldValues<'a> {
         let mut fields = Vec::with_capacity(schema.fields.len());
         for field in &schema.fields {
             let items = match document.content {
-                _ if index.skips.hides_field(&field.name, document.version) => Some(Ok(Items::new())),
+                _ if index.skips.skips_field(&field.name, document.version) => Some(Ok(Items::new())),
                 Content::Hash(_) => field
                     .locator
                     .in_hash(document, budget)?
@@ -213,7 +215,8 @@ fn from_text<'a>(field: &Field, text: &'a [u8]) -> Result<Item<'a>, String> {
     }
 }
 
-/// The items among the values that a path selects, or why one of them is invalid. A single array stands for its elements.
+/// Converts the JSON values at a field's path to the field's type. A single array is flattened, unless it is a vector.
+/// The inner error describes a value of the wrong type.
 fn from_selection<'a>(
     field: &Field,
     selected: &[&'a Value],

@@ -8,7 +8,8 @@
 //! argument = length:u32 byte{length}        numbers are big-endian
 //! ```
 //!
-//! SKIPINITIALSCAN is not stored in its command. Entries `SKIP version:u64 subject...` follow the commands instead.
+//! The SKIPINITIALSCAN option is removed from the stored commands. Instead, trailing entries
+//! `SKIP version:u64 subject...` record from which document version on the index, a field or a synonym applies.
 
 pub(crate) mod field_values;
 pub(crate) mod skips;
@@ -22,16 +23,16 @@ use sha2::{Digest as _, Sha256};
 use crate::arguments::{Arguments, Bad, keyword};
 use crate::error::{Error, excerpt, refuse};
 use crate::expression::Filter;
-use crate::index::skips::{Skips, Subject};
+use crate::index::skips::{DefinitionPart, ScanSkips};
 use crate::numbers::parse_float;
 use crate::schema::{Kind, Locator, Schema, Source};
 use crate::segment::digest_of;
 use crate::segment::format::SEGMENT_FORMAT;
 use crate::tokenizer::{Language, StopWords, folded};
 
-/// The most bytes of an index's stored form, with its synonyms. Definitions are parsed without a budget.
+/// The maximum size of a serialized index definition, including synonyms. It bounds parsing, which no budget meters.
 pub const DEFINITION_BYTES_MAX: usize = 256 << 10;
-/// The names of an index and of a group of synonyms are repeated in commands and terms, so they must be short.
+/// The maximum length of the name of an index or a synonym group. Names are repeated in stored commands and terms.
 const NAME_BYTES_MAX: usize = 1024;
 const FORMAT: u8 = 1;
 
@@ -39,15 +40,15 @@ const FORMAT: u8 = 1;
 #[derive(Clone, Debug)]
 pub struct IndexDefinition {
     name: Bytes,
-    /// FT.CREATE, and each FT.ALTER since.
+    /// The FT.CREATE command and all later FT.ALTER commands, each as its arguments.
     history: Vec<Vec<Bytes>>,
     pub(crate) schema: Schema,
     pub(crate) options: IndexOptions,
     /// The synonym groups of each word.
     pub(crate) synonyms: BTreeMap<Bytes, BTreeSet<Bytes>>,
-    pub(crate) skips: Skips,
+    pub(crate) skips: ScanSkips,
     /// The parts of the definition that the last command added, if it had SKIPINITIALSCAN. `skip_older` moves them to `skips`.
-    unscanned: Option<Vec<Subject>>,
+    pending_skips: Option<Vec<DefinitionPart>>,
 }
 
 /// The options of FT.CREATE before SCHEMA.
@@ -71,7 +72,8 @@ pub(crate) struct IndexOptions {
 }
 
 impl IndexOptions {
-    /// Reads the options, and the word SCHEMA. For each SKIPINITIALSCAN, `skips_at` gets the number of arguments behind it.
+    /// Parses FT.CREATE's options, up to and including SCHEMA. Records the position of each SKIPINITIALSCAN in
+    /// `skips_at`, counted from the last argument.
     fn parse(args: &mut Arguments<'_>, skips_at: &mut BTreeSet<usize>) -> Result<IndexOptions, Error> {
         let mut options = IndexOptions { score: 1.0, ..IndexOptions::default() };
         let (mut language_field, mut score_field, mut payload_field) = (None, None, None);
@@ -129,7 +131,7 @@ impl IndexOptions {
         Ok(options)
     }
 
-    /// Whether a field of a hash has the document's language, score or payload. Replies leave these out.
+    /// Whether `name` is the index's LANGUAGE_FIELD, SCORE_FIELD or PAYLOAD_FIELD. Replies omit these hash fields.
     pub(crate) fn hides(&self, name: &[u8]) -> bool {
         [&self.language_field, &self.score_field, &self.payload_field]
             .into_iter()
@@ -139,14 +141,14 @@ impl IndexOptions {
 }
 
 impl IndexDefinition {
-    /// FT.CREATE.
+    /// Parses the arguments of FT.CREATE into a new definition.
     ///
     /// # Errors
     ///
     /// If the definition is invalid, or beyond a limit.
     pub fn create(name: &[u8], args: &[Bytes]) -> Result<IndexDefinition, Error> {
         check_name(name)?;
-        let command = own_command("FT.CREATE", name, args)?;
+        let command = copy_command("FT.CREATE", name, args)?;
         let mut args = Arguments::new(&command[2..]);
         let mut skips_at = BTreeSet::new();
         let options = IndexOptions::parse(&mut args, &mut skips_at)?;
@@ -163,8 +165,8 @@ impl IndexDefinition {
             schema,
             options,
             synonyms: BTreeMap::new(),
-            skips: Skips::default(),
-            unscanned: (!skips_at.is_empty()).then(|| vec![Subject::new()]),
+            skips: ScanSkips::default(),
+            pending_skips: (!skips_at.is_empty()).then(|| vec![DefinitionPart::new()]),
         })
     }
 
@@ -174,7 +176,7 @@ impl IndexDefinition {
     ///
     /// If the definition becomes too large. It must not be stored then.
     pub fn skip_older(&mut self, version: impl FnOnce() -> u64) -> Result<(), Error> {
-        let Some(subjects) = self.unscanned.take() else { return Ok(()) };
+        let Some(subjects) = self.pending_skips.take() else { return Ok(()) };
         check_size(subjects.iter().flatten().map(Bytes::len).sum())?;
         let version = version();
         for subject in subjects {
@@ -189,7 +191,7 @@ impl IndexDefinition {
             || self.schema.fields.iter().any(|field| matches!(field.kind, Kind::Shape(_)))
     }
 
-    /// FT.ALTER.
+    /// Applies FT.ALTER, which adds fields to the schema.
     ///
     /// # Errors
     ///
@@ -198,7 +200,7 @@ impl IndexDefinition {
         self.change(IndexDefinition::add_fields, args)
     }
 
-    /// FT.SYNUPDATE.
+    /// Applies FT.SYNUPDATE, which adds words to a synonym group.
     ///
     /// # Errors
     ///
@@ -214,9 +216,9 @@ impl IndexDefinition {
     ) -> Result<(), Error> {
         let mut changed = self.clone();
         apply(&mut changed, args)?;
-        if changed.unscanned.is_none() {
+        if changed.pending_skips.is_none() {
             // As in Redis, a change without SKIPINITIALSCAN also indexes the documents that earlier commands skipped.
-            changed.skips = Skips::default();
+            changed.skips = ScanSkips::default();
         }
         check_size(changed.encode().len())?;
         *self = changed;
@@ -226,7 +228,7 @@ impl IndexDefinition {
     fn add_fields(&mut self, args: &[Bytes]) -> Result<(), Error> {
         let mut args = Arguments::new(args);
         let skips = args.accept("SKIPINITIALSCAN");
-        let command = own_command("FT.ALTER", &self.name, args.rest())?;
+        let command = copy_command("FT.ALTER", &self.name, args.rest())?;
         let mut args = Arguments::new(&command[2..]);
         if !args.accept("SCHEMA") {
             return refuse("ALTER must be followed by SCHEMA");
@@ -239,30 +241,30 @@ impl IndexDefinition {
         }
         let known = self.schema.fields.len();
         self.schema.add_fields(&mut args)?;
-        self.unscanned =
+        self.pending_skips =
             skips.then(|| self.schema.fields[known..].iter().map(|field| vec![field.name.clone()]).collect());
         self.history.push(command);
         Ok(())
     }
 
     fn add_synonyms(&mut self, args: &[Bytes]) -> Result<(), Error> {
-        let command = own_command("FT.SYNUPDATE", &self.name, args)?;
+        let command = copy_command("FT.SYNUPDATE", &self.name, args)?;
         let mut args = Arguments::new(&command[2..]);
         let group = args.value().map_err(|bad| bad.of("FT.SYNUPDATE"))?;
         check_name(group)?;
-        self.unscanned = args.accept("SKIPINITIALSCAN").then(Vec::new);
+        self.pending_skips = args.accept("SKIPINITIALSCAN").then(Vec::new);
         for word in args.map(|word| Bytes::from(folded(&word[..]))) {
             if self.synonyms.entry(word.clone()).or_default().insert(group.clone())
-                && let Some(unscanned) = &mut self.unscanned
+                && let Some(pending_skips) = &mut self.pending_skips
             {
-                unscanned.push(vec![word, group.clone()]);
+                pending_skips.push(vec![word, group.clone()]);
             }
         }
         Ok(())
     }
 
     /// The groups of synonyms that have this word.
-    pub(crate) fn groups_of(&self, word: &[u8]) -> impl Iterator<Item = &Bytes> {
+    pub(crate) fn synonym_groups_of(&self, word: &[u8]) -> impl Iterator<Item = &Bytes> {
         self.synonyms.get(word).into_iter().flatten()
     }
 
@@ -324,7 +326,7 @@ impl IndexDefinition {
         digest_of(Sha256::new_with_prefix([SEGMENT_FORMAT]).chain_update(self.encode()))
     }
 
-    /// Reads the stored form.
+    /// Deserializes a definition that [`IndexDefinition::encode`] wrote.
     ///
     /// # Errors
     ///
@@ -347,7 +349,7 @@ impl IndexDefinition {
                 _ => return Err(damaged()),
             }
         }
-        index.map(|index| IndexDefinition { unscanned: None, ..index }).ok_or_else(damaged)
+        index.map(|index| IndexDefinition { pending_skips: None, ..index }).ok_or_else(damaged)
     }
 }
 
@@ -361,7 +363,7 @@ fn take_command(stored: &mut &[u8]) -> Option<Vec<Bytes>> {
 }
 
 /// Copies a command, so that the index does not keep the buffer of a connection alive.
-fn own_command(verb: &str, name: &[u8], args: &[Bytes]) -> Result<Vec<Bytes>, Error> {
+fn copy_command(verb: &str, name: &[u8], args: &[Bytes]) -> Result<Vec<Bytes>, Error> {
     let words = [verb.as_bytes(), name].into_iter().chain(args.iter().map(|argument| &argument[..]));
     check_size(1 + 4 + words.clone().map(|word| 4 + word.len()).sum::<usize>())?;
     Ok(words.map(Bytes::copy_from_slice).collect())

@@ -1,10 +1,10 @@
-//! The grammar after an arrow: `=>{$name: value; ...}` and `=>[KNN ...]`.
+//! Parses query attributes (`=>{$name: value; ...}`) and KNN clauses (`=>[KNN ...]`).
 
 use bytes::Bytes;
 
 use super::lexer::{Atom, Token, unescaped};
 use super::parser::{Parsed, Parser};
-use super::{Condition, Nearest, Node, Plan, Proximity, VectorClause};
+use super::{Condition, KnnClause, Node, Plan, Proximity, VectorClause};
 use crate::arguments::keyword;
 use crate::collector::partial_result::VectorSearch;
 use crate::error::{Error, excerpt, refuse};
@@ -23,10 +23,12 @@ struct Attribute<'a> {
 }
 
 impl<'a> Parser<'a> {
-    /// Takes all lists of attributes that are next.
+    /// Parses zero or more consecutive `=>{$name: value; ...}` blocks.
     fn attributes(&mut self) -> Result<Vec<Attribute<'a>>, Error> {
         let mut attributes = Vec::new();
-        while self.lexer.token == Token::Arrow && (self.is_dialect_1() || self.lexer.second() != Token::Sign(b'[')) {
+        while self.lexer.token == Token::Arrow
+            && (self.is_dialect_1() || self.lexer.peek_second() != Token::Punct(b'['))
+        {
             self.lexer.advance();
             self.lexer.expect(b'{')?;
             while let Token::Atom(Atom::Parameter(name)) = self.lexer.token {
@@ -74,12 +76,12 @@ impl<'a> Parser<'a> {
         Ok(Some(node))
     }
 
-    /// `=>[KNN count @field $vector name value ...]`
-    pub(super) fn nearest(&mut self, is_filtered: bool) -> Result<Nearest, Error> {
+    /// Parses a KNN clause: `=>[KNN count @field $vector name value ...]`.
+    pub(super) fn nearest(&mut self, is_filtered: bool) -> Result<KnnClause, Error> {
         self.lexer.advance();
         self.lexer.expect(b'[')?;
         if !self.lexer.is_at("KNN") {
-            return Err(self.lexer.place().error("Syntax error: Expecting Vector Similarity command"));
+            return Err(self.lexer.location().error("Syntax error: Expecting Vector Similarity command"));
         }
         self.lexer.advance();
         let count = self.number_by(|text| usize::try_from(parse_integer(text)?).ok())?;
@@ -101,7 +103,7 @@ impl<'a> Parser<'a> {
         if clause.yields.is_none() {
             self.yield_distance(&mut clause, &[b"__", field.word, b"_score"].concat())?;
         }
-        Ok(Nearest { count, clause })
+        Ok(KnnClause { count, clause })
     }
 
     /// Applies one attribute to a vector clause. Attributes that only tune Redis's graphs or shards are validated and ignored.
@@ -118,14 +120,16 @@ impl<'a> Parser<'a> {
         let positive = parse_integer(value).filter(|&number| number > 0).map(|number| number as usize);
         let is_valid = match keyword(name).as_str() {
             "AS" | "YIELD_DISTANCE_AS" => return self.yield_distance(clause, value),
-            "EF_RUNTIME" if uses(Algorithm::Hnsw) && search != VectorSearch::Range => set(&mut clause.effort, positive),
-            "SEARCH_WINDOW_SIZE" if uses(Algorithm::Vamana) => set(&mut clause.effort, positive),
+            "EF_RUNTIME" if uses(Algorithm::Hnsw) && search != VectorSearch::Range => {
+                set_if_some(&mut clause.effort, positive)
+            }
+            "SEARCH_WINDOW_SIZE" if uses(Algorithm::Vamana) => set_if_some(&mut clause.effort, positive),
             "SEARCH_BUFFER_CAPACITY" if uses(Algorithm::Vamana) => positive.is_some(),
             "USE_SEARCH_HISTORY" if uses(Algorithm::Vamana) => matches!(keyword(value).as_str(), "ON" | "OFF" | "AUTO"),
             "SHARD_K_RATIO" => parse_float(value).is_some_and(|ratio| ratio > 0.0 && ratio <= 1.0),
             "EPSILON" if uses(Algorithm::Flat) => return fail("Invalid option"),
             "EPSILON" if search == VectorSearch::Range => {
-                set(&mut clause.epsilon, parse_float(value).filter(|&epsilon| epsilon > 0.0))
+                set_if_some(&mut clause.epsilon, parse_float(value).filter(|&epsilon| epsilon > 0.0))
             }
             "EPSILON" => return fail("range query attributes were sent for a non-range query"),
             "BATCH_SIZE" | "HYBRID_POLICY" if search != VectorSearch::FilteredKnn => {
@@ -134,8 +138,8 @@ impl<'a> Parser<'a> {
             "BATCH_SIZE" => positive.is_some(),
             "HYBRID_POLICY" => {
                 clause.plan = match keyword(value).as_str() {
-                    "BATCHES" => Some(Plan::ListsFirst),
-                    "ADHOC_BF" => Some(Plan::FilterFirst),
+                    "BATCHES" => Some(Plan::IvfScan),
+                    "ADHOC_BF" => Some(Plan::BruteForce),
                     _ => return fail("invalid hybrid policy was given"),
                 };
                 true
@@ -166,7 +170,7 @@ impl<'a> Parser<'a> {
     }
 }
 
-/// Stores a value, and returns whether there is one.
-fn set<T>(place: &mut T, value: Option<T>) -> bool {
+/// Assigns `value` to `place` if it is `Some`. Returns whether it was.
+fn set_if_some<T>(place: &mut T, value: Option<T>) -> bool {
     value.map(|value| *place = value).is_some()
 }

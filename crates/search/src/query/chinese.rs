@@ -16,12 +16,15 @@ impl Parser<'_> {
     }
 
     /// Tokenizes a text in the same way as a Chinese document.
-    fn cut<'t>(&self, text: &'t [u8]) -> Result<Vec<&'t [u8]>, Error> {
+    fn tokenize_chinese<'t>(&self, text: &'t [u8]) -> Result<Vec<&'t [u8]>, Error> {
         // Each bigram may become two leaves, so it is charged twice.
-        words(text, Language::Chinese).map(|word| self.pay(0).and(self.pay(0)).map(|()| &text[word])).collect()
+        words(text, Language::Chinese)
+            .map(|word| self.charge_leaf(0).and(self.charge_leaf(0)).map(|()| &text[word]))
+            .collect()
     }
 
-    /// The leaves for words other than stop words. A single character stands for all pairs that begin with it.
+    /// Builds a term query for each token that is not a stop word. A single Han character becomes a prefix query over
+    /// the bigrams.
     fn leaves(&mut self, words: &[&[u8]], expands: bool) -> Vec<Node> {
         let mut leaves = Vec::new();
         for word in words.iter().map(|word| folded(unescaped(word))) {
@@ -33,11 +36,11 @@ impl Parser<'_> {
         leaves
     }
 
-    /// Builds the query for unquoted Chinese text. Each character must occur in the document next to one of its neighbours in the query. So the
-    /// text's actual words may occur apart.
+    /// Builds the query for unquoted Chinese text. Word boundaries are unknown, so it only requires that each character
+    /// occurs in one of its two bigrams. The query's words can thus match in different places of a document.
     pub(super) fn chinese_words(&mut self, text: &[u8]) -> Parsed {
         let mut parts = Vec::new();
-        for run in self.cut(text)?.split_inclusive(|word| han_count(word) < 2) {
+        for run in self.tokenize_chinese(text)?.split_inclusive(|word| han_count(word) < 2) {
             parts.extend(self.leaves(&run[..1], true));
             if let [_, inner @ .., last_pair, _] = run {
                 for pairs in inner.windows(2) {
@@ -50,7 +53,7 @@ impl Parser<'_> {
     }
 
     pub(super) fn chinese_phrase(&mut self, text: &[u8]) -> Result<Node, Error> {
-        let mut words = self.cut(text)?;
+        let mut words = self.tokenize_chinese(text)?;
         if matches!(words[..], [.., pair, _] if han_count(pair) == 2) {
             words.pop();
         }
@@ -58,7 +61,7 @@ impl Parser<'_> {
         Ok(if leaves.is_empty() { Condition::Nothing.into() } else { phrase_of(leaves) })
     }
 
-    /// A phrase of dialect 1.
+    /// Parses a quoted Chinese phrase in dialect 1, where the lexer yields the quotes and words as separate tokens.
     pub(super) fn chinese_phrase_of_tokens(&mut self) -> Result<Node, Error> {
         self.lexer.advance();
         let mut texts = Vec::new();

@@ -7,7 +7,7 @@ use crate::error::{Error, refuse};
 use crate::index::IndexDefinition;
 use crate::schema::FieldMask;
 use crate::tokenizer::{
-    Language, PATTERN_BYTES_MAX, Pattern, PatternKind, SOUND_MARK, STEM_MARK, SYNONYM_MARK, marked, sound,
+    Language, PATTERN_BYTES_MAX, Pattern, PatternKind, SOUND_MARK, STEM_MARK, SYNONYM_MARK, marked, phonetic_code,
 };
 
 pub(super) const NEEDS_INDEXEMPTY: &str =
@@ -48,7 +48,7 @@ impl Expander<'_> {
             Condition::And(children, _) | Condition::Or(children) => {
                 children.iter_mut().try_for_each(|child| self.node(child, node.fields, verbatim))
             }
-            // As in Redis, `-dogs` excludes only that form of the word.
+            // As in Redis, negated and optional terms are not expanded: `-dogs` does not exclude "dog".
             Condition::Not(child) | Condition::Optional(child) => self.node(child, node.fields, true),
             &mut Condition::Probe(probe) => self.probe(probe, node, verbatim),
             _ => Ok(()),
@@ -69,13 +69,17 @@ impl Expander<'_> {
         if node.phonetic.is_some() && !has_sounds {
             return refuse("field does not support phonetics");
         }
-        let synonyms = self.index.groups_of(&word).map(|group| marked(SYNONYM_MARK, group));
-        let sound =
-            node.phonetic.unwrap_or(has_sounds).then(|| sound(&word)).flatten().map(|sound| marked(SOUND_MARK, &sound));
+        let synonyms = self.index.synonym_groups_of(&word).map(|group| marked(SYNONYM_MARK, group));
+        let phonetic_code = node
+            .phonetic
+            .unwrap_or(has_sounds)
+            .then(|| phonetic_code(&word))
+            .flatten()
+            .map(|phonetic_code| marked(SOUND_MARK, &phonetic_code));
         // A document word that is its own stem is indexed without `STEM_MARK`, so the unmarked stem is searched too.
         let stem = self.language.stem(&word);
         let stems = [Some(marked(STEM_MARK, &stem)), (*stem != word).then(|| stem.to_vec())];
-        for term in synonyms.chain(sound).chain(stems.into_iter().flatten()) {
+        for term in synonyms.chain(phonetic_code).chain(stems.into_iter().flatten()) {
             self.budget.spend(LEAF_COST + term.len())?;
             self.budget.hold(LEAF_COST + term.len())?;
             patterns.push(Pattern::exact(term));

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::expand::NEEDS_INDEXEMPTY;
-use super::lexer::{Atom, Place, Token, unescaped};
+use super::lexer::{Atom, Token, TokenLocation, unescaped};
 use super::parser::{Parsed, Parser};
 use super::tree::Bound;
 use super::{Condition, Interval, Node, Probe, Proximity, VectorClause};
@@ -12,24 +12,25 @@ use crate::geo::shape::{Relation, ShapeClause};
 use crate::geo::{Circle, Point};
 use crate::numbers::{general, parse_float};
 use crate::schema::Kind;
-use crate::schema::distance::Origin;
+use crate::schema::distance::QueryVector;
 use crate::tokenizer::{Pattern, PatternKind, fold};
 
 impl<'a> Parser<'a> {
-    /// Takes `@name`.
-    pub(super) fn field_name(&mut self) -> Result<Place<'a>, Error> {
+    /// Consumes an `@name` token, and returns the name with its offset for error messages.
+    pub(super) fn field_name(&mut self) -> Result<TokenLocation<'a>, Error> {
         let Token::Field(_) = self.lexer.token else { return Err(self.lexer.syntax_error()) };
-        let name = self.lexer.place();
+        let name = self.lexer.location();
         self.lexer.advance();
         Ok(name)
     }
 
-    fn known_field(&self, name: Place<'_>) -> Result<usize, Error> {
+    fn known_field(&self, name: TokenLocation<'_>) -> Result<usize, Error> {
         self.index.schema.position(&unescaped(name.word)).ok_or_else(|| name.error("Unknown field"))
     }
 
-    /// The position of a field of this type. In dialect 1 a wrong field is no error, but matches nothing.
-    fn resolve(&self, name: Place<'_>, kind: &str) -> Result<Option<usize>, Error> {
+    /// Looks up a field's position in the schema, and checks that its type is `kind`. In dialect 1, an unknown or
+    /// mistyped field gives `None`, and the clause matches nothing.
+    fn resolve(&self, name: TokenLocation<'_>, kind: &str) -> Result<Option<usize>, Error> {
         match self.known_field(name) {
             Ok(field) if self.index.schema.fields[field].kind.name() == kind => Ok(Some(field)),
             _ if self.is_dialect_1() => Ok(None),
@@ -44,7 +45,7 @@ impl<'a> Parser<'a> {
             return self.comparison(names[0], sign).map(Some);
         }
         while self.lexer.accept(b'|') {
-            names.push(self.lexer.place());
+            names.push(self.lexer.location());
             self.take_text()?;
         }
         self.lexer.expect(b':')?;
@@ -62,7 +63,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// `ismissing(@name)`
+    /// Parses `ismissing(@name)`.
     pub(super) fn missing(&mut self) -> Result<Node, Error> {
         self.lexer.advance();
         self.lexer.expect(b'(')?;
@@ -78,7 +79,7 @@ impl<'a> Parser<'a> {
         Ok(Condition::Missing { field }.into())
     }
 
-    fn tags(&mut self, name: Place<'_>) -> Result<Node, Error> {
+    fn tags(&mut self, name: TokenLocation<'_>) -> Result<Node, Error> {
         let mut patterns = vec![self.tag()?];
         while self.lexer.accept(b'|') {
             patterns.push(self.tag()?);
@@ -97,7 +98,7 @@ impl<'a> Parser<'a> {
         Ok(self.probe(Probe { tag_field: Some(position), patterns, expands: false }))
     }
 
-    /// One alternative between braces. Several words stand for one tag with a space between them.
+    /// Parses one tag of `{a | b}`. Consecutive words are joined with spaces into one tag.
     fn tag(&mut self) -> Result<Pattern, Error> {
         let kind = if let Token::Pattern(kind, _) = self.lexer.token { kind } else { PatternKind::Exact };
         let first = self.take_text()?;
@@ -110,7 +111,7 @@ impl<'a> Parser<'a> {
     }
 
     /// Parses a clause in square brackets: a numeric range, a geo radius, a shape relation or VECTOR_RANGE.
-    fn range(&mut self, name: Place<'_>) -> Result<Node, Error> {
+    fn range(&mut self, name: TokenLocation<'_>) -> Result<Node, Error> {
         let condition = if self.lexer.is_at("VECTOR_RANGE") && !self.is_dialect_1() {
             self.lexer.advance();
             let radius = self.number()?;
@@ -128,9 +129,9 @@ impl<'a> Parser<'a> {
             self.shape(name, relation)?
         } else {
             let low = self.bound("lower")?;
-            let is_single = low.inclusive && !self.is_dialect_1() && self.lexer.token == Token::Sign(b']');
+            let is_single = low.inclusive && !self.is_dialect_1() && self.lexer.token == Token::Punct(b']');
             let high = if is_single { low } else { self.bound("upper")? };
-            if self.lexer.token == Token::Sign(b']') {
+            if self.lexer.token == Token::Punct(b']') {
                 numeric(self.resolve(name, "NUMERIC")?, Interval { low, high })
             } else {
                 let circle = Circle::new(
@@ -145,7 +146,7 @@ impl<'a> Parser<'a> {
         Ok(condition.into())
     }
 
-    fn shape(&mut self, name: Place<'_>, relation: Relation) -> Result<Condition, Error> {
+    fn shape(&mut self, name: TokenLocation<'_>, relation: Relation) -> Result<Condition, Error> {
         self.lexer.advance();
         let Token::Atom(Atom::Parameter(_)) = self.lexer.token else { return Err(self.lexer.syntax_error()) };
         let field = self.known_field(name)?;
@@ -156,7 +157,7 @@ impl<'a> Parser<'a> {
         Ok(Condition::Shape { field, clause })
     }
 
-    fn comparison(&mut self, name: Place<'_>, sign: &str) -> Result<Node, Error> {
+    fn comparison(&mut self, name: TokenLocation<'_>, sign: &str) -> Result<Node, Error> {
         self.lexer.advance();
         let number = self.bound(if sign.starts_with('<') { "upper" } else { "lower" })?.number;
         let bound = Bound { number, inclusive: sign.ends_with('=') };
@@ -180,7 +181,7 @@ impl<'a> Parser<'a> {
         self.number_by(parse_float)
     }
 
-    /// Takes a number, or a parameter with one.
+    /// Consumes a numeric literal or a `$parameter`, and converts it with `parse`.
     pub(super) fn number_by<T>(&mut self, parse: fn(&[u8]) -> Option<T>) -> Result<T, Error> {
         let number = match self.lexer.token {
             Token::Atom(Atom::Number(text)) => parse(text).ok_or_else(|| self.lexer.syntax_error()),
@@ -200,8 +201,8 @@ impl<'a> Parser<'a> {
         number
     }
 
-    /// Takes the parameter with a vector for this field.
-    pub(super) fn vector_clause(&mut self, name: Place<'_>) -> Result<VectorClause, Error> {
+    /// Consumes the `$parameter` that holds the query vector, and validates it against the VECTOR field `name`.
+    pub(super) fn vector_clause(&mut self, name: TokenLocation<'_>) -> Result<VectorClause, Error> {
         let Token::Atom(Atom::Parameter(parameter)) = self.lexer.token else { return Err(self.lexer.syntax_error()) };
         let field = self.known_field(name)?;
         let Kind::Vector(options) = &self.index.schema.fields[field].kind else {
@@ -215,7 +216,7 @@ impl<'a> Parser<'a> {
                 options.blob_bytes()
             ));
         }
-        let origin = Origin::new(options.element, options.metric, Bytes::copy_from_slice(blob));
+        let origin = QueryVector::new(options.element, options.metric, Bytes::copy_from_slice(blob));
         if !origin.is_finite() {
             return refuse("Error parsing vector similarity query: the query vector contains NaN or infinity");
         }
@@ -230,7 +231,7 @@ impl<'a> Parser<'a> {
         })
     }
 
-    /// Adds the options FILTER and GEOFILTER.
+    /// Intersects `root` with the conditions of FT.SEARCH's FILTER and GEOFILTER options.
     pub(super) fn with_option_filters(&self, root: Node) -> Result<Node, Error> {
         let schema = &self.index.schema;
         let field = |name, kind| schema.position(name).filter(|&field| schema.fields[field].kind.name() == kind);
@@ -239,7 +240,7 @@ impl<'a> Parser<'a> {
         let circles = self.options.geo_filters.iter().map(|(name, circle)| geo(field(name, "GEO"), *circle));
         let mut parts = Vec::new();
         for condition in intervals.chain(circles) {
-            self.pay(0)?;
+            self.charge_leaf(0)?;
             parts.push(condition.into());
         }
         if parts.is_empty() {

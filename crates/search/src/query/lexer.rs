@@ -1,4 +1,4 @@
-//! Cuts a query into tokens. As in Redis, punctuation without a meaning only separates them.
+//! Splits a query into tokens. As in Redis, punctuation that is not query syntax acts as whitespace.
 
 use crate::error::{Error, excerpt};
 use crate::tokenizer::PatternKind;
@@ -8,7 +8,7 @@ use crate::tokenizer::PatternKind;
 pub(super) enum Atom<'a> {
     Word(&'a [u8]),
     Number(&'a [u8]),
-    /// `$name`
+    /// A reference to a value of PARAMS: `$name`.
     Parameter(&'a [u8]),
     /// The text between quotes, from dialect 2 on.
     Quoted(&'a [u8]),
@@ -17,15 +17,15 @@ pub(super) enum Atom<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Token<'a> {
     Atom(Atom<'a>),
-    /// An atom with a star at one end or both, or `w'...'`.
+    /// A prefix, suffix or infix pattern (`a*`, `*a`, `*a*`), or a wildcard pattern (`w'...'`).
     Pattern(PatternKind, Atom<'a>),
-    /// `@name`
+    /// A field name: `@name`.
     Field(&'a [u8]),
     /// One of `==`, `!=`, `<`, `<=`, `>` and `>=`, after a field.
     Comparison(&'static str),
-    /// `=>`
+    /// The `=>` that introduces attributes or a KNN clause.
     Arrow,
-    Sign(u8),
+    Punct(u8),
     End,
 }
 
@@ -37,7 +37,7 @@ pub(super) struct Lexer<'a> {
     pub(super) token: Token<'a>,
     start: usize,
     end: usize,
-    /// The last word so far, for errors.
+    /// The most recent word, which syntax errors quote.
     near: &'a [u8],
     /// Whether the lexer is inside square brackets, where `.5` is a number.
     in_range: bool,
@@ -76,20 +76,20 @@ impl<'a> Lexer<'a> {
                 self.near = text;
             }
             Token::Field(name) => self.near = name,
-            Token::Sign(sign @ (b'[' | b']')) => self.in_range = sign == b'[',
-            Token::Comparison(_) | Token::Arrow | Token::Sign(_) | Token::End => {}
+            Token::Punct(sign @ (b'[' | b']')) => self.in_range = sign == b'[',
+            Token::Comparison(_) | Token::Arrow | Token::Punct(_) | Token::End => {}
         }
     }
 
     /// The token after the next one.
-    pub(super) fn second(&self) -> Token<'a> {
+    pub(super) fn peek_second(&self) -> Token<'a> {
         let mut ahead = self.clone();
         ahead.advance();
         ahead.token
     }
 
     pub(super) fn accept(&mut self, sign: u8) -> bool {
-        let is_next = self.token == Token::Sign(sign);
+        let is_next = self.token == Token::Punct(sign);
         if is_next {
             self.advance();
         }
@@ -105,11 +105,11 @@ impl<'a> Lexer<'a> {
     }
 
     pub(super) fn syntax_error(&self) -> Error {
-        self.place().error("Syntax error")
+        self.location().error("Syntax error")
     }
 
-    pub(super) fn place(&self) -> Place<'a> {
-        Place { offset: self.start, word: self.near }
+    pub(super) fn location(&self) -> TokenLocation<'a> {
+        TokenLocation { offset: self.start, word: self.near }
     }
 
     /// The token at the start of `rest`, with its length.
@@ -139,7 +139,7 @@ impl<'a> Lexer<'a> {
         match rest {
             [b'=', b'>', ..] => Some((Token::Arrow, 2)),
             [b'@', after @ ..] => word(after).map(|name| (Token::Field(name), name.len() + 1)),
-            [sign, ..] if b"()[]{}|-~*%:;\"".contains(sign) => Some((Token::Sign(*sign), 1)),
+            [sign, ..] if b"()[]{}|-~*%:;\"".contains(sign) => Some((Token::Punct(*sign), 1)),
             _ => None,
         }
     }
@@ -181,7 +181,7 @@ impl<'a> Lexer<'a> {
             return sign + 3;
         }
         let mut end = sign + digits(sign);
-        let is_number_due = self.in_range || matches!(self.token, Token::Comparison(_) | Token::Sign(b':'));
+        let is_number_due = self.in_range || matches!(self.token, Token::Comparison(_) | Token::Punct(b':'));
         if (end > sign || is_number_due) && is(end, b".") && digits(end + 1) > 0 {
             end += 1 + digits(end + 1);
         }
@@ -195,12 +195,12 @@ impl<'a> Lexer<'a> {
 
 /// A location for error messages: a token's offset, and the last word read.
 #[derive(Clone, Copy)]
-pub(super) struct Place<'a> {
+pub(super) struct TokenLocation<'a> {
     offset: usize,
     pub(super) word: &'a [u8],
 }
 
-impl Place<'_> {
+impl TokenLocation<'_> {
     pub(super) fn error(self, what: &str) -> Error {
         Error::Refused(format!("{what} at offset {} near {}", self.offset, excerpt(self.word)))
     }

@@ -12,13 +12,13 @@ mod tree;
 use bytes::Bytes;
 
 pub(crate) use options::{QueryOptions, Scorer};
-pub(crate) use tree::{Condition, Interval, Nearest, Node, Plan, Probe, Proximity, VectorClause};
+pub(crate) use tree::{Condition, Interval, KnnClause, Node, Plan, Probe, Proximity, VectorClause};
 
 use crate::budget::Budget;
 use crate::error::{Error, refuse};
 use crate::index::IndexDefinition;
 
-/// The longest text of a query: enough for 20,000 UUIDs as tags.
+/// The maximum length of a query string: enough for 20,000 UUIDs as tags.
 pub const QUERY_BYTES_MAX: usize = 1 << 20;
 /// The maximum nesting depth of a query. It bounds the stack, since functions on queries recurse.
 pub const QUERY_DEPTH_MAX: usize = 128;
@@ -27,7 +27,7 @@ pub const QUERY_DEPTH_MAX: usize = 128;
 pub(crate) struct Query {
     pub(crate) root: Node,
     /// The KNN clause, which selects among the documents that match `root`.
-    pub(crate) nearest: Option<Nearest>,
+    pub(crate) nearest: Option<KnnClause>,
     /// The term sets of the tree's TEXT and TAG leaves, indexed by `Condition::Probe`.
     pub(crate) probes: Vec<Probe>,
     pub(crate) options: QueryOptions,
@@ -50,7 +50,7 @@ impl Query {
         Ok(query)
     }
 
-    /// The names under which the query yields distances.
+    /// The names of the result fields that hold vector distances, as set by AS or YIELD_DISTANCE_AS.
     pub(crate) fn distance_names(&self) -> &[Bytes] {
         &self.distance_names
     }

@@ -50,7 +50,8 @@ pub(crate) struct QueryOptions {
     pub(crate) in_keys: Option<BTreeSet<Bytes>>,
     /// SLOP and INORDER: the defaults for intersections without their own attributes.
     pub(crate) proximity: Proximity,
-    /// Whether the shorter key wins a tie. Keys such as `doc:9` and `doc:10` then sort in the order of their writes, as in Redis.
+    /// Whether the shorter key wins a tie in ranking. `doc:9` then precedes `doc:10`, which approximates Redis's
+    /// insertion order.
     pub(crate) prefers_short_keys: bool,
     parameters: BTreeMap<Bytes, Bytes>,
     pub(super) verbatim: bool,
@@ -93,7 +94,7 @@ impl QueryOptions {
             * (2 * self.parameters.len() + self.in_fields.len() + self.in_keys.as_ref().map_or(0, BTreeSet::len))
     }
 
-    /// Reads an option of both FT.SEARCH and FT.AGGREGATE, if one is next.
+    /// Parses the next option if it is common to FT.SEARCH and FT.AGGREGATE. Returns whether it consumed one.
     pub(crate) fn accept(&mut self, args: &mut Arguments<'_>) -> Result<bool, Error> {
         let mut rest = args.clone();
         let Some(option) = rest.next().map(|word| keyword(word)) else { return Ok(false) };

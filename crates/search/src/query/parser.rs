@@ -1,11 +1,13 @@
-//! The grammar of operators and words. Clauses about one field are in `filters`, and what follows `=>` is in `attributes`.
+//! The recursive-descent parser for boolean operators, words and phrases. Field clauses are in `filters`, and the
+//! syntax after `=>` is in `attributes`.
 //!
 //! From dialect 2 on, `-`, `~` and `@field:` bind most tightly, then intersection, and then `|`.
 //!
-//! In dialect 1, a run of plain words binds most tightly, then `|`, then `@field:`, and then intersection. `-` and `~` reach over the rest
-//! of the intersection, up to certain signs. So `-a b` means `-(a b)`.
+//! In dialect 1, a run of plain words binds most tightly, then `|`, then `@field:`, and then intersection. `-` applies
+//! to the rest of the intersection, up to the next `-`, `~` or quote, and `~` up to the next `~`. So `-a b` means
+//! `-(a b)`.
 //!
-//! A rule returns `None` for a part that has only stop words. Such a part is left out.
+//! A parsing function returns `None` for a subquery of only stop words, which is dropped from the tree.
 
 use bytes::Bytes;
 
@@ -19,7 +21,7 @@ use crate::schema::FieldMask;
 use crate::tokenizer::{Language, Pattern, PatternKind, folded, words};
 
 const FUZZY_EDITS_MAX: usize = 3;
-/// About the memory and the work of one leaf, in the query and in its matcher.
+/// The budget charge for parsing and matching one query leaf, both in work units and in bytes.
 pub(super) const LEAF_COST: usize = 500;
 
 pub(super) type Parsed = Result<Option<Node>, Error>;
@@ -92,7 +94,7 @@ impl<'a> Parser<'a> {
     }
 
     /// Charges the budget for a query leaf with `bytes` bytes of text.
-    pub(super) fn pay(&self, bytes: usize) -> Result<(), Error> {
+    pub(super) fn charge_leaf(&self, bytes: usize) -> Result<(), Error> {
         self.budget.spend(LEAF_COST + 4 * bytes)?;
         self.budget.hold(LEAF_COST + 3 * bytes)
     }
@@ -104,7 +106,8 @@ impl<'a> Parser<'a> {
         self.options.parameter(name).ok_or_else(|| Error::Refused(format!("No such parameter `{}`", excerpt(name))))
     }
 
-    /// Takes the next token, which must have an atom. Returns the atom's text, or the value of its parameter.
+    /// Consumes a literal, pattern or `$parameter` token, and returns its text or the parameter's value. Any other
+    /// token is a syntax error.
     pub(super) fn take_text(&mut self) -> Result<&'a [u8], Error> {
         let (Token::Atom(atom) | Token::Pattern(_, atom)) = self.lexer.token else {
             return Err(self.lexer.syntax_error());
@@ -113,7 +116,7 @@ impl<'a> Parser<'a> {
             Atom::Word(text) | Atom::Number(text) | Atom::Quoted(text) => text,
             Atom::Parameter(name) => self.parameter(name)?,
         };
-        self.pay(text.len())?;
+        self.charge_leaf(text.len())?;
         self.lexer.advance();
         Ok(text)
     }
@@ -127,7 +130,7 @@ impl<'a> Parser<'a> {
         self.probe(Probe { tag_field: None, patterns: vec![Pattern { kind, text: folded(text) }], expands })
     }
 
-    /// `*`, which may be in parentheses from dialect 2 on.
+    /// Consumes the match-all query `*` if it is next. From dialect 2 on, it may be in parentheses.
     fn accept_star(&mut self) -> Result<bool, Error> {
         let mut ahead = self.lexer.clone();
         let mut parentheses = 0;
@@ -156,14 +159,15 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// Reads operands up to a token that starts none, or up to one of the signs in `ends`.
+    /// Parses an implicit AND of operands. Stops at a token that cannot start an operand, or at a punctuation byte in
+    /// `ends`.
     fn intersection(&mut self, ends: &[u8]) -> Parsed {
         let mut parts = Vec::new();
         loop {
             parts.extend(if self.is_dialect_1() { self.union() } else { self.operand() }?);
             match self.lexer.token {
                 Token::Atom(_) | Token::Pattern(..) | Token::Field(_) => {}
-                Token::Sign(sign) if b"(-~%\"".contains(&sign) && !ends.contains(&sign) => {}
+                Token::Punct(sign) if b"(-~%\"".contains(&sign) && !ends.contains(&sign) => {}
                 _ => return join(Operator::And, parts),
             }
         }
@@ -171,12 +175,12 @@ impl<'a> Parser<'a> {
 
     fn operand(&mut self) -> Parsed {
         check_depth(self.depth)?;
-        self.pay(0)?;
+        self.charge_leaf(0)?;
         self.depth += 1;
         let parsed = match self.lexer.token {
-            Token::Sign(b'(') => self.parenthesized(),
-            Token::Sign(b'-') => self.unary(Condition::Not, b"-~\""),
-            Token::Sign(b'~') => self.unary(Condition::Optional, b"~"),
+            Token::Punct(b'(') => self.parenthesized(),
+            Token::Punct(b'-') => self.unary(Condition::Not, b"-~\""),
+            Token::Punct(b'~') => self.unary(Condition::Optional, b"~"),
             Token::Field(_) if self.is_dialect_1() || !self.in_text_field => self.field_clause(),
             _ => self.leaf(),
         };
@@ -207,9 +211,9 @@ impl<'a> Parser<'a> {
 
     fn leaf(&mut self) -> Parsed {
         match self.lexer.token {
-            Token::Sign(b'%') => self.fuzzy().map(Some),
-            Token::Sign(b'"') if self.is_chinese() => self.chinese_phrase_of_tokens().map(Some),
-            Token::Sign(b'"') => self.phrase_of_tokens(),
+            Token::Punct(b'%') => self.fuzzy().map(Some),
+            Token::Punct(b'"') if self.is_chinese() => self.chinese_phrase_of_tokens().map(Some),
+            Token::Punct(b'"') => self.phrase_of_tokens(),
             Token::Atom(Atom::Quoted(_)) => self.phrase().map(Some),
             Token::Pattern(kind, _) => {
                 let text = self.take_text()?;
@@ -217,7 +221,9 @@ impl<'a> Parser<'a> {
                     .map(Some)
             }
             Token::Atom(_) if self.is_dialect_1() => self.run_of_words(),
-            _ if self.lexer.is_at("ismissing") && self.lexer.second() == Token::Sign(b'(') => self.missing().map(Some),
+            _ if self.lexer.is_at("ismissing") && self.lexer.peek_second() == Token::Punct(b'(') => {
+                self.missing().map(Some)
+            }
             _ => self.word(true),
         }
     }
@@ -236,7 +242,8 @@ impl<'a> Parser<'a> {
         Ok(Some(self.term(PatternKind::Exact, text, expands)))
     }
 
-    /// The words that dialect 1 takes as one operand. A stop word in the first or second place ends the run.
+    /// Parses consecutive words, which dialect 1 treats as one operand. A stop word in first or second position ends
+    /// the run.
     fn run_of_words(&mut self) -> Parsed {
         let mut parts = Vec::new();
         while let Token::Atom(_) = self.lexer.token {
@@ -261,7 +268,7 @@ impl<'a> Parser<'a> {
         self.pattern(PatternKind::Fuzzy(edits), text)
     }
 
-    /// A phrase from dialect 2 on. It is cut into words like a document.
+    /// Parses a quoted phrase in dialect 2 or later. Its text is tokenized like a document.
     fn phrase(&mut self) -> Result<Node, Error> {
         let text = self.take_text()?;
         if text.is_empty() {
@@ -272,18 +279,18 @@ impl<'a> Parser<'a> {
         }
         let mut parts = Vec::new();
         for word in words(text, Language::default()) {
-            self.pay(0)?;
+            self.charge_leaf(0)?;
             parts.push(self.term(PatternKind::Exact, unescaped(&text[word]), false));
         }
         Ok(if parts.is_empty() { Condition::Nothing.into() } else { phrase_of(parts) })
     }
 
-    /// A phrase of dialect 1.
+    /// Parses a quoted phrase in dialect 1, where the lexer yields the quotes and words as separate tokens.
     fn phrase_of_tokens(&mut self) -> Parsed {
         self.lexer.advance();
         let mut parts = Vec::new();
         while let Token::Atom(_) = self.lexer.token {
-            let place = self.lexer.place();
+            let place = self.lexer.location();
             match self.word(false)? {
                 None if parts.len() < 2 => return Err(place.error("Syntax error")),
                 word => parts.extend(word),

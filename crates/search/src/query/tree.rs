@@ -7,7 +7,7 @@ use crate::geo::Circle;
 use crate::geo::shape::ShapeClause;
 use crate::numbers::parse_float;
 use crate::schema::FieldMask;
-use crate::schema::distance::Origin;
+use crate::schema::distance::QueryVector;
 use crate::tokenizer::Pattern;
 
 #[derive(Debug)]
@@ -17,7 +17,7 @@ pub(crate) struct Node {
     pub(crate) weight: f64,
     /// The TEXT fields to search. After expansion, a subset of the parent's fields.
     pub(crate) fields: FieldMask,
-    /// The attribute `$phonetic`.
+    /// The `$phonetic` attribute, which turns phonetic matching on or off. `None` uses the fields' setting.
     pub(super) phonetic: Option<bool>,
     /// The height of the subtree; 0 for a leaf.
     pub(super) height: usize,
@@ -52,7 +52,7 @@ pub(crate) enum Condition {
     And(Vec<Node>, Proximity),
     Or(Vec<Node>),
     Not(Box<Node>),
-    /// Always true. The child adds to the score if it matches.
+    /// `~child`: matches every document. The child adds to the score if it matches.
     Optional(Box<Node>),
 }
 
@@ -85,7 +85,7 @@ impl Node {
 /// How near to each other the words of an intersection must be.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Proximity {
-    /// In quotes: in order, and with no word between them.
+    /// Whether the words are a quoted phrase, and so must be adjacent and in order.
     pub(crate) is_phrase: bool,
     /// The maximum number of other words between the operands.
     pub(crate) slop: Option<u32>,
@@ -97,7 +97,8 @@ pub(crate) struct Proximity {
 pub(crate) struct Probe {
     /// The TAG field, or none for terms of TEXT fields.
     pub(crate) tag_field: Option<usize>,
-    /// For a word: the word itself, and then its expansions.
+    /// The alternatives that the leaf matches. For a plain word: the word itself, followed by its synonyms, phonetic
+    /// code and stem.
     pub(crate) patterns: Vec<Pattern>,
     /// Whether query expansion adds the word's stem, phonetic code and synonyms.
     pub(super) expands: bool,
@@ -114,7 +115,7 @@ impl Bound {
         Bound { number, inclusive: true }
     }
 
-    /// Parses a number, which is exclusive after `(`. `side` is for the error.
+    /// Parses a range bound; a leading `(` makes it exclusive. `side` is "lower" or "upper", for the error message.
     pub(super) fn parse(text: &[u8], side: &str) -> Result<Bound, Error> {
         let digits = text.strip_prefix(b"(").unwrap_or(text);
         let number =
@@ -137,18 +138,18 @@ impl Interval {
     }
 }
 
-/// What KNN and VECTOR_RANGE have in common.
+/// The field, query vector and search parameters of a KNN or VECTOR_RANGE clause.
 #[derive(Debug)]
 pub(crate) struct VectorClause {
     pub(crate) field: usize,
-    pub(crate) origin: Origin,
+    pub(crate) origin: QueryVector,
     /// The name of the parameter with the vector.
     pub(crate) parameter: Bytes,
     /// The index of the clause's distance in `Query::distance_names`, if it has a name.
     pub(crate) yields: Option<usize>,
-    /// EF_RUNTIME or SEARCH_WINDOW_SIZE, for KNN.
+    /// EF_RUNTIME or SEARCH_WINDOW_SIZE: a higher value makes KNN probe more IVF lists.
     pub(crate) effort: usize,
-    /// EPSILON, for VECTOR_RANGE.
+    /// EPSILON: a higher value makes VECTOR_RANGE probe more IVF lists.
     pub(crate) epsilon: f64,
     /// The plan that HYBRID_POLICY forces, if any.
     pub(crate) plan: Option<Plan>,
@@ -157,12 +158,12 @@ pub(crate) struct VectorClause {
 /// How a search combines a filter with an approximate index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Plan {
-    FilterFirst,
-    ListsFirst,
+    BruteForce,
+    IvfScan,
 }
 
 #[derive(Debug)]
-pub(crate) struct Nearest {
+pub(crate) struct KnnClause {
     pub(crate) count: usize,
     pub(crate) clause: VectorClause,
 }

@@ -7,7 +7,8 @@ use bytes::Bytes;
 use super::numbers::field;
 use crate::arguments::keyword;
 
-/// A field with one of these identifiers could be read as an option of the field before it.
+/// The keywords of field options. FT.CREATE would parse a field with such a name as an option of the previous field, so
+/// FT.ALTER adds it instead.
 const OPTION_WORDS: &str =
     "NOSTEM PHONETIC WITHSUFFIXTRIE INDEXEMPTY INDEXMISSING SORTABLE UNF NOINDEX WEIGHT SEPARATOR CASESENSITIVE";
 
@@ -46,8 +47,8 @@ impl Definition {
     }
 }
 
-/// The arguments `word count value...`.
-pub(super) fn counted(word: impl Into<Bytes>, values: Vec<Bytes>) -> impl Iterator<Item = Bytes> {
+/// Builds a keyword with a length-prefixed argument list, such as `PREFIX 2 a b`.
+pub(super) fn counted_arguments(word: impl Into<Bytes>, values: Vec<Bytes>) -> impl Iterator<Item = Bytes> {
     [word.into(), values.len().to_string().into()].into_iter().chain(values)
 }
 

@@ -3,12 +3,12 @@
 use bytes::Bytes;
 use dstore_resp::Reply;
 
-use super::definition::{Definition, counted, field_options};
+use super::definition::{Definition, counted_arguments, field_options};
 use super::numbers::field;
 
 /// The commands that create an index, from Redis's replies to FT.INFO and FT.SYNDUMP in RESP2. None if these have an unknown form.
 ///
-/// The replies do not show aliases, PHONETIC and TEMPORARY.
+/// FT.INFO omits aliases, PHONETIC and TEMPORARY, so the commands lack them too.
 pub fn described_commands(info: &Reply, synonyms: &Reply) -> Option<Vec<Vec<Bytes>>> {
     let info = pairs(info)?;
     let entry = |wanted: &str| info.iter().find(|(name, _)| name == wanted).map(|(_, value)| *value);
@@ -21,17 +21,17 @@ pub fn described_commands(info: &Reply, synonyms: &Reply) -> Option<Vec<Vec<Byte
     for (name, value) in pairs(entry("index_definition")?)? {
         match name.strip_prefix(b"default_").unwrap_or(&name) {
             b"key_type" => definition.options.extend(["ON".into(), word(value)?]),
-            b"prefixes" => definition.options.extend(counted("PREFIX", words(value)?)),
+            b"prefixes" => definition.options.extend(counted_arguments("PREFIX", words(value)?)),
             option @ (b"filter" | b"language" | b"language_field" | b"score" | b"score_field" | b"payload_field") => {
                 definition.options.extend([option.to_ascii_uppercase().into(), word(value)?]);
             }
-            // INDEXALL changes no answer.
+            // INDEXALL does not affect search results, so it is dropped.
             b"indexes_all" => {}
             _ => return None,
         }
     }
     if let Some(stop_words) = entry("stopwords_list") {
-        definition.options.extend(counted("STOPWORDS", words(stop_words)?));
+        definition.options.extend(counted_arguments("STOPWORDS", words(stop_words)?));
     }
     for (word, groups) in pairs(synonyms)? {
         for group in words(groups)? {
@@ -54,7 +54,7 @@ fn attribute(reply: &Reply) -> Option<Vec<Bytes>> {
         }
         match &word[..] {
             b"data_type" if algorithm.is_some() => parameters.extend(["TYPE".into(), rest.next()?]),
-            // FT.CREATE refuses a parameter that it does not know.
+            // Other vector parameters are passed on unchecked: FT.CREATE rejects unknown ones.
             _ if algorithm.is_some() => parameters.extend([word, rest.next()?]),
             b"CASESENSITIVE" => words.push(word),
             b"coord_system" => words.push(rest.next()?),
@@ -68,7 +68,7 @@ fn attribute(reply: &Reply) -> Option<Vec<Bytes>> {
         }
     }
     if let Some(algorithm) = algorithm {
-        words.extend(counted(algorithm, parameters));
+        words.extend(counted_arguments(algorithm, parameters));
     }
     words.extend(field_options(flags));
     Some(words)

@@ -1,4 +1,4 @@
-//! Definitions as Redis saves them beside the keys of an `.rdb` file, and as its FT.INFO describes them.
+//! Import and export of index definitions in Redis's formats: the module data of an `.rdb` file, and the FT.INFO reply.
 //!
 //! Redis does not document the saved form. This is version 23, as seen in the files of Redis Stack 7.4. Other versions, and flags that
 //! were never seen, are refused. A text ends with a zero byte; `x?` is 0, or 1 and `x`; `x*` is a count and as many `x`.

@@ -3,7 +3,7 @@
 pub(super) const INDEXES_VERSION: u16 = 23;
 pub(super) const DICTIONARIES_VERSION: u16 = 1;
 pub(super) const BEFORE_KEYS: u64 = 1;
-pub(super) const BEHIND_KEYS: u64 = 2;
+pub(super) const AFTER_KEYS: u64 = 2;
 
 pub(super) const LANGUAGES: &str = "english arabic basque catalan chinese danish dutch finnish french german greek hindi hungarian \
     italian indonesian irish lithuanian nepali norwegian portuguese romanian russian spanish swedish tamil turkish armenian serbian yiddish";
@@ -33,7 +33,7 @@ pub(super) mod index {
     pub(crate) const VECTOR: u64 = 1 << 15;
     pub(crate) const TEXT_SUFFIXES: u64 = 1 << 16;
     pub(crate) const SHAPE: u64 = 1 << 18;
-    /// A TEXT or TAG field lacks INDEXEMPTY.
+    /// Set if any TEXT or TAG field of the index lacks INDEXEMPTY.
     pub(crate) const SKIPS_EMPTY: u64 = 1 << 19;
     /// The flags above, plus bits 11 and 12: ASYNC and SKIPINITIALSCAN. Redis indexes all keys of an RDB file despite those two.
     pub(crate) const KNOWN: u64 = 0b1101_1101_1111_1101_1011;

@@ -3,16 +3,17 @@
 use bytes::Bytes;
 use dstore_rdb::{ModuleName, ModuleParts};
 
-use super::definition::{Definition, counted, field_options};
+use super::definition::{Definition, counted_arguments, field_options};
 use super::numbers::{self, field, index};
 
-/// The commands that create saved indexes, with their synonyms and aliases, or saved dictionaries. None if any part has an unknown form.
+/// Decodes the search module's RDB data into the commands that recreate its indexes, synonyms, aliases or dictionaries.
+/// `None` if the encoding is unknown.
 pub fn saved_commands(parts: ModuleParts<'_>) -> Option<Vec<Vec<Bytes>>> {
     let mut reader = Reader(parts);
     let commands = match (reader.0.name(), reader.0.version(), reader.integer()?) {
         (ModuleName::INDEXES, numbers::INDEXES_VERSION, numbers::BEFORE_KEYS) => reader.list(Reader::index)?,
         (ModuleName::DICTIONARIES, numbers::DICTIONARIES_VERSION, numbers::BEFORE_KEYS) => Vec::new(),
-        (ModuleName::DICTIONARIES, numbers::DICTIONARIES_VERSION, numbers::BEHIND_KEYS) => {
+        (ModuleName::DICTIONARIES, numbers::DICTIONARIES_VERSION, numbers::AFTER_KEYS) => {
             reader.list(Reader::dictionary)?
         }
         _ => return None,
@@ -83,7 +84,7 @@ impl Reader<'_> {
             definition.options.extend(is_set.then(|| word.into()));
         }
         if has(index::STOP_WORDS) {
-            definition.options.extend(counted("STOPWORDS", self.list(Reader::bytes)?));
+            definition.options.extend(counted_arguments("STOPWORDS", self.list(Reader::bytes)?));
         }
         if has(index::SYNONYMS) {
             for _ in 0..self.integer()? {
@@ -104,7 +105,7 @@ impl Reader<'_> {
 
     fn rule(&mut self) -> Option<Vec<Bytes>> {
         let mut words = vec!["ON".into(), self.text()?];
-        words.extend(counted("PREFIX", self.list(Reader::text)?));
+        words.extend(counted_arguments("PREFIX", self.list(Reader::text)?));
         for option in ["FILTER", "LANGUAGE_FIELD", "SCORE_FIELD", "PAYLOAD_FIELD"] {
             if self.is_set()? {
                 words.extend([option.into(), self.text()?]);
@@ -162,6 +163,6 @@ impl Reader<'_> {
         for option in tuning.split(' ') {
             words.extend([option.into(), self.integer_word()?]);
         }
-        Some(counted(algorithm, words).collect())
+        Some(counted_arguments(algorithm, words).collect())
     }
 }

@@ -16,10 +16,10 @@ use crate::tokenizer::StopWords;
 const NO_LIFETIME: u64 = (-1000i64).cast_unsigned();
 const NO_SORT_POSITION: u64 = u64::MAX;
 const NO_TEXT_NUMBER: u64 = 0xFFFF;
-/// Redis's default.
+/// Redis's default for the initial capacity and block size of a vector index.
 const VECTOR_CAPACITY: u64 = 1024;
-/// With more TEXT fields, Redis sets MAXTEXTFIELDS itself.
-const FEW_TEXT_FIELDS: u32 = 32;
+/// Redis sets MAXTEXTFIELDS automatically on an index with more TEXT fields than this.
+const NARROW_MASK_TEXT_FIELDS_MAX: u32 = 32;
 
 /// Checks that an index with these aliases can be written to an RDB file.
 ///
@@ -51,7 +51,7 @@ pub fn save_indexes(indexes: &[(IndexDefinition, Vec<Bytes>)]) -> Result<ModuleW
 /// If a name or a term has a zero byte.
 pub fn save_dictionaries(dictionaries: &[(Bytes, Dictionary)]) -> Result<ModuleWriter, Error> {
     let mut writer = Writer(ModuleWriter::new(ModuleName::DICTIONARIES, numbers::DICTIONARIES_VERSION));
-    writer.integers([numbers::BEHIND_KEYS, dictionaries.len() as u64]);
+    writer.integers([numbers::AFTER_KEYS, dictionaries.len() as u64]);
     for (name, dictionary) in dictionaries {
         writer.text(name)?;
         writer.0.integer(dictionary.terms().count() as u64);
@@ -63,12 +63,12 @@ pub fn save_dictionaries(dictionaries: &[(Bytes, Dictionary)]) -> Result<ModuleW
     Ok(writer.0)
 }
 
-fn lacking<T>(what: &str) -> Result<T, Error> {
+fn unsupported<T>(what: &str) -> Result<T, Error> {
     refuse(format!("the format has no place for {what}"))
 }
 
 fn number_of(name: &str, names: &str) -> Result<u64, Error> {
-    names.split(' ').position(|known| known == name).map_or_else(|| lacking(name), |position| Ok(position as u64))
+    names.split(' ').position(|known| known == name).map_or_else(|| unsupported(name), |position| Ok(position as u64))
 }
 
 fn flags<const N: usize>(flags: [(u64, bool); N]) -> u64 {
@@ -77,7 +77,8 @@ fn flags<const N: usize>(flags: [(u64, bool); N]) -> u64 {
 
 fn index_flags(IndexDefinition { options, schema, synonyms, .. }: &IndexDefinition) -> u64 {
     let any = |test: fn(&Field) -> bool| schema.fields.iter().any(test);
-    let has_many_texts = options.max_text_fields || schema.text_fields(|_, _| true).count_ones() > FEW_TEXT_FIELDS;
+    let has_many_texts =
+        options.max_text_fields || schema.text_fields(|_, _| true).count_ones() > NARROW_MASK_TEXT_FIELDS_MAX;
     flags([
         (index::OFFSETS, !options.no_offsets),
         (index::FIELDS, !options.no_fields),
@@ -120,13 +121,13 @@ impl Writer {
 
     fn text(&mut self, text: &[u8]) -> Result<(), Error> {
         if text.contains(&0) {
-            return lacking("a zero byte in a name or word");
+            return unsupported("a zero byte in a name or word");
         }
         self.0.string(&[text, b"\0"].concat());
         Ok(())
     }
 
-    /// Writes a list of texts, or an optional text.
+    /// Writes a count followed by that many strings. An optional string is encoded as a list of zero or one.
     fn texts<'a>(
         &mut self,
         texts: impl IntoIterator<Item = &'a Bytes, IntoIter: ExactSizeIterator>,
@@ -180,7 +181,7 @@ impl Writer {
                 self.0.integer(if field.indexed { field.mask.trailing_zeros().into() } else { NO_TEXT_NUMBER });
                 self.0.double(text.weight);
             }
-            Kind::Tag(tag) if tag.separator == Some(0) => return lacking("a zero byte as a separator"),
+            Kind::Tag(tag) if tag.separator == Some(0) => return unsupported("a zero byte as a separator"),
             Kind::Tag(tag) => {
                 self.0.integer(if tag.case_sensitive { numbers::CASE_SENSITIVE_TAG } else { numbers::PLAIN_TAG });
                 self.0.string(&[tag.separator.unwrap_or(0)]);
@@ -200,7 +201,7 @@ impl Writer {
         let common = [element, vector.dimensions as u64, metric, is_multiple.into(), VECTOR_CAPACITY];
         let tuned = |option| match vector.tuning.iter().find(|(name, _)| *name == option) {
             Some((_, Reply::Integer(value))) => Ok(value.cast_unsigned()),
-            _ => lacking(&format!("this value of {option}")),
+            _ => unsupported(&format!("this value of {option}")),
         };
         self.0.integer(vector.blob_bytes() as u64);
         match vector.algorithm {
@@ -214,7 +215,7 @@ impl Writer {
                 self.integers(common);
                 self.integers([tuned("M")?, tuned("ef_construction")?, vector.effort as u64]);
             }
-            Algorithm::Vamana => return lacking(vector.algorithm.name()),
+            Algorithm::Vamana => return unsupported(vector.algorithm.name()),
         }
         Ok(())
     }

@@ -47,7 +47,7 @@ impl ScalarType {
         }
     }
 
-    /// Whether a number of a JSON array can be an element.
+    /// Whether a JSON number is a valid vector element of this type. Integer types must represent it exactly.
     pub(crate) fn admits(self, number: f64) -> bool {
         match self {
             ScalarType::Int8 => f64::from(number as i8) == number,
@@ -151,16 +151,16 @@ pub(crate) enum Vector<'a> {
 
 /// The vector of a query.
 #[derive(Clone, Debug)]
-pub(crate) struct Origin {
+pub(crate) struct QueryVector {
     element: ScalarType,
     metric: Metric,
     blob: bytes::Bytes,
     norm: f64,
 }
 
-impl Origin {
-    pub(crate) fn new(element: ScalarType, metric: Metric, blob: bytes::Bytes) -> Origin {
-        Origin { element, metric, norm: element.sum::<false>(&blob, &blob).sqrt(), blob }
+impl QueryVector {
+    pub(crate) fn new(element: ScalarType, metric: Metric, blob: bytes::Bytes) -> QueryVector {
+        QueryVector { element, metric, norm: element.sum::<false>(&blob, &blob).sqrt(), blob }
     }
 
     pub(crate) fn metric(&self) -> Metric {
@@ -189,7 +189,7 @@ impl Origin {
         30 + self.dimensions()
     }
 
-    /// Whether a distance is within a radius, at the precision of distances.
+    /// Whether `distance <= radius`, after rounding the radius to the same precision as distances.
     pub(crate) fn is_within(&self, distance: f64, radius: f64) -> bool {
         distance <= self.element.round(radius)
     }
@@ -243,7 +243,7 @@ mod tests {
                 for (metric, expected) in
                     Metric::ALL.into_iter().zip([aa + bb - 2.0 * ab, 1.0 - ab, 1.0 - ab / (aa * bb).sqrt()])
                 {
-                    let origin = Origin::new(element, metric, element.encode(json(&a).as_array().unwrap()).into());
+                    let origin = QueryVector::new(element, metric, element.encode(json(&a).as_array().unwrap()).into());
                     let distance = origin.distance(Vector::Numbers(json(&b).as_array().unwrap()));
                     assert!((distance - expected).abs() < 1e-6, "{element:?} {metric:?} {length}: {distance}");
                 }
@@ -260,7 +260,7 @@ mod tests {
     }
 
     fn bounds_and_distance(element: ScalarType, metric: Metric, [a, b]: [Vec<u8>; 2]) -> (Bounds, f64) {
-        let (origin, mut code) = (Origin::new(element, metric, a.into()), Vec::new());
+        let (origin, mut code) = (QueryVector::new(element, metric, a.into()), Vec::new());
         dstore_vectors::encode(&element.numbers(Vector::Blob(&b)), metric, &mut code);
         (origin.estimator().bounds(&code).unwrap(), origin.distance(Vector::Blob(&b)))
     }

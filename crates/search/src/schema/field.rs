@@ -1,4 +1,4 @@
-//! [`Field`]: one entry after SCHEMA.
+//! [`Field`]: the definition of one schema field, parsed from FT.CREATE or FT.ALTER.
 
 use bytes::Bytes;
 
@@ -83,7 +83,8 @@ impl Kind {
 }
 
 impl Field {
-    /// Reads what follows the identifier. The order of the options matters: in `a TEXT SORTABLE weight NUMERIC`, `weight` is a field.
+    /// Parses a field's alias, type and options. The order of options matters: in `a TEXT SORTABLE weight NUMERIC`,
+    /// `weight` starts a new field.
     pub(super) fn parse(source: Source, identifier: &Bytes, args: &mut Arguments<'_>) -> Result<Field, Error> {
         let name =
             if args.accept("AS") { args.value().or_else(|_| refuse("AS requires an argument"))? } else { identifier };
@@ -124,7 +125,7 @@ impl Field {
         Ok(field)
     }
 
-    /// Reads an option of the field's type, if one is next.
+    /// Parses the next argument if it is an option for this field's type. Returns whether it consumed one.
     fn accept_option(&mut self, args: &mut Arguments<'_>) -> Result<bool, Error> {
         let mut rest = args.clone();
         let Some(word) = rest.next() else { return Ok(false) };

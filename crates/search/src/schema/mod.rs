@@ -1,4 +1,4 @@
-//! [`Schema`]: the fields of an index, and where documents have their values.
+//! [`Schema`]: the fields of an index, each with the hash field or JSON path that supplies its values.
 
 pub(crate) mod distance;
 mod field;
@@ -21,9 +21,9 @@ use crate::documents::fields::{FieldPath, Fields};
 use crate::documents::{Content, Document, Selected, Selections};
 use crate::error::{Error, excerpt, refuse};
 
-/// The most fields of an index, as in Redis.
+/// The maximum number of fields in an index, as in Redis.
 pub const FIELDS_MAX: usize = 1024;
-/// The most TEXT fields of an index, as in Redis.
+/// The maximum number of TEXT fields in an index, as in Redis.
 pub const TEXT_FIELDS_MAX: usize = FieldMask::BITS as usize;
 
 /// A set of TEXT fields, with a bit for each.
@@ -32,10 +32,10 @@ pub(crate) type FieldMask = u128;
 /// The type of the keys that an index covers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Source {
-    /// Hashes.
+    /// The index covers hashes: `ON HASH`.
     #[default]
     Hash,
-    /// JSON documents.
+    /// The index covers JSON documents: `ON JSON`.
     Json,
 }
 
@@ -57,18 +57,20 @@ impl Locator {
         fields.add(&self.identifier, self.path.clone().map(|path| FieldPath { path, is_only_shown: false }));
     }
 
-    /// Adds a field or path outside the schema. Such a path selects nothing unless it begins with `$`.
+    /// Adds this field to the set to load, for a field outside the schema: JSON arrays and objects stay unparsed. A
+    /// path that does not begin with `$` selects nothing.
     pub(crate) fn add_shown_to(&self, fields: &mut Fields) {
         let path = self.path.clone().filter(|_| self.identifier.starts_with(b"$"));
         fields.add(&self.identifier, path.map(|path| FieldPath { path, is_only_shown: true }));
     }
 
-    /// The values at the path.
+    /// The loaded values that this locator's JSON path selected.
     pub(crate) fn selected<'a>(&self, json: &'a Selections) -> &'a [Selected] {
         self.path.as_ref().and_then(|_| json.get(&self.identifier)).map_or(&[], Vec::as_slice)
     }
 
-    /// The values at a path that the index covers. These are always parsed.
+    /// The parsed values at this locator's JSON path. Only for paths that the index uses, which are always loaded in
+    /// parsed form.
     pub(crate) fn select<'a>(&self, json: &'a Selections, budget: &dyn Budget) -> Result<Vec<&'a Value>, Error> {
         let selected = self.selected(json);
         budget.spend(30 + 2 * selected.len())?;
@@ -114,7 +116,7 @@ impl Schema {
         self.position(name).map(|position| &self.fields[position])
     }
 
-    /// The TEXT fields that can be searched, and that pass a test.
+    /// The mask of the indexed TEXT fields for which `test` returns true.
     pub(crate) fn text_fields(&self, test: impl Fn(&Field, &TextOptions) -> bool) -> FieldMask {
         let passes = |field: &&Field| matches!(&field.kind, Kind::Text(options) if test(field, options));
         self.fields.iter().filter(passes).fold(0, |mask, field| mask | field.mask)

@@ -1,4 +1,4 @@
-//! The values of a document as they are sorted, and as replies show them.
+//! Extracts a document's field values for SORTBY, and formats them for replies.
 
 use bytes::Bytes;
 use dstore_json::{Type, Value, split};
@@ -46,7 +46,7 @@ fn copy(value: &[u8], budget: &dyn Budget) -> Result<Bytes, Error> {
     Ok(Bytes::copy_from_slice(value))
 }
 
-/// The selected values as [`load`] shows them.
+/// Formats the values at a JSON path for a reply. [`load`] describes how the dialects differ.
 pub(crate) fn show_json(selected: &[Selected], dialect: u8, budget: &dyn Budget) -> Result<Option<Bytes>, Error> {
     let scope = Scope::new(budget);
     let mut text = Vec::new();

@@ -11,9 +11,9 @@ use crate::schema::distance::ScalarType;
 /// The maximum dimension of a vector: eight times that of large embeddings.
 pub const DIMENSIONS_MAX: usize = 32_768;
 
-/// Redis's defaults.
-const EFFORT: usize = 10;
-const EPSILON: f64 = 0.01;
+/// Redis's defaults for EF_RUNTIME and EPSILON.
+const DEFAULT_EF_RUNTIME: usize = 10;
+const DEFAULT_EPSILON: f64 = 0.01;
 
 const COMPRESSIONS: [&str; 7] = ["NO_COMPRESSION", "LVQ8", "LVQ4", "LVQ4x4", "LVQ4x8", "LeanVec4x8", "LeanVec8x8"];
 
@@ -69,9 +69,9 @@ pub(crate) struct VectorOptions {
     pub(crate) metric: Metric,
     /// The options of the algorithm that FT.INFO shows.
     pub(crate) tuning: Vec<(&'static str, Reply)>,
-    /// EF_RUNTIME or SEARCH_WINDOW_SIZE, for a query that has none.
+    /// The field's default EF_RUNTIME or SEARCH_WINDOW_SIZE. A query may override it.
     pub(crate) effort: usize,
-    /// EPSILON, for a query that has none.
+    /// The field's default EPSILON. A query may override it.
     pub(crate) epsilon: f64,
 }
 
@@ -94,7 +94,7 @@ impl VectorOptions {
         }
         let (mut element, mut dimensions, mut metric) = (None, None, None);
         let mut tuning = algorithm.default_tuning();
-        let (mut effort, mut epsilon) = (EFFORT, EPSILON);
+        let (mut effort, mut epsilon) = (DEFAULT_EF_RUNTIME, DEFAULT_EPSILON);
         for read in (0..count).step_by(2) {
             let Some(word) = args.next() else { return refuse(format!("Expected {count} parameters but got {read}")) };
             let option = keyword(word);

@@ -1,4 +1,4 @@
-//! [`SegmentCache`]: pages and decoded parts of files, for all threads of a node.
+//! [`SegmentCache`]: caches the pages and decoded metadata of segment files. All threads of a node share it.
 //!
 //! Entries are keyed by the digest of their file's content. So an entry is never stale, whichever Raft term, range or snapshot it came from.
 
@@ -12,42 +12,44 @@ use quick_cache::unsync::{Cache, DefaultLifecycle};
 
 use crate::error::Error;
 
-/// The memory of an item besides its content.
-const ITEM_BYTES: usize = 200;
-/// A bundle of pages is evicted as a whole, so it may take at most about `1 / BUNDLE_PART` of the cache.
-const BUNDLE_PART: usize = 8;
+/// The memory overhead of one cache entry.
+const ENTRY_OVERHEAD_BYTES: usize = 200;
+/// Pages that are cached as one entry are evicted together, so such an entry may take at most about `1 / BUNDLE_CAPACITY_DIVISOR`
+/// of the cache.
+const BUNDLE_CAPACITY_DIVISOR: usize = 8;
 
-/// The first half of a SHA-256.
+/// A content hash: SHA-256, truncated to 128 bits.
 pub(super) type Digest = [u8; 16];
 
 /// Identifies a cache entry within a file.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
-pub(super) enum Part {
+pub(super) enum CacheKey {
     Page(u32),
     /// The concatenated pages of a multi-page chunk, by the number of the first page.
     Pages(u32),
     /// Consecutive pages as one entry, by the number of the first page. See [`SegmentCache::bundle`].
-    Bundle(u32),
-    Root,
+    PageBundle(u32),
+    Footer,
     /// The rows whose keys a user may not read, by the digest of the user's ACL permissions.
     Forbidden(Digest),
-    /// The first expiry term that still has live rows, by the digest of the live-row bitmap.
+    /// The ordinal of the earliest expiry-time term that has a live document. Keyed by the digest of the live-row
+    /// bitmap.
     FirstDeadline(Digest),
 }
 
 /// Consecutive pages that are cached as one entry.
-pub(super) type Bundle = Vec<Vec<u8>>;
+pub(super) type PageBundle = Vec<Vec<u8>>;
 
 /// A cached value with its size in bytes.
 type Item = (Arc<dyn Any + Send + Sync>, usize);
-type Items = Cache<(Digest, Part), Item, BySize, FixedState>;
+type Items = Cache<(Digest, CacheKey), Item, BySize, FixedState>;
 
 #[derive(Clone)]
 struct BySize;
 
-impl Weighter<(Digest, Part), Item> for BySize {
-    fn weight(&self, _: &(Digest, Part), (_, bytes): &Item) -> u64 {
-        (ITEM_BYTES + bytes) as u64
+impl Weighter<(Digest, CacheKey), Item> for BySize {
+    fn weight(&self, _: &(Digest, CacheKey), (_, bytes): &Item) -> u64 {
+        (ENTRY_OVERHEAD_BYTES + bytes) as u64
     }
 }
 
@@ -80,27 +82,28 @@ impl SegmentCache {
 
     /// Combines these pages into one cache entry and returns it, so that a reader of many pages needs only one lookup. `None` if a page is not
     /// cached, or the bundle would be too large.
-    pub(super) fn bundle(&self, digest: Digest, numbers: Range<u32>) -> Option<Arc<Bundle>> {
-        let (mut items, key) = (self.items()?, (digest, Part::Bundle(numbers.start)));
+    pub(super) fn bundle(&self, digest: Digest, numbers: Range<u32>) -> Option<Arc<PageBundle>> {
+        let (mut items, key) = (self.items()?, (digest, CacheKey::PageBundle(numbers.start)));
         if let Some((bundle, _)) = items.get(&key) {
             return bundle.clone().downcast().ok();
         }
-        let first_bytes = items.peek(&(digest, Part::Page(numbers.start)))?.1;
-        if numbers.len() * first_bytes > items.capacity() as usize / BUNDLE_PART {
+        let first_bytes = items.peek(&(digest, CacheKey::Page(numbers.start)))?.1;
+        if numbers.len() * first_bytes > items.capacity() as usize / BUNDLE_CAPACITY_DIVISOR {
             return None;
         }
-        let keys = numbers.map(|number| (digest, Part::Page(number)));
+        let keys = numbers.map(|number| (digest, CacheKey::Page(number)));
         let bytes = keys.clone().map(|key| Some(items.peek(&key)?.1)).sum::<Option<usize>>()?;
         let pages = keys.map(|key| items.remove(&key)?.1.0.downcast().ok().map(Arc::unwrap_or_clone));
-        let bundle = Arc::new(pages.collect::<Option<Bundle>>()?);
+        let bundle = Arc::new(pages.collect::<Option<PageBundle>>()?);
         items.insert(key, (bundle.clone(), bytes));
         Some(bundle)
     }
 
-    /// The cached item, or else the one that `load` returns with its size. The cache is not locked while that runs.
-    pub(super) fn get_or<T: Any + Send + Sync>(
+    /// Returns the entry for `key`. On a miss, calls `load` for the value and its size, without holding the lock, and
+    /// caches the value.
+    pub(super) fn get_or_load<T: Any + Send + Sync>(
         &self,
-        key: (Digest, Part),
+        key: (Digest, CacheKey),
         load: impl FnOnce() -> Result<(T, usize), Error>,
     ) -> Result<Arc<T>, Error> {
         if let Some(found) = self.items().and_then(|items| items.get(&key)?.0.clone().downcast().ok()) {
@@ -122,7 +125,7 @@ mod tests {
     fn cached_pages_become_a_bundle_that_takes_no_more_memory() {
         let (cache, digest) = (SegmentCache::new(32_000), [1; 16]);
         let page = |number: u32| vec![number as u8; 1000];
-        let load = |number| _ = cache.get_or((digest, Part::Page(number)), || Ok((page(number), 1000)));
+        let load = |number| _ = cache.get_or_load((digest, CacheKey::Page(number)), || Ok((page(number), 1000)));
         [0, 1, 2, 4].into_iter().for_each(load);
         assert_eq!(cache.bundle(digest, 2..5), None);
         load(3);

@@ -1,6 +1,8 @@
-//! A [`File`] is written once, in *chunks*. These are packed into *pages*, each of which the caller stores as a record.
+//! A [`File`] is an immutable sequence of byte strings (*chunks*). They are packed into *pages*, and the caller stores
+//! each page as one key-value record.
 //!
-//! A chunk spans several pages only if it would take its page beyond `PAGE_BYTES_MAX`. The last chunk is the *root*, which locates the others.
+//! A chunk spans several pages only if it would take its page beyond `PAGE_BYTES_MAX`. The last chunk is the footer,
+//! which locates the others.
 
 use std::ops::{Deref, Range};
 use std::sync::Arc;
@@ -8,25 +10,27 @@ use std::sync::Arc;
 use bytes::Bytes;
 use sha2::{Digest as _, Sha256};
 
-use super::cache::{Digest, Part, SegmentCache};
+use super::cache::{CacheKey, Digest, SegmentCache};
 use crate::budget::Budget;
 use crate::error::{Error, damaged};
 
-/// A page takes no further chunk once it has this size. A full chunk of a table exceeds it, so tables rarely share a page.
+/// The target page size: a page is closed once it reaches it. A full table chunk is larger, so different tables rarely
+/// share a page.
 const PAGE_BYTES: usize = 6 << 10;
 const PAGE_BYTES_MAX: usize = 128 << 10;
-/// The work to find a page in the cache.
-const PAGE_WORK: usize = 150;
+/// The cost of one cache lookup, in budget units.
+const CACHE_LOOKUP_COST: usize = 150;
 
 /// The storage from which the pages of segment files are read.
 pub trait Pages: Budget {
     /// The cache in front of [`Pages::page`].
     fn cache(&self) -> &SegmentCache;
-    /// A page of a file, if it exists. `section` is the number that its segment was opened with.
+    /// Reads page `number` of a file; `None` if it is missing. `section` is the opaque value that the caller passed to
+    /// `Segment::open`.
     fn page(&self, section: usize, file: u64, number: u32) -> Result<Option<Bytes>, Error>;
 }
 
-/// A page that must be stored.
+/// A newly written page of a segment file, for the caller to persist.
 #[derive(Clone, Debug)]
 pub struct Page {
     /// The number of the file that the page belongs to.
@@ -37,7 +41,7 @@ pub struct Page {
     pub bytes: Bytes,
 }
 
-/// The description of a complete file.
+/// The metadata of a finished segment file.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct File {
     /// The file number, as chosen by the caller.
@@ -50,7 +54,7 @@ pub struct File {
     #[prost(uint64, tag = 3)]
     pub bytes: u64,
     #[prost(message, required, tag = 4)]
-    pub(super) root: Extent,
+    pub(super) footer: Extent,
     #[prost(bytes = "bytes", tag = 5)]
     digest: Bytes,
 }
@@ -61,7 +65,7 @@ impl File {
     }
 }
 
-/// The place of a chunk in its file.
+/// The location of a byte range in a file: its first page, its offset in that page, and its length.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub(super) struct Extent {
     #[prost(uint32, tag = 1)]
@@ -127,17 +131,17 @@ impl FileWriter {
         pages.append(&mut self.full);
     }
 
-    pub(super) fn finish(mut self, root: &[u8], pages: &mut Vec<Page>) -> File {
-        let root = self.append(root);
+    pub(super) fn finish(mut self, footer: &[u8], pages: &mut Vec<Page>) -> File {
+        let footer = self.append(footer);
         if !self.open.is_empty() {
             self.end_page();
         }
         self.drain(pages);
-        File { root, digest: Bytes::copy_from_slice(&digest_of(self.hasher)), ..self.file }
+        File { footer, digest: Bytes::copy_from_slice(&digest_of(self.hasher)), ..self.file }
     }
 }
 
-/// The bytes of a chunk. They keep their page in memory.
+/// A byte range read from a file. It holds a reference to its page, which therefore stays in memory.
 #[derive(Default)]
 pub(crate) struct Chunk {
     page: Option<Arc<Vec<u8>>>,
@@ -164,7 +168,7 @@ impl FileReader<'_> {
     pub(super) fn read(self, Extent { page, start, len }: Extent) -> Result<Chunk, Error> {
         let span = start as usize..start as usize + len as usize;
         let is_divided = span.end > PAGE_BYTES_MAX;
-        let bytes = self.cached(if is_divided { Part::Pages(page) } else { Part::Page(page) }, || {
+        let bytes = self.cached(if is_divided { CacheKey::Pages(page) } else { CacheKey::Page(page) }, || {
             let numbers = (page..=u32::MAX).take(span.end.div_ceil(PAGE_BYTES_MAX).max(1));
             let pages =
                 numbers.map(|number| self.pages.page(self.section, self.file.number, number)?.ok_or_else(damaged));
@@ -175,13 +179,13 @@ impl FileReader<'_> {
         if bytes.len() < span.end { Err(damaged()) } else { Ok(Chunk { page: Some(bytes), span }) }
     }
 
-    /// A part of the file from the cache, or else from `load`, which also returns its size.
+    /// Returns a cached page or decoded structure of this file. On a miss, `load` supplies the value and its size.
     pub(super) fn cached<T: Send + Sync + 'static>(
         self,
-        part: Part,
+        part: CacheKey,
         load: impl FnOnce() -> Result<(T, usize), Error>,
     ) -> Result<Arc<T>, Error> {
-        self.pages.spend(PAGE_WORK)?;
-        self.pages.cache().get_or((self.file.digest()?, part), load)
+        self.pages.spend(CACHE_LOOKUP_COST)?;
+        self.pages.cache().get_or_load((self.file.digest()?, part), load)
     }
 }

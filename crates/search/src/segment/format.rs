@@ -1,4 +1,5 @@
-//! The tables of a segment, and what their strings mean.
+//! The storage format of a segment. It consists of tables, each an array of byte strings indexed by term ordinal or by
+//! row (doc id).
 //!
 //! ```text
 //!  table     one string for each   content
@@ -9,14 +10,14 @@
 //!  4 + 2f    row                   what field f sorts by: nothing, 00 | f64, 01 | text, or 02 if that is too long
 //!  5 + 2f    row                   nothing if the field is missing, else 01 | its numbers, points or codes of vectors
 //!
-//!  details of a word = frequency | length | mask of its fields | distance to the position before ...
+//!  posting payload = frequency | mask length | field mask | position delta ...
 //! ```
 
+use dstore_numbers::{put_varint, take_varint_u32};
 use smallvec::SmallVec;
 
 use super::file::File;
-use super::lists::StoredGroup;
-use super::postings::{put_varint, take_varint};
+use super::lists::StoredIvfGroup;
 use super::table::Table;
 use crate::collector::top_k::rank_of;
 use crate::error::{Error, damaged};
@@ -34,7 +35,7 @@ pub(crate) const fn sort_table(field: usize) -> usize {
     4 + 2 * field
 }
 
-pub(crate) const fn item_table(field: usize) -> usize {
+pub(crate) const fn value_table(field: usize) -> usize {
     5 + 2 * field
 }
 
@@ -44,7 +45,7 @@ pub(crate) const PRESENT: u8 = 1;
 /// A segment's metadata, which the caller persists.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct StoredSegment {
-    /// The file with the segment's tables.
+    /// The segment's main file, with its term dictionary, postings, columns and IVF lists.
     #[prost(message, required, tag = 1)]
     pub tables: File,
     /// The file with the bitmap of live (*visible*) rows; `None` if all rows are live.
@@ -68,16 +69,16 @@ impl StoredSegment {
     }
 }
 
-/// The root of the file of tables.
+/// The footer of a segment's main file, which locates its tables and IVF lists.
 #[derive(Clone, prost::Message)]
-pub(super) struct Root {
+pub(super) struct Footer {
     #[prost(message, repeated, tag = 1)]
     pub(super) tables: Vec<Table>,
     /// A bit for each `TermKind` that occurs in the segment.
     #[prost(uint32, tag = 2)]
     pub(super) kinds: u32,
     #[prost(message, repeated, tag = 3)]
-    pub(super) groups: Vec<StoredGroup>,
+    pub(super) groups: Vec<StoredIvfGroup>,
 }
 
 pub(crate) type Term = SmallVec<[u8; 32]>;
@@ -90,12 +91,12 @@ pub(crate) const ALL_FIELDS: usize = 0x7fff;
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum TermKind {
     /// Marks rows that match no query through the segment: documents that were filtered out, failed to index, or are oversized.
-    Unlisted = 0,
-    /// The field has a value of the wrong type.
+    Excluded = 0,
+    /// Marks documents that failed to index because the term's field has a value of the wrong type.
     Failed = 1,
     /// Marks documents that are too large for a segment, so that each search must load them.
     Oversized = 2,
-    /// The key or one of its fields expires at this time.
+    /// An expiry time. Its postings are the documents whose key or first field expires then.
     Deadline = 3,
     Number = 4,
     /// A geo point. The value is the latitude, so that a circle lies within one range of terms, followed by the point as in the value column.
@@ -106,7 +107,7 @@ pub(crate) enum TermKind {
 }
 
 impl TermKind {
-    /// The bytes of a term before its value.
+    /// The length of a term's prefix: one byte for the kind, and two for the field.
     pub(crate) const HEAD_BYTES: usize = 3;
 
     /// Encodes a term of this kind. `field` is 0 for a kind that belongs to no field.
@@ -117,14 +118,14 @@ impl TermKind {
         term
     }
 
-    /// A term that sorts as the number does.
+    /// Encodes a numeric term, such that byte order equals numeric order.
     pub(crate) fn of_number(self, field: usize, number: f64) -> Term {
         self.term(field, &rank_of(number).to_be_bytes())
     }
 }
 
-/// The value in a term.
-pub(crate) fn value_of(term: &[u8]) -> &[u8] {
+/// An encoded term without its prefix of kind and field.
+pub(crate) fn term_value(term: &[u8]) -> &[u8] {
     term.get(TermKind::HEAD_BYTES..).unwrap_or_default()
 }
 
@@ -154,7 +155,7 @@ impl Norms {
         [self.length, self.frequency_max, self.score.to_bits()].into_iter().flat_map(u32::to_le_bytes)
     }
 
-    /// Decodes a row's norms. A row marked `Unlisted` stores none, and decodes to zeros.
+    /// Decodes a row's norms. A document that was excluded from the index stores none, and decodes to zeros.
     #[inline]
     pub(crate) fn decode(stored: &[u8]) -> Norms {
         let words = stored.as_chunks().0.first_chunk().copied().unwrap_or_default();
@@ -196,13 +197,13 @@ impl SortValue<'_> {
 
 /// The payload of a posting: term frequency, field mask and delta-encoded positions.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Details<'a> {
+pub(crate) struct PostingPayload<'a> {
     pub(crate) frequency: u32,
     pub(crate) fields: u128,
     distances: &'a [u8],
 }
 
-impl Details<'_> {
+impl PostingPayload<'_> {
     pub(crate) fn encode(frequency: u32, fields: u128, positions: &[u32], out: &mut Vec<u8>) {
         let mask_len = size_of::<u128>() - fields.leading_zeros() as usize / 8;
         put_varint(out, frequency);
@@ -216,13 +217,13 @@ impl Details<'_> {
 
     /// Decodes a posting's payload. A tag's payload is empty, and decodes to a frequency of 1.
     #[inline]
-    pub(crate) fn decode(mut stored: &[u8]) -> Result<Details<'_>, Error> {
-        let Some(frequency) = take_varint(&mut stored) else {
-            return Ok(Details { frequency: 1, fields: 0, distances: &[] });
+    pub(crate) fn decode(mut stored: &[u8]) -> Result<PostingPayload<'_>, Error> {
+        let Some(frequency) = take_varint_u32(&mut stored) else {
+            return Ok(PostingPayload { frequency: 1, fields: 0, distances: &[] });
         };
         let (&mask_len, rest) = stored.split_first().ok_or_else(damaged)?;
         let (mask, distances) = rest.split_at_checked(mask_len.into()).ok_or_else(damaged)?;
-        Ok(Details {
+        Ok(PostingPayload {
             frequency,
             fields: mask.iter().rfold(0, |fields, &byte| fields << 8 | u128::from(byte)),
             distances,
@@ -232,7 +233,7 @@ impl Details<'_> {
     pub(crate) fn positions(mut self) -> impl Iterator<Item = u32> {
         let mut position = 0u32;
         std::iter::from_fn(move || {
-            position = position.saturating_add(take_varint(&mut self.distances)?);
+            position = position.saturating_add(take_varint_u32(&mut self.distances)?);
             Some(position)
         })
     }

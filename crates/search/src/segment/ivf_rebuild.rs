@@ -1,44 +1,47 @@
-//! [`Listing`]: rebuilds the IVF lists of one vector field during a merge, in groups that fit in memory.
+//! [`IvfRebuild`]: rebuilds the IVF lists of one vector field during a merge, in groups that fit in memory.
 //!
-//! The inputs' lists are not reused, so the new centroids follow the current data. If the codes exceed one group, clustering a sample divides the
-//! vector space into *regions*, and each group scans all codes for those of its region. Groups of arbitrary rows would overlap, and a search would
-//! read twice as much.
+//! The vectors are clustered anew, so the centroids follow the current data. If their 8-bit codes do not fit in memory
+//! at once, k-means on a sample first divides the vector space into *regions*, and each region gets its own IVF index
+//! (*group*). Dividing by row instead would give overlapping clusters, and a search would read twice as much.
 
 use dstore_vectors::{cluster, code_bytes, error_of, nearest_centroid};
 
-use super::lists::{GroupWriter, ListedField};
+use super::lists::{IvfField, IvfGroupWriter};
 use super::table::Column;
 use crate::error::Error;
 
-/// The maximum target number of regions. About `SAMPLE_ROWS` rows per region are sampled, limited by the byte size of a merge step.
+/// A merge aims to divide the vector space into at most this many regions, which it clusters separately. It trains them
+/// on up to `SAMPLE_ROWS` vectors each.
 const REGIONS_MAX: usize = 16;
 const SAMPLE_ROWS: usize = 1_000;
 
-/// A row of an input that the merge keeps.
+/// A live row of an input segment, with its row number before and after the merge.
 #[derive(Clone, Copy)]
-pub(super) struct KeptRow {
+pub(super) struct LiveRow {
     pub(super) input: usize,
     pub(super) row: u32,
     /// The row's number in the merged segment.
-    pub(super) place: u32,
+    pub(super) new_row: u32,
 }
 
 /// The progress of rebuilding one vector field's IVF lists, kept between the steps of a merge.
 #[derive(Debug)]
-pub(super) struct Listing {
-    pub(super) listed: ListedField,
-    /// The size of the field's codes in the kept rows.
+pub(super) struct IvfRebuild {
+    pub(super) listed: IvfField,
+    /// The total size of the field's 8-bit codes in the live rows.
     codes_bytes: usize,
-    /// The centroids of the regions; `None` until the first group is built. Empty if there is only one region.
+    /// The centroids of the coarse regions that are clustered separately. `None` until computed; empty if all vectors
+    /// fit in memory at once.
     regions: Option<Vec<Vec<u8>>>,
-    /// The next group resumes in `region`, after `rows_read` kept rows. A region may need several groups.
+    /// Where `next_group` resumes: the current region of the vector space, and the number of live rows already scanned
+    /// for it.
     region: usize,
     rows_read: usize,
 }
 
-impl Listing {
-    pub(super) fn new(listed: ListedField) -> Listing {
-        Listing { listed, codes_bytes: 0, regions: None, region: 0, rows_read: 0 }
+impl IvfRebuild {
+    pub(super) fn new(listed: IvfField) -> IvfRebuild {
+        IvfRebuild { listed, codes_bytes: 0, regions: None, region: 0, rows_read: 0 }
     }
 
     /// Adds the size of a kept row's codes to `codes_bytes`. `items` is the row's entry in the field's value column.
@@ -47,29 +50,30 @@ impl Listing {
     }
 
     pub(super) fn is_done(&self, step_bytes: usize) -> bool {
-        ListedField::are_few(self.codes_bytes, step_bytes)
+        IvfField::is_too_small_for_ivf(self.codes_bytes, step_bytes)
             || self.region >= self.regions.as_ref().map_or(0, Vec::len).max(1)
     }
 
-    /// Collects the codes of the next group. `columns` is the field's value column in each input segment.
+    /// Collects the next batch of 8-bit codes to cluster: those of the current region, up to the memory limit.
+    /// `columns` is the field's value column in each input segment.
     pub(super) fn next_group(
         &mut self,
-        rows: impl Iterator<Item = KeptRow> + Clone,
+        rows: impl Iterator<Item = LiveRow> + Clone,
         columns: &mut [Column<'_>],
         step_bytes: usize,
-    ) -> Result<GroupWriter, Error> {
+    ) -> Result<IvfGroupWriter, Error> {
         let regions = self.regions.take().map_or_else(|| self.find_regions(rows.clone(), columns, step_bytes), Ok)?;
         let regions = Vec::from_iter(self.regions.insert(regions).iter().map(Vec::as_slice));
         let bytes_max = self.listed.group_bytes_max(step_bytes);
-        let mut group = GroupWriter::new(self.listed, self.codes_bytes.min(bytes_max));
-        for KeptRow { input, row, place } in rows.skip(self.rows_read) {
+        let mut group = IvfGroupWriter::new(self.listed, self.codes_bytes.min(bytes_max));
+        for LiveRow { input, row, new_row } in rows.skip(self.rows_read) {
             if group.bytes() > bytes_max {
                 return Ok(group);
             }
             let items = columns[input].get(row)?;
             let first = self.listed.codes(items).next();
             if first.is_some_and(|code| regions.is_empty() || nearest_centroid(code, &regions) == self.region) {
-                group.push(place, items);
+                group.push(new_row, items);
             }
             self.rows_read += 1;
         }
@@ -80,7 +84,7 @@ impl Listing {
 
     fn find_regions(
         &self,
-        rows: impl Iterator<Item = KeptRow> + Clone,
+        rows: impl Iterator<Item = LiveRow> + Clone,
         columns: &mut [Column<'_>],
         step_bytes: usize,
     ) -> Result<Vec<Vec<u8>>, Error> {
@@ -90,7 +94,7 @@ impl Listing {
         }
         let bytes = code_bytes(self.listed.dimensions);
         let (wanted, mut sample) = ((step_bytes / bytes).clamp(count, count * SAMPLE_ROWS), Vec::new());
-        for KeptRow { input, row, .. } in rows.clone().step_by(rows.count().div_ceil(wanted)) {
+        for LiveRow { input, row, .. } in rows.clone().step_by(rows.count().div_ceil(wanted)) {
             let first = self.listed.codes(columns[input].get(row)?).next();
             sample.extend_from_slice(first.filter(|code| error_of(code).is_finite()).unwrap_or_default());
         }

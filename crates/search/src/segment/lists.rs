@@ -5,10 +5,12 @@
 use std::ops::Deref;
 use std::sync::Arc;
 
-use dstore_vectors::{Cluster, ListWriter, Metric, cluster, code_bytes, error_of, list_ids, outline, refinement_bytes};
+use dstore_vectors::{
+    Cluster, ListWriter, Metric, centroid_index, cluster, code_bytes, error_of, list_ids, refinement_bytes,
+};
 use roaring::RoaringBitmap;
 
-use super::cache::Bundle;
+use super::cache::PageBundle;
 use super::file::{Chunk, Extent, FileReader, FileWriter};
 use super::postings::{encode_bitmap, read_bitmap};
 use crate::error::{Error, damaged};
@@ -17,26 +19,28 @@ use crate::error::{Error, damaged};
 const LIST_ENTRIES: usize = 128;
 /// The page size for IVF lists. Nearby clusters are stored next to each other, and a search reads hundreds, so large pages save cache lookups.
 const LIST_PAGE_BYTES: usize = 96 << 10;
-/// The number of lists that clustering aims for even in a small group.
+/// The minimum number of IVF lists that clustering aims for, even with few vectors.
 const LISTS_MIN: usize = 4;
-/// The limits of a group: its number of vectors, and the size of its codes as a multiple of the indexer's `step_bytes`.
+/// Limits on the vectors that are clustered in memory at once: their number, and the size of their codes as a multiple
+/// of the indexing batch size, `step_bytes`.
 const GROUP_VECTORS_MAX: usize = 1 << 17;
 const GROUP_STEPS_MAX: usize = 8;
-/// A field gets no IVF lists in a segment where its codes take at most `step_bytes / SMALL_FACTOR` bytes.
-const SMALL_FACTOR: usize = 32;
+/// A segment has no IVF lists for a field whose 8-bit codes take at most `1 / IVF_THRESHOLD_DIVISOR` of an indexing batch. It is
+/// searched by brute force.
+const IVF_THRESHOLD_DIVISOR: usize = 32;
 
 /// A vector field that is indexed with IVF lists: one declared HNSW or SVS-VAMANA.
 #[derive(Clone, Copy, Debug)]
-pub struct ListedField {
+pub struct IvfField {
     pub(crate) field: usize,
     pub(crate) dimensions: usize,
     pub(crate) metric: Metric,
 }
 
-impl ListedField {
+impl IvfField {
     /// Whether `codes_bytes` bytes of codes are too few to be worth IVF lists.
-    pub(crate) fn are_few(codes_bytes: usize, step_bytes: usize) -> bool {
-        codes_bytes <= step_bytes / SMALL_FACTOR
+    pub(crate) fn is_too_small_for_ivf(codes_bytes: usize, step_bytes: usize) -> bool {
+        codes_bytes <= step_bytes / IVF_THRESHOLD_DIVISOR
     }
 
     pub(super) fn group_bytes_max(self, step_bytes: usize) -> usize {
@@ -49,9 +53,10 @@ impl ListedField {
     }
 }
 
-/// The directory of a group of IVF lists. If a field has any groups, each row with a vector is in exactly one.
+/// The metadata of one IVF index (*group*) in a segment. A large field has several, and each row with a vector is in
+/// exactly one.
 #[derive(Clone, prost::Message)]
-pub(super) struct StoredGroup {
+pub(super) struct StoredIvfGroup {
     #[prost(uint32, tag = 1)]
     pub(super) field: u32,
     #[prost(uint32, tag = 2)]
@@ -62,29 +67,31 @@ pub(super) struct StoredGroup {
     /// The location of each IVF list. An entry's id is its row number.
     #[prost(message, repeated, tag = 4)]
     lists: Vec<Extent>,
-    /// A bitmap of the *strays*: rows with a vector that is in no list, because its quantization error is infinite.
+    /// A bitmap of the rows whose vectors cannot be quantized, and so are in no list. Searches compare them by brute
+    /// force.
     #[prost(message, optional, tag = 5)]
-    strays: Option<Extent>,
+    unquantized_rows: Option<Extent>,
     #[prost(message, optional, tag = 6)]
-    outline: Option<Extent>,
-    /// The second quantization bits, one chunk per list; empty if the group was written without them. A search needs few, so their pages are small.
+    centroid_index: Option<Extent>,
+    /// For each IVF list, the location of its entries' second quantization bits; empty if they were not written. A
+    /// search reads few of these, so they use small pages.
     #[prost(message, repeated, tag = 7)]
     refinements: Vec<Extent>,
 }
 
-/// Collects the codes of one group.
+/// Buffers 8-bit vector codes, then clusters them and writes one IVF index.
 #[derive(Debug)]
-pub(crate) struct GroupWriter {
-    pub(crate) listed: ListedField,
+pub(crate) struct IvfGroupWriter {
+    pub(crate) listed: IvfField,
     codes: Vec<u8>,
     /// The row of each code.
     rows: Vec<u32>,
 }
 
-impl GroupWriter {
+impl IvfGroupWriter {
     /// Creates a writer with capacity for `bytes` bytes of codes, plus one code.
-    pub(crate) fn new(listed: ListedField, bytes: usize) -> GroupWriter {
-        GroupWriter { listed, codes: Vec::with_capacity(bytes + code_bytes(listed.dimensions)), rows: Vec::new() }
+    pub(crate) fn new(listed: IvfField, bytes: usize) -> IvfGroupWriter {
+        IvfGroupWriter { listed, codes: Vec::with_capacity(bytes + code_bytes(listed.dimensions)), rows: Vec::new() }
     }
 
     pub(crate) fn bytes(&self) -> usize {
@@ -99,15 +106,15 @@ impl GroupWriter {
         }
     }
 
-    pub(super) fn finish(self, file: &mut FileWriter) -> StoredGroup {
-        let ListedField { field, dimensions, metric } = self.listed;
-        let (mut codes, mut rows, mut strays) = (Vec::new(), Vec::new(), RoaringBitmap::new());
+    pub(super) fn finish(self, file: &mut FileWriter) -> StoredIvfGroup {
+        let IvfField { field, dimensions, metric } = self.listed;
+        let (mut codes, mut rows, mut unquantized_rows) = (Vec::new(), Vec::new(), RoaringBitmap::new());
         for (code, row) in self.codes.chunks(code_bytes(dimensions)).zip(self.rows) {
             if error_of(code).is_finite() {
                 codes.push(code);
                 rows.push(row);
             } else {
-                strays.insert(row);
+                unquantized_rows.insert(row);
             }
         }
         let clusters = cluster(&codes, LIST_ENTRIES.min(codes.len() / LISTS_MIN).max(2));
@@ -123,17 +130,18 @@ impl GroupWriter {
             centroids.extend(centroid);
         }
         drop(self.codes);
-        let outline = (!centroids.is_empty()).then(|| file.append(&outline(&centroids, dimensions, metric)));
+        let centroid_index =
+            (!centroids.is_empty()).then(|| file.append(&centroid_index(&centroids, dimensions, metric)));
         let centroids = (!centroids.is_empty()).then(|| file.append(&centroids));
-        let strays = (!strays.is_empty()).then(|| file.append(&encode_bitmap(strays)));
+        let unquantized_rows = (!unquantized_rows.is_empty()).then(|| file.append(&encode_bitmap(unquantized_rows)));
         let refinements = refinements.into_iter().map(|own| file.append(&own)).collect();
-        StoredGroup {
+        StoredIvfGroup {
             field: field as u32,
             dimensions: dimensions as u32,
             centroids,
             lists,
-            strays,
-            outline,
+            unquantized_rows,
+            centroid_index,
             refinements,
         }
     }
@@ -141,31 +149,31 @@ impl GroupWriter {
 
 /// A group of IVF lists in an open segment.
 #[derive(Clone, Copy)]
-pub(crate) struct Group<'a> {
+pub(crate) struct IvfGroup<'a> {
     pub(super) file: FileReader<'a>,
-    pub(super) stored: &'a StoredGroup,
+    pub(super) stored: &'a StoredIvfGroup,
 }
 
-impl<'a> Group<'a> {
+impl<'a> IvfGroup<'a> {
     /// The number of lists in the group.
     pub(crate) fn lists(self) -> usize {
         self.stored.lists.len()
     }
 
-    /// The 8-bit codes of the group's centroids, and their 1-bit index (*outline*).
+    /// The 8-bit codes of the centroids, and the 1-bit index over these centroids.
     pub(crate) fn centroids(self) -> Result<(Chunk, Chunk), Error> {
-        let Some((centroids, outline)) = self.stored.centroids.zip(self.stored.outline) else {
+        let Some((centroids, centroid_index)) = self.stored.centroids.zip(self.stored.centroid_index) else {
             return Ok(Default::default());
         };
-        Ok((self.file.read(centroids)?, self.file.read(outline)?))
+        Ok((self.file.read(centroids)?, self.file.read(centroid_index)?))
     }
 
-    pub(crate) fn open_lists(self) -> Result<Lists<'a>, Error> {
-        let (Group { file, .. }, extents) = (self, &self.stored.lists[..]);
-        // The first and the last page are left out of the bundle, since they hold other chunks too.
+    pub(crate) fn open_lists(self) -> Result<IvfListReader<'a>, Error> {
+        let (IvfGroup { file, .. }, extents) = (self, &self.stored.lists[..]);
+        // The lists' pages are cached as one entry, except the first and the last page, which also hold other data.
         let pages = extents.first().zip(extents.last()).map_or(0..0, |(first, last)| first.page + 1..last.page);
         let bundle = if pages.len() > 1 { file.pages.cache().bundle(file.file.digest()?, pages.clone()) } else { None };
-        Ok(Lists { file, extents, first_page: pages.start, bundle })
+        Ok(IvfListReader { file, extents, first_page: pages.start, bundle })
     }
 
     pub(crate) fn has_refinements(self) -> bool {
@@ -176,13 +184,15 @@ impl<'a> Group<'a> {
         self.file.read(*self.stored.refinements.get(list as usize).ok_or_else(damaged)?)
     }
 
-    pub(crate) fn strays(self) -> Result<RoaringBitmap, Error> {
-        self.stored.strays.map_or_else(|| Ok(RoaringBitmap::new()), |strays| read_bitmap(self.file, strays))
+    pub(crate) fn unquantized_rows(self) -> Result<RoaringBitmap, Error> {
+        self.stored
+            .unquantized_rows
+            .map_or_else(|| Ok(RoaringBitmap::new()), |unquantized_rows| read_bitmap(self.file, unquantized_rows))
     }
 
     /// Reads every chunk of the group, to detect damage, and returns the rows that the group covers.
     pub(super) fn rows(self) -> Result<RoaringBitmap, Error> {
-        let (mut rows, dimensions) = (self.strays()?, self.stored.dimensions as usize);
+        let (mut rows, dimensions) = (self.unquantized_rows()?, self.stored.dimensions as usize);
         let lists = self.open_lists()?;
         for number in 0..(self.centroids()?.0.len() / code_bytes(dimensions)) as u32 {
             let ids = Vec::from_iter(list_ids(&lists.get(number)?, dimensions));
@@ -195,25 +205,26 @@ impl<'a> Group<'a> {
     }
 }
 
-/// Reads the lists of a group.
-pub(crate) struct Lists<'a> {
+/// Reads the inverted lists of one IVF index, by list number.
+pub(crate) struct IvfListReader<'a> {
     file: FileReader<'a>,
     extents: &'a [Extent],
     first_page: u32,
     /// The pages from `first_page` on, if all are cached.
-    bundle: Option<Arc<Bundle>>,
+    bundle: Option<Arc<PageBundle>>,
 }
 
-/// The bytes of a list.
-pub(crate) enum List<'a> {
+/// The bytes of one IVF list, either borrowed from a multi-page cache entry or read on their own.
+pub(crate) enum IvfList<'a> {
     Bundled(&'a [u8]),
     Single(Chunk),
 }
 
-impl Lists<'_> {
-    pub(crate) fn get(&self, number: u32) -> Result<List<'_>, Error> {
+impl IvfListReader<'_> {
+    pub(crate) fn get(&self, number: u32) -> Result<IvfList<'_>, Error> {
         let extent = *self.extents.get(number as usize).ok_or_else(damaged)?;
-        self.bundled(extent).map_or_else(|| self.file.read(extent).map(List::Single), |list| Ok(List::Bundled(list)))
+        self.bundled(extent)
+            .map_or_else(|| self.file.read(extent).map(IvfList::Single), |list| Ok(IvfList::Bundled(list)))
     }
 
     fn bundled(&self, Extent { page, start, len }: Extent) -> Option<&[u8]> {
@@ -222,14 +233,14 @@ impl Lists<'_> {
     }
 }
 
-impl Deref for List<'_> {
+impl Deref for IvfList<'_> {
     type Target = [u8];
 
     #[inline]
     fn deref(&self) -> &[u8] {
         match self {
-            List::Bundled(list) => list,
-            List::Single(chunk) => chunk,
+            IvfList::Bundled(list) => list,
+            IvfList::Single(chunk) => chunk,
         }
     }
 }
@@ -264,9 +275,9 @@ mod tests {
         };
         let exact = nearest(&documents);
         documents = documents.with_segment(&index, |key| key[0] % 2 == 0).with_segment(&index, |_| true);
-        Arc::make_mut(&mut documents.segments[0].root).groups[0].refinements[0].len -= 1;
+        Arc::make_mut(&mut documents.segments[0].footer).groups[0].refinements[0].len -= 1;
         assert_eq!(rows(&documents), None);
-        Arc::make_mut(&mut documents.segments[0].root).groups[0].refinements.clear();
+        Arc::make_mut(&mut documents.segments[0].footer).groups[0].refinements.clear();
         assert_eq!((rows(&documents), nearest(&documents)), (Some(1_500), exact));
     }
 }

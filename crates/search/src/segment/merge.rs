@@ -1,18 +1,19 @@
-//! [`Merge`]: writes the visible rows of several segments into one, in steps. It reads no documents, and keeps four bytes for each row.
+//! [`Merge`]: merges the live rows of several segments into one, incrementally. It reads no documents, and needs four
+//! bytes of memory per row for the doc id mapping.
 
 use std::sync::Arc;
 
 use super::file::{Page, Pages};
-use super::format::{KEYS, POSTINGS, TERMS, item_table};
-use super::ivf_rebuild::{KeptRow, Listing};
-use super::lists::ListedField;
+use super::format::{KEYS, POSTINGS, TERMS, value_table};
+use super::ivf_rebuild::{IvfRebuild, LiveRow};
+use super::lists::IvfField;
 use super::postings::Cursor;
 use super::reader::Segment;
 use super::table::Column;
 use super::writer::SegmentWriter;
 use crate::error::{Error, damaged};
 
-/// The entry in `Merge::places` for a deleted row.
+/// The entry in `Merge::row_maps` for a deleted row.
 const DROPPED: u32 = u32::MAX;
 
 /// A merge that is under way.
@@ -20,26 +21,26 @@ const DROPPED: u32 = u32::MAX;
 pub struct Merge {
     inputs: Vec<Segment>,
     /// For each input: the row number in the merged segment of each row read so far.
-    places: Vec<Vec<u32>>,
+    row_maps: Vec<Vec<u32>>,
     /// For each input: the number of its terms that have been read.
     terms_read: Vec<u32>,
     rows: u32,
     /// The state of rebuilding the IVF lists, for each field that has them.
-    listings: Vec<Listing>,
+    ivf_rebuilds: Vec<IvfRebuild>,
     writer: SegmentWriter,
 }
 
 impl Merge {
-    /// Begins a merge into the file with this number. There must be an input, and no key may be visible in two.
-    pub fn new(inputs: Vec<Segment>, listed: impl Iterator<Item = ListedField>, file: u64) -> Merge {
-        let listings = listed.map(Listing::new).collect();
-        let writer = SegmentWriter::new(file, inputs[0].root.tables.len());
+    /// Begins a merge into the file numbered `file`. `inputs` must not be empty, and no key may be live in two of them.
+    pub fn new(inputs: Vec<Segment>, listed: impl Iterator<Item = IvfField>, file: u64) -> Merge {
+        let ivf_rebuilds = listed.map(IvfRebuild::new).collect();
+        let writer = SegmentWriter::new(file, inputs[0].footer.tables.len());
         Merge {
-            places: vec![Vec::new(); inputs.len()],
+            row_maps: vec![Vec::new(); inputs.len()],
             terms_read: vec![0; inputs.len()],
             inputs,
             rows: 0,
-            listings,
+            ivf_rebuilds,
             writer,
         }
     }
@@ -60,26 +61,26 @@ impl Merge {
     }
 
     fn merge_rows(&mut self, until: usize, pages: &dyn Pages) -> Result<bool, Error> {
-        let tables = (KEYS..self.inputs[0].root.tables.len()).map(|table| columns(&self.inputs, table, pages));
+        let tables = (KEYS..self.inputs[0].footer.tables.len()).map(|table| columns(&self.inputs, table, pages));
         let (mut tables, mut least) = (tables.collect::<Result<Vec<_>, _>>()?, Vec::new());
         while self.writer.bytes() < until {
-            if find_least(&mut tables[0], |input| self.places[input].len() as u32, &mut least)?.is_none() {
+            if find_least(&mut tables[0], |input| self.row_maps[input].len() as u32, &mut least)?.is_none() {
                 return Ok(true);
             }
             for &input in &least {
-                let row = self.places[input].len() as u32;
+                let row = self.row_maps[input].len() as u32;
                 if !self.inputs[input].visible.contains(row) {
-                    self.places[input].push(DROPPED);
+                    self.row_maps[input].push(DROPPED);
                     continue;
                 }
                 for (table, columns) in (KEYS..).zip(&mut tables) {
                     self.writer.push(table, columns[input].get(row)?);
                 }
-                for listing in &mut self.listings {
-                    let columns = tables.get_mut(item_table(listing.listed.field) - KEYS).ok_or_else(damaged)?;
-                    listing.count(columns[input].get(row)?);
+                for rebuild in &mut self.ivf_rebuilds {
+                    let columns = tables.get_mut(value_table(rebuild.listed.field) - KEYS).ok_or_else(damaged)?;
+                    rebuild.count(columns[input].get(row)?);
                 }
-                self.places[input].push(self.rows);
+                self.row_maps[input].push(self.rows);
                 self.rows += 1;
             }
         }
@@ -97,14 +98,14 @@ impl Merge {
             heads.clear();
             for &input in &least {
                 cursors[input].open(&mut entries[input], self.terms_read[input])?;
-                heads.push((next_place(&mut cursors[input], &self.places[input])?, input));
+                heads.push((next_merged_row(&mut cursors[input], &self.row_maps[input])?, input));
                 self.terms_read[input] += 1;
             }
-            while let Some((place, input)) = heads.iter_mut().min_by_key(|(place, _)| *place)
-                && *place != DROPPED
+            while let Some((new_row, input)) = heads.iter_mut().min_by_key(|(new_row, _)| *new_row)
+                && *new_row != DROPPED
             {
-                self.writer.post(*place, cursors[*input].details());
-                *place = next_place(&mut cursors[*input], &self.places[*input])?;
+                self.writer.add_posting(*new_row, cursors[*input].payload());
+                *new_row = next_merged_row(&mut cursors[*input], &self.row_maps[*input])?;
             }
             self.writer.end_term(term);
         }
@@ -113,30 +114,31 @@ impl Merge {
 
     /// Writes at most one group of IVF lists per field. Returns whether all fields are done.
     fn write_lists(&mut self, until: usize, step_bytes: usize, pages: &dyn Pages) -> Result<bool, Error> {
-        let rows = self.places.iter().enumerate().flat_map(|(input, places)| {
-            (0..).zip(places).filter(|(_, place)| **place != DROPPED).map(move |(row, &place)| KeptRow {
+        let rows = self.row_maps.iter().enumerate().flat_map(|(input, row_maps)| {
+            (0..).zip(row_maps).filter(|(_, new_row)| **new_row != DROPPED).map(move |(row, &new_row)| LiveRow {
                 input,
                 row,
-                place,
+                new_row,
             })
         });
-        for listing in self.listings.iter_mut().filter(|listing| !listing.is_done(step_bytes)) {
+        for rebuild in self.ivf_rebuilds.iter_mut().filter(|rebuild| !rebuild.is_done(step_bytes)) {
             if self.writer.bytes() < until {
-                let mut columns = columns(&self.inputs, item_table(listing.listed.field), pages)?;
-                self.writer.add_group(listing.next_group(rows.clone(), &mut columns, step_bytes)?);
+                let mut columns = columns(&self.inputs, value_table(rebuild.listed.field), pages)?;
+                self.writer.add_ivf_group(rebuild.next_group(rows.clone(), &mut columns, step_bytes)?);
             }
-            if !listing.is_done(step_bytes) {
+            if !rebuild.is_done(step_bytes) {
                 return Ok(false);
             }
         }
         Ok(true)
     }
 
-    /// The new segment. `current` are the inputs as they are now, in the same order: rows that were hidden meanwhile stay hidden.
+    /// Completes the merged segment. `current` holds the latest state of the inputs, in the same order: rows deleted
+    /// during the merge are deleted in the result too.
     pub fn finish(self, current: &[Segment], written: &mut Vec<Page>) -> Segment {
         let mut merged = self.writer.finish(current.iter().map(Segment::length).sum(), written);
-        for ((before, now), places) in self.inputs.iter().zip(current).zip(&self.places) {
-            let hidden = (&*before.visible - &*now.visible).into_iter().map(|row| places[row as usize]);
+        for ((before, now), row_maps) in self.inputs.iter().zip(current).zip(&self.row_maps) {
+            let hidden = (&*before.visible - &*now.visible).into_iter().map(|row| row_maps[row as usize]);
             *Arc::make_mut(&mut merged.visible) -= roaring::RoaringBitmap::from_iter(hidden);
         }
         merged
@@ -147,7 +149,8 @@ fn columns<'a>(inputs: &'a [Segment], table: usize, pages: &'a dyn Pages) -> Res
     inputs.iter().map(|input| input.column(table, pages)).collect()
 }
 
-/// The least of the next strings of these columns. Sets `having` to the columns that have it.
+/// One step of a k-way merge: returns the smallest of the columns' next values, and sets `having` to the indices of the
+/// columns that hold it.
 fn find_least<'c>(
     columns: &'c mut [Column<'_>],
     next_row: impl Fn(usize) -> u32,
@@ -168,11 +171,11 @@ fn find_least<'c>(
 
 /// Advances a cursor to its next live row, and returns that row's number in the merged segment; [`DROPPED`] at the end.
 #[inline]
-fn next_place(cursor: &mut Cursor<'_>, places: &[u32]) -> Result<u32, Error> {
+fn next_merged_row(cursor: &mut Cursor<'_>, row_maps: &[u32]) -> Result<u32, Error> {
     while let Some(row) = cursor.advance(0)? {
-        let place = *places.get(row as usize).ok_or_else(damaged)?;
-        if place != DROPPED {
-            return Ok(place);
+        let new_row = *row_maps.get(row as usize).ok_or_else(damaged)?;
+        if new_row != DROPPED {
+            return Ok(new_row);
         }
     }
     Ok(DROPPED)

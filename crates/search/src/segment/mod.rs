@@ -1,4 +1,5 @@
-//! A *segment* indexes some documents, and never changes. It has a *row* for each of them, in the order of their keys.
+//! A *segment* is an immutable inverted index over some documents. A *row* is a doc id within the segment; rows are
+//! assigned in key order.
 //!
 //! ```text
 //!  documents ──Builder──> segment ──┐
@@ -11,12 +12,12 @@
 //! | module | owns |
 //! |---|---|
 //! | `file`, `cache` | files that consist of pages, and the cache of those |
-//! | `table` | lists of byte strings within a file |
+//! | `table` | arrays of byte strings: the term dictionary and the columns |
 //! | `postings` | the rows that have one term |
-//! | `lists` | the vectors of a field, around centroids |
+//! | `lists` | the IVF indexes of vector fields |
 //! | `format` | the tables of a segment, and the encoding of terms and values |
 //! | `reader`, `writer` | an open segment, and one that is being written |
-//! | `merge`, `ivf_rebuild` | one segment from several, and its lists |
+//! | `merge`, `ivf_rebuild` | merging segments, and clustering their vectors anew |
 
 mod cache;
 mod file;
@@ -33,8 +34,8 @@ pub use cache::SegmentCache;
 pub(crate) use file::digest_of;
 pub use file::{File, Page, Pages};
 pub use format::StoredSegment;
-pub use lists::ListedField;
-pub(crate) use lists::{Group, GroupWriter};
+pub use lists::IvfField;
+pub(crate) use lists::{IvfGroup, IvfGroupWriter};
 pub use merge::Merge;
 pub use reader::Segment;
 pub(crate) use table::Column;

@@ -1,15 +1,16 @@
-//! The *postings* of a term: the rows that have it. For a full-text term, each also has *details*: frequency, field mask and positions.
+//! The *postings* of a term: the rows that have it. For a full-text term, each also has a *payload*: frequency, field mask and positions.
 //!
 //! ```text
 //!  entry   = 00 | block                                      in the table of postings, for a few rows
-//!            01 | extent of a bitmap | skip ...              only terms with details have skips
+//!            01 | extent of a bitmap | skip ...              only terms with payloads have skips
 //!  skip    = last row | extent of a block
-//!  block   = (distance to the row before | length | details) ...
+//!  block   = (row delta | length | payload) ...
 //!  extent  = page | start | length
 //! ```
 //!
 //! All numbers are varints (LEB128). A bitmap has Roaring's portable format.
 
+use dstore_numbers::{put_varint, take_varint_u32};
 use roaring::RoaringBitmap;
 
 use super::file::{Extent, FileReader, FileWriter};
@@ -17,31 +18,9 @@ use super::table::Column;
 use crate::error::{Error, damaged};
 
 const INLINE: u8 = 0;
-const LINKED: u8 = 1;
-/// A block takes no further posting once it has this size. A reader decodes half a block to reach a row.
+const OUT_OF_LINE: u8 = 1;
+/// The target size of a block of postings. A seek decodes half a block on average.
 const BLOCK_BYTES: usize = 256;
-
-#[inline]
-pub(crate) fn put_varint(out: &mut Vec<u8>, mut number: u32) {
-    while number >= 0x80 {
-        out.push(number as u8 | 0x80);
-        number >>= 7;
-    }
-    out.push(number as u8);
-}
-
-#[inline]
-pub(crate) fn take_varint(bytes: &mut &[u8]) -> Option<u32> {
-    let mut number = 0;
-    for shift in [0, 7, 14, 21, 28] {
-        let byte = *bytes.split_off_first()?;
-        number |= u32::from(byte & 0x7F) << shift;
-        if byte < 0x80 {
-            return Some(number);
-        }
-    }
-    None
-}
 
 fn put_extent(out: &mut Vec<u8>, Extent { page, start, len }: Extent) {
     for number in [page, start, len] {
@@ -50,7 +29,7 @@ fn put_extent(out: &mut Vec<u8>, Extent { page, start, len }: Extent) {
 }
 
 fn take_extent(bytes: &mut &[u8]) -> Option<Extent> {
-    Some(Extent { page: take_varint(bytes)?, start: take_varint(bytes)?, len: take_varint(bytes)? })
+    Some(Extent { page: take_varint_u32(bytes)?, start: take_varint_u32(bytes)?, len: take_varint_u32(bytes)? })
 }
 
 pub(super) fn encode_bitmap(mut rows: RoaringBitmap) -> Vec<u8> {
@@ -65,19 +44,19 @@ pub(super) fn read_bitmap(file: FileReader<'_>, extent: Extent) -> Result<Roarin
     RoaringBitmap::deserialize_from(&file.read(extent)?[..]).map_err(|_| damaged())
 }
 
-/// Postings in the order of their rows.
+/// A block of delta-encoded postings, in ascending row order.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Block {
+pub(crate) struct PostingBlock {
     bytes: Vec<u8>,
     last: u32,
 }
 
-impl Block {
+impl PostingBlock {
     #[inline]
-    pub(crate) fn push(&mut self, row: u32, details: &[u8]) {
+    pub(crate) fn push(&mut self, row: u32, payload: &[u8]) {
         put_varint(&mut self.bytes, row - std::mem::replace(&mut self.last, row));
-        put_varint(&mut self.bytes, details.len() as u32);
-        self.bytes.extend_from_slice(details);
+        put_varint(&mut self.bytes, payload.len() as u32);
+        self.bytes.extend_from_slice(payload);
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = (u32, &[u8])> {
@@ -90,58 +69,59 @@ impl Block {
     }
 }
 
-/// Moves `row` on to the next posting of a block, and returns its details.
+/// Decodes the next posting of a block: adds its delta to `row`, and returns its encoded frequency, fields and
+/// positions.
 #[inline]
 fn take_posting<'b>(block: &mut &'b [u8], row: &mut u32) -> Option<&'b [u8]> {
-    *row = row.checked_add(take_varint(block)?)?;
-    let len = take_varint(block)? as usize;
+    *row = row.checked_add(take_varint_u32(block)?)?;
+    let len = take_varint_u32(block)? as usize;
     block.split_off(..len)
 }
 
 fn postings_in(mut block: &[u8]) -> impl Iterator<Item = (u32, &[u8])> {
     let mut row = 0;
-    std::iter::from_fn(move || take_posting(&mut block, &mut row).map(|details| (row, details)))
+    std::iter::from_fn(move || take_posting(&mut block, &mut row).map(|payload| (row, payload)))
 }
 
 /// Writes the postings of one term after another.
 #[derive(Debug, Default)]
 pub(super) struct PostingsWriter {
     rows: Vec<u32>,
-    block: Block,
-    has_details: bool,
-    is_linked: bool,
+    block: PostingBlock,
+    has_payloads: bool,
+    is_out_of_line: bool,
     skips: Vec<u8>,
     entry: Vec<u8>,
 }
 
 impl PostingsWriter {
     #[inline]
-    pub(super) fn push(&mut self, row: u32, details: &[u8], file: &mut FileWriter) {
+    pub(super) fn push(&mut self, row: u32, payload: &[u8], file: &mut FileWriter) {
         self.rows.push(row);
-        self.block.push(row, details);
-        self.has_details = !details.is_empty();
+        self.block.push(row, payload);
+        self.has_payloads = !payload.is_empty();
         if self.block.bytes.len() >= BLOCK_BYTES {
-            self.is_linked = true;
+            self.is_out_of_line = true;
             self.end_block(file);
         }
     }
 
     fn end_block(&mut self, file: &mut FileWriter) {
-        if self.has_details && !self.block.bytes.is_empty() {
+        if self.has_payloads && !self.block.bytes.is_empty() {
             put_varint(&mut self.skips, self.block.last);
             put_extent(&mut self.skips, file.append(&self.block.bytes));
         }
         self.block.clear();
     }
 
-    /// Ends the term. Returns its entry, unless it has no rows.
+    /// Finishes the current term, and returns its entry for the postings table. `None` if the term has no postings.
     pub(super) fn finish(&mut self, file: &mut FileWriter) -> Option<&[u8]> {
         self.rows.first()?;
         self.entry.clear();
-        if std::mem::take(&mut self.is_linked) {
+        if std::mem::take(&mut self.is_out_of_line) {
             self.end_block(file);
             let rows = RoaringBitmap::from_sorted_iter(self.rows.iter().copied()).expect("the rows ascend");
-            self.entry.push(LINKED);
+            self.entry.push(OUT_OF_LINE);
             put_extent(&mut self.entry, file.append(&encode_bitmap(rows)));
             self.entry.append(&mut self.skips);
         } else {
@@ -154,51 +134,52 @@ impl PostingsWriter {
     }
 }
 
-/// Adds the rows that have a term. `entries` is the table of postings, and `term` a row of it.
-pub(crate) fn add_rows(entries: &mut Column<'_>, term: u32, rows: &mut RoaringBitmap) -> Result<(), Error> {
+/// Adds the rows that contain a term to `rows`. `entries` is the postings table, and `term` the term's ordinal.
+pub(crate) fn add_term_rows(entries: &mut Column<'_>, term: u32, rows: &mut RoaringBitmap) -> Result<(), Error> {
     let file = entries.file;
     match entries.get(term)? {
         [INLINE, block @ ..] => {
             file.pages.spend(40 + 4 * block.len())?;
             rows.extend(postings_in(block).map(|(row, _)| row));
         }
-        [LINKED, links @ ..] => *rows |= read_bitmap(file, take_extent(&mut &links[..]).ok_or_else(damaged)?)?,
+        [OUT_OF_LINE, links @ ..] => *rows |= read_bitmap(file, take_extent(&mut &links[..]).ok_or_else(damaged)?)?,
         _ => return Err(damaged()),
     }
     Ok(())
 }
 
-/// Moves forward over the postings of a term. It has copies of its bytes, so that many cursors do not keep many pages in memory.
+/// A forward cursor over a term's postings. It copies its current block, so that many open cursors do not pin many
+/// pages in memory.
 pub(crate) struct Cursor<'a> {
     file: FileReader<'a>,
     /// The term's rows, if its postings are stored only as a bitmap.
     bitmap: Option<Box<roaring::bitmap::IntoIter>>,
     skips: Vec<u8>,
     skips_read: usize,
-    block: Block,
+    block: PostingBlock,
     block_read: usize,
     row: u32,
-    details_len: usize,
+    payload_len: usize,
 }
 
 impl<'a> Cursor<'a> {
     /// Creates an empty cursor for the postings table `entries`. `open` positions it on a term.
     pub(crate) fn new(entries: &Column<'a>) -> Cursor<'a> {
         let (skips, block) = Default::default();
-        Cursor { file: entries.file, bitmap: None, skips, skips_read: 0, block, block_read: 0, row: 0, details_len: 0 }
+        Cursor { file: entries.file, bitmap: None, skips, skips_read: 0, block, block_read: 0, row: 0, payload_len: 0 }
     }
 
     /// Positions the cursor before a term's first posting. Returns the cursor's memory size, not counting a bitmap.
     pub(crate) fn open(&mut self, entries: &mut Column<'a>, term: u32) -> Result<usize, Error> {
         self.skips.clear();
         self.block.clear();
-        (self.bitmap, self.skips_read, self.block_read, self.row, self.details_len) = (None, 0, 0, 0, 0);
+        (self.bitmap, self.skips_read, self.block_read, self.row, self.payload_len) = (None, 0, 0, 0, 0);
         match entries.get(term)?.split_first() {
             Some((&INLINE, block)) => {
                 self.block.bytes.extend_from_slice(block);
                 self.block.last = u32::MAX;
             }
-            Some((&LINKED, mut links)) => {
+            Some((&OUT_OF_LINE, mut links)) => {
                 let bitmap = take_extent(&mut links).ok_or_else(damaged)?;
                 self.skips.extend_from_slice(links);
                 if links.is_empty() {
@@ -221,8 +202,8 @@ impl<'a> Cursor<'a> {
             return Ok(None);
         }
         let mut rest = &self.block.bytes[self.block_read..];
-        while let Some(details) = take_posting(&mut rest, &mut self.row) {
-            (self.block_read, self.details_len) = (self.block.bytes.len() - rest.len(), details.len());
+        while let Some(payload) = take_posting(&mut rest, &mut self.row) {
+            (self.block_read, self.payload_len) = (self.block.bytes.len() - rest.len(), payload.len());
             if self.row >= least {
                 return Ok(Some(self.row));
             }
@@ -233,7 +214,7 @@ impl<'a> Cursor<'a> {
     /// Uses the skip list to load the next block whose last row is at least `least`. Returns false if there is none.
     fn load(&mut self, least: u32) -> Result<bool, Error> {
         let mut rest = &self.skips[self.skips_read..];
-        while let Some(last) = take_varint(&mut rest) {
+        while let Some(last) = take_varint_u32(&mut rest) {
             let extent = take_extent(&mut rest).ok_or_else(damaged)?;
             if last >= least {
                 self.file.read(extent)?[..].clone_into(&mut self.block.bytes);
@@ -245,9 +226,9 @@ impl<'a> Cursor<'a> {
         Ok(false)
     }
 
-    /// The details of the current posting.
+    /// The encoded frequency, field mask and positions of the current posting.
     #[inline]
-    pub(crate) fn details(&self) -> &[u8] {
-        &self.block.bytes[self.block_read - self.details_len..self.block_read]
+    pub(crate) fn payload(&self) -> &[u8] {
+        &self.block.bytes[self.block_read - self.payload_len..self.block_read]
     }
 }

@@ -10,25 +10,25 @@ use prost::Message as _;
 use roaring::RoaringBitmap;
 use sha2::{Digest as _, Sha256};
 
-use super::cache::Part;
+use super::cache::CacheKey;
 use super::file::{FileReader, FileWriter, Page, Pages, digest_of};
-use super::format::{KEYS, NORMS, Norms, POSTINGS, Root, StoredSegment, TERMS, TermKind, item_table, value_of};
-use super::lists::Group;
-use super::postings::{Cursor, add_rows, encode_bitmap, read_bitmap};
+use super::format::{Footer, KEYS, NORMS, Norms, POSTINGS, StoredSegment, TERMS, TermKind, term_value, value_table};
+use super::lists::IvfGroup;
+use super::postings::{Cursor, add_term_rows, encode_bitmap, read_bitmap};
 use super::table::Column;
 use crate::error::{Error, damaged};
 
-/// A decoded root takes at most about this multiple of its stored size.
-const ROOT_GROWTH: usize = 4;
+/// The estimated ratio of a decoded footer's memory to its stored size, for cache accounting.
+const FOOTER_MEMORY_FACTOR: usize = 4;
 
 /// An open segment. Each method that takes [`Pages`] fails if a page cannot be read, the budget runs out, or the segment is damaged.
 #[derive(Clone, Debug)]
 pub struct Segment {
     stored: StoredSegment,
     section: usize,
-    pub(super) root: Arc<Root>,
+    pub(super) footer: Arc<Footer>,
     pub(super) visible: Arc<RoaringBitmap>,
-    /// The sum of the lengths of the visible documents.
+    /// The total length of the live documents, for scoring.
     length: u64,
 }
 
@@ -42,26 +42,27 @@ impl Segment {
     /// Opens a segment. `section` is passed back to [`Pages::page`].
     pub fn open(stored: StoredSegment, section: usize, pages: &dyn Pages) -> Result<Segment, Error> {
         let file = FileReader { pages, section, file: &stored.tables };
-        let root = file.cached(Part::Root, || {
-            let chunk = file.read(stored.tables.root)?;
-            Ok((Root::decode(&chunk[..]).map_err(|_| damaged())?, ROOT_GROWTH * chunk.len()))
+        let footer = file.cached(CacheKey::Footer, || {
+            let chunk = file.read(stored.tables.footer)?;
+            Ok((Footer::decode(&chunk[..]).map_err(|_| damaged())?, FOOTER_MEMORY_FACTOR * chunk.len()))
         })?;
-        let Some(mask) = &stored.mask else { return Ok(Segment::whole(stored, section, root)) };
+        let Some(mask) = &stored.mask else { return Ok(Segment::without_deletions(stored, section, footer)) };
         let file = FileReader { file: mask, ..file };
-        let visible = file.cached(Part::Root, || Ok((read_bitmap(file, mask.root)?, mask.bytes as usize)))?;
-        Ok(Segment { length: stored.length, stored, section, root, visible })
+        let visible = file.cached(CacheKey::Footer, || Ok((read_bitmap(file, mask.footer)?, mask.bytes as usize)))?;
+        Ok(Segment { length: stored.length, stored, section, footer, visible })
     }
 
-    pub(super) fn whole(stored: StoredSegment, section: usize, root: Arc<Root>) -> Segment {
-        Segment { visible: bitmap_of(0..stored.rows).into(), length: stored.length, stored, section, root }
+    pub(super) fn without_deletions(stored: StoredSegment, section: usize, footer: Arc<Footer>) -> Segment {
+        Segment { visible: bitmap_of(0..stored.rows).into(), length: stored.length, stored, section, footer }
     }
 
-    /// The segment's metadata as it was opened, regardless of rows hidden since.
+    /// The segment's metadata as it was opened, without later deletions.
     pub fn stored(&self) -> &StoredSegment {
         &self.stored
     }
 
-    /// Returns the metadata to persist. If rows were hidden since opening, writes a new live-row bitmap as file `file`, appending to `pages`.
+    /// Returns the metadata to persist. If rows were deleted since opening, writes a new live-row bitmap as file
+    /// `file`, appending to `pages`.
     pub fn store(self, file: u64, pages: &mut Vec<Page>) -> StoredSegment {
         let visible_rows = self.visible.len() as u32;
         if visible_rows == self.stored.visible_rows {
@@ -71,7 +72,7 @@ impl Segment {
         StoredSegment { mask: Some(mask), visible_rows, length: self.length, ..self.stored }
     }
 
-    /// Whether all rows are hidden.
+    /// Whether the segment has no live rows.
     pub fn is_empty(&self) -> bool {
         self.visible.is_empty()
     }
@@ -85,19 +86,20 @@ impl Segment {
     }
 
     pub(crate) fn column<'a>(&'a self, table: usize, pages: &'a dyn Pages) -> Result<Column<'a>, Error> {
-        Ok(Column::new(self.file(pages), self.root.tables.get(table).ok_or_else(damaged)?))
+        Ok(Column::new(self.file(pages), self.footer.tables.get(table).ok_or_else(damaged)?))
     }
 
-    /// The groups of a field's vectors; none if the segment has no lists for it.
-    pub(crate) fn groups<'a>(&'a self, field: usize, pages: &'a dyn Pages) -> impl Iterator<Item = Group<'a>> {
-        let groups = self.root.groups.iter().filter(move |stored| stored.field as usize == field);
-        groups.map(|stored| Group { file: self.file(pages), stored })
+    /// The IVF indexes of a vector field in this segment. A small segment has none, and a large one several.
+    pub(crate) fn groups<'a>(&'a self, field: usize, pages: &'a dyn Pages) -> impl Iterator<Item = IvfGroup<'a>> {
+        let groups = self.footer.groups.iter().filter(move |stored| stored.field as usize == field);
+        groups.map(|stored| IvfGroup { file: self.file(pages), stored })
     }
 
-    /// Fails if the groups of a field leave out a visible row that has a vector.
+    /// Checks that the IVF indexes of each field cover every live row that has a vector.
     fn check_groups(&self, pages: &dyn Pages) -> Result<(), Error> {
-        for field in self.root.groups.chunk_by(|a, b| a.field == b.field).map(|groups| groups[0].field as usize) {
-            let (mut others, mut items) = (RoaringBitmap::clone(&self.visible), self.column(item_table(field), pages)?);
+        for field in self.footer.groups.chunk_by(|a, b| a.field == b.field).map(|groups| groups[0].field as usize) {
+            let (mut others, mut items) =
+                (RoaringBitmap::clone(&self.visible), self.column(value_table(field), pages)?);
             for group in self.groups(field, pages) {
                 others -= group.rows()?;
             }
@@ -110,9 +112,9 @@ impl Segment {
         Ok(())
     }
 
-    /// The visible rows whose documents are in the index.
+    /// The searchable rows: all live rows, except documents that were filtered out, failed to index, or were too large.
     pub(crate) fn listed(&self, pages: &dyn Pages) -> Result<Cow<'_, RoaringBitmap>, Error> {
-        let unlisted = self.marked(TermKind::Unlisted, 0, pages)?;
+        let unlisted = self.marked(TermKind::Excluded, 0, pages)?;
         Ok(if unlisted.is_empty() { Cow::Borrowed(&*self.visible) } else { Cow::Owned(&*self.visible - unlisted) })
     }
 
@@ -135,7 +137,7 @@ impl Segment {
         pages: &dyn Pages,
         mut each: impl FnMut(&[u8], RoaringBitmap) -> Result<bool, Error>,
     ) -> Result<(), Error> {
-        if self.root.kinds & 1 << kind as u8 == 0 {
+        if self.footer.kinds & 1 << kind as u8 == 0 {
             return Ok(());
         }
         let (mut terms, mut entries, head) =
@@ -145,17 +147,17 @@ impl Segment {
             span.start = span.start.max(self.first_deadline(span.clone(), pages)?);
         }
         for term in span {
-            let rows = self.visible_with(&mut entries, term)?;
-            if !rows.is_empty() && !each(value_of(terms.get(term)?), rows)? {
+            let rows = self.live_rows_of_term(&mut entries, term)?;
+            if !rows.is_empty() && !each(term_value(terms.get(term)?), rows)? {
                 break;
             }
         }
         Ok(())
     }
 
-    fn visible_with(&self, entries: &mut Column<'_>, term: u32) -> Result<RoaringBitmap, Error> {
+    fn live_rows_of_term(&self, entries: &mut Column<'_>, term: u32) -> Result<RoaringBitmap, Error> {
         let mut rows = RoaringBitmap::new();
-        add_rows(entries, term, &mut rows)?;
+        add_term_rows(entries, term, &mut rows)?;
         Ok(rows & &*self.visible)
     }
 
@@ -163,11 +165,11 @@ impl Segment {
     /// leading terms may have no live row.
     fn first_deadline(&self, terms: Range<u32>, pages: &dyn Pages) -> Result<u32, Error> {
         let Some(mask) = &self.stored.mask else { return Ok(0) };
-        let first = self.file(pages).cached(Part::FirstDeadline(mask.digest()?), || {
+        let first = self.file(pages).cached(CacheKey::FirstDeadline(mask.digest()?), || {
             let (stored, mut entries) =
                 (Segment::open(self.stored.clone(), self.section, pages)?, self.column(POSTINGS, pages)?);
             let mut first = terms.start;
-            while first < terms.end && stored.visible_with(&mut entries, first)?.is_empty() {
+            while first < terms.end && stored.live_rows_of_term(&mut entries, first)?.is_empty() {
                 first += 1;
             }
             Ok((first, 0))
@@ -185,44 +187,47 @@ impl Segment {
         keys.filter_map(|key| column.find(key).transpose()).collect()
     }
 
-    /// Hides the rows of these keys. Sorted keys cost less.
+    /// Marks the documents with these keys as deleted. It is faster if the keys are sorted.
     pub fn hide_keys<'k>(&mut self, keys: impl Iterator<Item = &'k [u8]>, pages: &dyn Pages) -> Result<(), Error> {
         self.hide(&self.rows_of(keys, pages)?, pages)
     }
 
-    /// Hides the rows from this key on.
+    /// Marks all documents whose keys are `key` or greater as deleted.
     pub fn hide_from(&mut self, key: &[u8], pages: &dyn Pages) -> Result<(), Error> {
         self.hide(&bitmap_of(self.column(KEYS, pages)?.seek(key)?..self.stored.rows), pages)
     }
 
-    /// Hides the rows whose keys `allows` rejects. The result is cached under `rights`, the user's permissions, which must fully determine `allows`.
+    /// Applies a user's ACL: marks the rows whose keys `allows` rejects as deleted in this reader. The bitmap is cached
+    /// under `rights`, the user's permissions, which must fully determine `allows`.
     pub fn hide_forbidden(
         &mut self,
         rights: &[u8],
         allows: impl Fn(&[u8]) -> bool,
         pages: &dyn Pages,
     ) -> Result<(), Error> {
-        let forbidden = self.file(pages).cached(Part::Forbidden(digest_of(Sha256::new_with_prefix(rights))), || {
-            pages.spend(100 * self.stored.rows as usize)?;
-            let (mut keys, mut rows) = (self.column(KEYS, pages)?, RoaringBitmap::new());
-            for row in 0..self.stored.rows {
-                rows.extend((!allows(keys.get(row)?)).then_some(row));
-            }
-            rows.optimize();
-            let bytes = rows.serialized_size();
-            Ok((rows, bytes))
-        })?;
+        let forbidden =
+            self.file(pages).cached(CacheKey::Forbidden(digest_of(Sha256::new_with_prefix(rights))), || {
+                pages.spend(100 * self.stored.rows as usize)?;
+                let (mut keys, mut rows) = (self.column(KEYS, pages)?, RoaringBitmap::new());
+                for row in 0..self.stored.rows {
+                    rows.extend((!allows(keys.get(row)?)).then_some(row));
+                }
+                rows.optimize();
+                let bytes = rows.serialized_size();
+                Ok((rows, bytes))
+            })?;
         self.hide(&forbidden, pages)
     }
 
-    /// The keys of the visible rows that are oversized. The segment says nothing else about these documents.
+    /// The keys of the live documents that were too large to index. The segment stores only their keys.
     pub fn oversized_keys(&self, pages: &dyn Pages) -> Result<Vec<Vec<u8>>, Error> {
         let mut keys = self.column(KEYS, pages)?;
         self.marked(TermKind::Oversized, 0, pages)?.into_iter().map(|row| Ok(keys.get(row)?.to_vec())).collect()
     }
 
-    /// Hides the rows whose documents must be matched directly, and passes their keys to `each`: oversized documents, and documents whose key or any
-    /// field has expired at `time_ms`. Returns the next expiry time, with a key that has it.
+    /// Marks as deleted the rows whose postings are missing or stale: documents too large to index, and those whose key
+    /// or any field has expired at `time_ms`. Passes their keys to `each`, to be matched directly. Returns the next
+    /// expiry time, and a key that expires then.
     pub fn hide_uncertain(
         &mut self,
         time_ms: u64,
@@ -259,8 +264,8 @@ impl Segment {
         Ok(())
     }
 
-    /// A hash of all that the segment says about its visible rows. However documents are divided among segments, the wrapping sum of
-    /// their fingerprints is the same. It may differ between builds.
+    /// A checksum of the postings and column values of all live rows. The wrapping sum over an index's segments does
+    /// not depend on how documents are divided among them. It is not stable across builds.
     pub fn fingerprint(&self, pages: &dyn Pages) -> Result<u64, Error> {
         self.check_groups(pages)?;
         let (hasher, mut sum) = (FixedState::default(), self.length);
@@ -268,7 +273,7 @@ impl Segment {
         for row in &*self.visible {
             *names.get_mut(row as usize).ok_or_else(damaged)? = Some(hasher.hash_one(keys.get(row)?));
         }
-        for table in KEYS..self.root.tables.len() {
+        for table in KEYS..self.footer.tables.len() {
             let mut column = self.column(table, pages)?;
             for row in &*self.visible {
                 sum = sum.wrapping_add(hasher.hash_one((names[row as usize], table, column.get(row)?)));
@@ -279,9 +284,9 @@ impl Segment {
         for term in 0..terms.rows() {
             let text = hasher.hash_one(terms.get(term)?);
             cursor.open(&mut entries, term)?;
-            for row in self.visible_with(&mut entries, term)? {
+            for row in self.live_rows_of_term(&mut entries, term)? {
                 let is_posted = cursor.advance(row)? == Some(row);
-                sum = sum.wrapping_add(hasher.hash_one((names[row as usize], text, is_posted, cursor.details())));
+                sum = sum.wrapping_add(hasher.hash_one((names[row as usize], text, is_posted, cursor.payload())));
             }
         }
         Ok(sum)

@@ -1,4 +1,5 @@
-//! A [`Table`] is a list of byte strings in a file. A reader finds a string by its row, and in a sorted table also the row by the string.
+//! A [`Table`] is an array of byte strings, stored in chunks like the blocks of an SSTable. It supports access by row
+//! number and, if sorted, binary search.
 //!
 //! ```text
 //!  chunk = width:u16 | string ...                    if all its strings have that length
@@ -10,9 +11,9 @@ use std::ops::Range;
 use super::file::{Chunk, Extent, FileReader, FileWriter};
 use crate::error::{Error, damaged};
 
-/// A chunk takes no further string once it has this size.
+/// The target size of a table's chunk: it is closed once it reaches this size.
 const CHUNK_BYTES: usize = 8 << 10;
-const UNEVEN: u16 = u16::MAX;
+const VARIABLE_WIDTH: u16 = u16::MAX;
 
 /// The directory of a table: parallel vectors with one entry per chunk.
 #[derive(Clone, prost::Message)]
@@ -22,7 +23,8 @@ pub(super) struct Table {
     ends: Vec<u32>,
     #[prost(message, repeated, tag = 2)]
     extents: Vec<Extent>,
-    /// In a sorted table: the shortest beginning of the chunk's first string that is above all earlier strings.
+    /// For binary search in a sorted table: the shortest prefix of each chunk's first string that is greater than all
+    /// earlier strings.
     #[prost(bytes = "vec", repeated, tag = 3)]
     separators: Vec<Vec<u8>>,
 }
@@ -38,7 +40,7 @@ pub(super) struct TableWriter {
     table: Table,
     starts: Vec<u16>,
     strings: Vec<u8>,
-    /// In a sorted table: the last string of the last chunk.
+    /// The last string of the previous chunk, for computing the next separator key. `None` if the table is unsorted.
     last: Option<Vec<u8>>,
 }
 
@@ -62,10 +64,10 @@ impl TableWriter {
 
     fn end_chunk(&mut self, file: &mut FileWriter) {
         let (rows, width) = (self.starts.len(), self.strings.len() / self.starts.len());
-        let is_even = width < UNEVEN.into()
+        let is_even = width < VARIABLE_WIDTH.into()
             && rows * width == self.strings.len()
             && self.starts.iter().enumerate().all(|(row, &start)| usize::from(start) == row * width);
-        let mut chunk = if is_even { width as u16 } else { UNEVEN }.to_le_bytes().to_vec();
+        let mut chunk = if is_even { width as u16 } else { VARIABLE_WIDTH }.to_le_bytes().to_vec();
         chunk.extend(self.starts.drain(..).filter(|_| !is_even).flat_map(u16::to_le_bytes));
         chunk.append(&mut self.strings);
         self.table.ends.push(self.table.rows() + rows as u32);
@@ -80,7 +82,7 @@ impl TableWriter {
     }
 }
 
-/// Reads a table. It keeps its last chunk, so neighbouring rows are cheap.
+/// A random-access reader of a table. It keeps the last chunk that it loaded, so reading nearby rows is cheap.
 pub(crate) struct Column<'a> {
     pub(super) file: FileReader<'a>,
     table: &'a Table,
@@ -110,7 +112,7 @@ impl<'a> Column<'a> {
     fn in_chunk(&self, row: u32) -> Option<&[u8]> {
         let ((width, rest), at) = (self.chunk.split_first_chunk()?, row.checked_sub(self.rows.start)? as usize);
         let number = |bytes: &[u8; 2]| usize::from(u16::from_le_bytes(*bytes));
-        if *width != UNEVEN.to_le_bytes() {
+        if *width != VARIABLE_WIDTH.to_le_bytes() {
             return rest.get(at * number(width)..)?.get(..number(width));
         }
         let (starts, strings) = rest.split_at_checked(2 * self.rows.len())?;
@@ -128,7 +130,7 @@ impl<'a> Column<'a> {
         Ok(())
     }
 
-    /// In a sorted table: the first row whose string is not below this one.
+    /// The first row whose value is greater than or equal to `string`. The table must be sorted.
     pub(crate) fn seek(&mut self, string: &[u8]) -> Result<u32, Error> {
         self.file.pages.spend(200 + string.len())?;
         let behind = self.table.separators.partition_point(|separator| separator[..] <= *string);
@@ -142,13 +144,13 @@ impl<'a> Column<'a> {
         Ok(start)
     }
 
-    /// In a sorted table: the row of this string.
+    /// The row whose value equals `string`, if any. The table must be sorted.
     pub(crate) fn find(&mut self, string: &[u8]) -> Result<Option<u32>, Error> {
         let row = self.seek(string)?;
         Ok((self.rows.contains(&row) && self.get(row)? == string).then_some(row))
     }
 
-    /// In a sorted table: the rows from the string `first` up to the last one that begins with `last`.
+    /// The range of rows from the value `first` through all values with the prefix `last`. The table must be sorted.
     pub(crate) fn between(&mut self, first: &[u8], last: &[u8]) -> Result<Range<u32>, Error> {
         let behind = last.iter().rposition(|&byte| byte < u8::MAX).map(|at| [&last[..at], &[last[at] + 1]].concat());
         Ok(self.seek(first)?..behind.map_or(Ok(self.rows()), |behind| self.seek(&behind))?)

@@ -3,8 +3,8 @@
 use prost::Message as _;
 
 use super::file::{FileWriter, Page};
-use super::format::{KEYS, POSTINGS, Root, StoredSegment, TERMS};
-use super::lists::{GroupWriter, StoredGroup};
+use super::format::{Footer, KEYS, POSTINGS, StoredSegment, TERMS};
+use super::lists::{IvfGroupWriter, StoredIvfGroup};
 use super::postings::PostingsWriter;
 use super::reader::Segment;
 use super::table::TableWriter;
@@ -15,7 +15,7 @@ pub(crate) struct SegmentWriter {
     tables: Vec<TableWriter>,
     postings: PostingsWriter,
     kinds: u32,
-    groups: Vec<StoredGroup>,
+    groups: Vec<StoredIvfGroup>,
 }
 
 impl SegmentWriter {
@@ -35,15 +35,15 @@ impl SegmentWriter {
         self.file.bytes()
     }
 
-    /// Adds the string of the next row to a table.
+    /// Appends the next row's value to the table (column) numbered `table`.
     pub(crate) fn push(&mut self, table: usize, string: &[u8]) {
         self.tables[table].push(string, &mut self.file);
     }
 
-    /// Adds a posting of the next term.
+    /// Adds a posting to the current term. `end_term` supplies the term's bytes afterwards.
     #[inline]
-    pub(crate) fn post(&mut self, row: u32, details: &[u8]) {
-        self.postings.push(row, details, &mut self.file);
+    pub(crate) fn add_posting(&mut self, row: u32, payload: &[u8]) {
+        self.postings.push(row, payload, &mut self.file);
     }
 
     /// Stores the postings added since the last call under `term`. A term without postings is omitted.
@@ -55,16 +55,20 @@ impl SegmentWriter {
         }
     }
 
-    /// Clusters the vectors of a group, and adds their lists.
-    pub(crate) fn add_group(&mut self, group: GroupWriter) {
+    /// Clusters the vectors buffered in `group`, and writes their IVF lists.
+    pub(crate) fn add_ivf_group(&mut self, group: IvfGroupWriter) {
         self.groups.push(group.finish(&mut self.file));
     }
 
     /// Completes the segment, and appends its remaining pages to `pages`. `length` is the sum of the documents' lengths.
     pub(crate) fn finish(mut self, length: u64, pages: &mut Vec<Page>) -> Segment {
         let tables = Vec::from_iter(self.tables.into_iter().map(|table| table.finish(&mut self.file)));
-        let (rows, root) = (tables[KEYS].rows(), Root { tables, kinds: self.kinds, groups: self.groups });
-        let tables = self.file.finish(&root.encode_to_vec(), pages);
-        Segment::whole(StoredSegment { tables, mask: None, rows, visible_rows: rows, length }, 0, root.into())
+        let (rows, footer) = (tables[KEYS].rows(), Footer { tables, kinds: self.kinds, groups: self.groups });
+        let tables = self.file.finish(&footer.encode_to_vec(), pages);
+        Segment::without_deletions(
+            StoredSegment { tables, mask: None, rows, visible_rows: rows, length },
+            0,
+            footer.into(),
+        )
     }
 }

@@ -9,13 +9,14 @@ pub(crate) fn is_han(character: char) -> bool {
     matches!(character, '\u{3007}' | '\u{3400}'..='\u{9FFF}' | '\u{F900}'..='\u{FAFF}' | '\u{20000}'..='\u{3FFFF}')
 }
 
-/// Line breaks, and the spaces and punctuation beyond ASCII.
+/// Whether a character is a line break, or a non-ASCII space or punctuation mark.
 fn is_punctuation(character: char) -> bool {
     matches!(character, '\n' | '\r' | '\u{A0}' | '·' | '\u{2000}'..='\u{206F}' | '\u{3000}'..='\u{303F}' | '\u{FE30}'..='\u{FE6F}')
         || matches!(character, '！'..='／' | '：'..='＠' | '［'..='｀' | '｛'..='･')
 }
 
-/// Takes the next word from a part of a text that has no ASCII separators.
+/// Returns the next token in `text[part]`, and advances `part`: a Han bigram, a final Han character, or a run of other
+/// letters. `part` must contain no ASCII separators.
 pub(super) fn take_word(text: &[u8], part: &mut Range<usize>) -> Option<Range<usize>> {
     let text = &text[..part.end];
     let char_at = |at: usize| text[at..text.len().min(at + 4)].utf8_chunks().next()?.valid().chars().next();

@@ -1,4 +1,4 @@
-//! Stemming by Snowball, and phonetic codes (*sounds*) by Double Metaphone.
+//! Stemming by Snowball, and phonetic codes by Double Metaphone.
 
 use std::borrow::Cow;
 
@@ -10,7 +10,7 @@ use crate::error::{Error, refuse};
 /// A longer word gets neither a stem nor a phonetic code. No language has such words, and the libraries do not report their work to a budget.
 const WORD_BYTES_MAX: usize = 128;
 
-/// One of Redis's languages. The features of `frostem` in the workspace's manifest list the stemmed ones.
+/// A language that Redis supports. The Cargo features of the `frostem` dependency select the available stemmers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Language {
     Stemmed(Algorithm),
@@ -33,7 +33,7 @@ impl Language {
             .find(|language| name.eq_ignore_ascii_case(language.name().as_bytes()))
     }
 
-    /// The language that an option names. `unknown` is the error for any other name.
+    /// Parses the value of a LANGUAGE option. `unknown` is the error message for an unsupported language.
     pub(crate) fn parse(name: &[u8], unknown: &str) -> Result<Language, Error> {
         Language::named(name).map_or_else(|| refuse(unknown), Ok)
     }
@@ -68,11 +68,11 @@ impl Language {
 }
 
 /// The primary Double Metaphone code of a word. `None` if the code is empty or the word is too long.
-pub(crate) fn sound(word: &[u8]) -> Option<Vec<u8>> {
+pub(crate) fn phonetic_code(word: &[u8]) -> Option<Vec<u8>> {
     if word.len() > WORD_BYTES_MAX {
         return None;
     }
-    // The library cuts its input at byte offsets, so it gets only ASCII.
+    // The Double Metaphone library slices its input at byte offsets, so non-ASCII bytes are replaced first.
     let ascii: String = word.iter().map(|&byte| if byte.is_ascii() { char::from(byte) } else { '_' }).collect();
     Some(DoubleMetaphone::default().encode(&ascii).into_bytes()).filter(|code| !code.is_empty())
 }

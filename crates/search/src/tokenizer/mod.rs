@@ -1,6 +1,7 @@
-//! Redis's rules for text: what a word is, and under which *terms* a word is found.
+//! Tokenization by Redis's rules: splits text into words, and derives the terms under which each word is indexed.
 //!
-//! The terms of a word are the word in lower case, `+` with its stem, `<` with its phonetic code, and `~` with each of its synonym groups.
+//! A word is indexed as itself in lower case, as `+stem`, as `<code` for its phonetic code, and as `~group` for each of
+//! its synonym groups.
 
 mod chinese;
 mod language;
@@ -10,7 +11,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 pub(crate) use chinese::is_han;
-pub(crate) use language::{Language, sound};
+pub(crate) use language::{Language, phonetic_code};
 pub(crate) use pattern::{PATTERN_BYTES_MAX, Pattern, PatternKind};
 
 pub(crate) const STEM_MARK: u8 = b'+';
@@ -39,7 +40,7 @@ pub(crate) fn is_separator(byte: u8) -> bool {
 
 /// The byte ranges of a text's words. Chinese bigrams overlap.
 pub(crate) fn words(text: &[u8], language: Language) -> impl Iterator<Item = Range<usize>> {
-    let (mut parts, mut part) = (separated(text), 0..0);
+    let (mut parts, mut part) = (split_at_separators(text), 0..0);
     std::iter::from_fn(move || {
         if language != Language::Chinese {
             return parts.next();
@@ -53,8 +54,8 @@ pub(crate) fn words(text: &[u8], language: Language) -> impl Iterator<Item = Ran
     })
 }
 
-/// The parts of a text between separators. A separator after a backslash belongs to its part.
-fn separated(text: &[u8]) -> impl Iterator<Item = Range<usize>> {
+/// Splits a text at separators, and returns the byte ranges. A backslash escapes a separator.
+fn split_at_separators(text: &[u8]) -> impl Iterator<Item = Range<usize>> {
     let mut end = 0;
     std::iter::from_fn(move || {
         let start = end + text.get(end..)?.iter().position(|&byte| !is_separator(byte))?;

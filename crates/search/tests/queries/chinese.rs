@@ -1,4 +1,4 @@
-//! Chinese texts, which are found by pairs of characters.
+//! Tests of Chinese text, which is indexed as character bigrams.
 
 use crate::support::Fixture;
 

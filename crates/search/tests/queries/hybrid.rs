@@ -1,4 +1,4 @@
-//! FT.HYBRID. No oracle has it, so a plain model judges the fusions.
+//! Tests of FT.HYBRID. No recorded Redis replies cover it, so a simple reference model checks the fused scores.
 
 use dstore_search::{AGGREGATION_ARGUMENTS_MAX, Error, hybrid, profile};
 use proptest::collection::vec;

@@ -1,4 +1,4 @@
-//! Each limit is met, and the budget bounds what no limit does.
+//! Tests each size limit at its boundary, and that the budget stops requests that no limit bounds.
 
 use dstore_search::{
     DEFINITION_BYTES_MAX, DIMENSIONS_MAX, Error, FIELDS_MAX, IndexDefinition, QUERY_BYTES_MAX, QUERY_DEPTH_MAX,
@@ -7,7 +7,7 @@ use dstore_search::{
 
 use crate::support::{Fixture, refusal, words};
 
-/// The outcome names the limit if the size is beyond it, and only then.
+/// Asserts that a request fails with the limit's error exactly if its size exceeds the limit.
 #[track_caller]
 fn assert_limit(limit: usize, outcome: impl Fn(usize) -> String) {
     let is_refused =
@@ -76,7 +76,7 @@ fn memory_does_not_grow_with_the_matches() {
     assert_eq!(fixture.search("*=>[KNN 1 @v $v]", "NOCONTENT PARAMS 2 v B"), "1 best");
     assert_eq!(fixture.search("x", "NOCONTENT SORTBY n LIMIT 0 100"), Error::Stopped.to_string());
 
-    // The keys are too long to wait for their scores. The second walk must not count the documents again.
+    // The long keys overflow the match buffer and force a second pass, which must not count the documents again.
     fixture.bytes_max = 5 << 20;
     assert!(fixture.run(profile, "SEARCH", "QUERY x LIMIT 0 1").contains("SCAN Counter=4002"));
     let best = |options| fixture.search("x=>{$weight: 1000}", &format!("NOCONTENT WITHSCORES LIMIT 0 1 {options}"));

@@ -1,4 +1,4 @@
-//! Approximate searches for vectors, against the exact plan.
+//! Compares approximate vector search with brute force.
 
 use bytes::Bytes;
 use dstore_resp::ProtocolVersion;
@@ -76,7 +76,7 @@ impl Space {
         profile.split_once("Lists scanned=").unwrap().1.split(' ').next().unwrap().parse().unwrap()
     }
 
-    /// Of the ten nearest, by lists. There must be as many results as the exact plan has.
+    /// The recall@10 of the IVF scan. Asserts that it returns as many results as brute force.
     fn recall(&self, filter: &str, options: &str) -> f64 {
         let (mut found, mut all) = (0, 0);
         for origin in QUERIES.map(point) {
@@ -123,7 +123,7 @@ fn a_search_reads_few_documents_besides_its_results() {
         profile.split_once("Loader Counter=").unwrap().1.split(' ').next().unwrap().parse::<usize>().unwrap()
     });
     let mean = loaded.sum::<usize>() / QUERIES.count();
-    // Without refinements, it is about 40.
+    // Without 2-bit estimates, a search would load about 40 documents.
     assert!((10..=25).contains(&mean), "{mean}");
 }
 
@@ -147,7 +147,7 @@ fn a_hybrid_search_reads_the_lists_that_its_options_ask_for() {
 #[test]
 fn any_filter_gets_its_neighbours_and_the_profile_names_the_plan() {
     let space = Space::usual();
-    // The matches of the last one are all in one region.
+    // The last filter's matches all lie in one region of the vector space.
     for filter in ["@n:[0 1999]", "@n:[0 199]", "@n:[0 9]", "@n:[7 7]", "@x:[50 inf]"] {
         let recall = space.recall(filter, "");
         assert!(recall >= 0.93, "{filter}: {recall}");

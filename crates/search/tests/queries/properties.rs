@@ -1,4 +1,4 @@
-//! Random queries against plain models.
+//! Compares the results of random queries with simple reference models.
 
 use dstore_resp::glob_matches;
 use dstore_search::explain;

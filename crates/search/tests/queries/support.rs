@@ -1,4 +1,4 @@
-//! An index with documents, and replies as short texts.
+//! The test fixture: an index with its documents, whose replies are formatted as short strings.
 
 use bytes::Bytes;
 use dstore_json::{Unlimited, Value};
@@ -11,7 +11,7 @@ pub(crate) fn words(text: &str) -> Vec<Bytes> {
     text.split(' ').filter(|word| !word.is_empty()).map(|word| word.to_owned().into()).collect()
 }
 
-/// Why a definition is refused. Empty if it is not.
+/// The error message for an index definition; empty if the definition is valid.
 pub(crate) fn refusal(definition: &str) -> String {
     IndexDefinition::create(b"i", &words(definition)).err().map(|error| error.to_string()).unwrap_or_default()
 }
@@ -56,7 +56,7 @@ impl Fixture {
         };
         let reply = run(&self.documents);
         let shown = reply.as_ref().map_or_else(|error| error.to_string(), show);
-        // FT.INFO and FT.PROFILE tell about segments, and the cost depends on them.
+        // Replies must not depend on segments. FT.INFO, FT.PROFILE and runs with a limited budget are exempt.
         if reply.is_ok()
             && self.work_max.min(self.bytes_max) == usize::MAX
             && !shown.contains("pending_keys")

@@ -4,42 +4,43 @@
 
 use std::ops::Range;
 
-use super::terms::{Table, TermId, Terms};
+use super::terms::{BytesMap, TermId, Terms};
 use crate::budget::{Budget, Scope};
 use crate::error::Error;
 use crate::index::IndexDefinition;
 use crate::index::field_values::FieldValues;
 use crate::schema::{FieldMask, Kind, TextOptions};
-use crate::tokenizer::{Language, SOUND_MARK, STEM_MARK, SYNONYM_MARK, marked, normalize, sound, words};
+use crate::tokenizer::{Language, SOUND_MARK, STEM_MARK, SYNONYM_MARK, marked, normalize, phonetic_code, words};
 
 /// The word cache is cleared when it exceeds this size: about 50,000 words.
 const CACHE_BYTES_MAX: usize = 4 << 20;
 const CACHE_ENTRY_BYTES: usize = 72;
-/// Redis's MINSTEMLEN.
+/// Shorter words are not stemmed. This is Redis's MINSTEMLEN.
 const STEMMED_BYTES_MIN: usize = 4;
-/// Redis's MIN_PHONETIC_TERM_LEN.
-const SOUNDED_BYTES_MIN: usize = 3;
-/// The distance between the strings of a JSON array, so that no phrase spans two: Redis's MULTI_TEXT_SLOP.
-const VALUE_DISTANCE: u32 = 100;
+/// Shorter words get no phonetic code. This is Redis's MIN_PHONETIC_TERM_LEN.
+const PHONETIC_BYTES_MIN: usize = 3;
+/// The position gap between the strings of a JSON array, so that no phrase spans two. This is Redis's MULTI_TEXT_SLOP.
+const POSITION_GAP: u32 = 100;
 /// The fraction of its field's weight that a stem gets. The resulting weight is at least 1.
 const STEM_WEIGHT: f64 = 0.2;
 
 /// One of the terms that a word produces: the word itself, its stem, its phonetic code or a synonym group.
 #[derive(Clone, Copy)]
-pub(super) struct Form {
+pub(super) struct WordTerm {
     pub(super) term: TermId,
     is_stem: bool,
 }
 
 pub(crate) struct Analyzer<'a> {
     index: &'a IndexDefinition,
-    /// The fields whose words are needed.
+    /// The TEXT fields to tokenize, each with its position in the schema.
     fields: Vec<(usize, TextOptions)>,
     /// Accounts for the memory of the cache.
     scope: Scope<'a>,
-    /// Maps a word, with its language, field options and epoch appended, to a range of `forms`.
-    cache: Table<Range<usize>>,
-    forms: Vec<Form>,
+    /// Caches each word's terms, as a range of `forms`. The key is the word plus all else that affects analysis:
+    /// language, field options and `epoch`.
+    cache: BytesMap<Range<usize>>,
+    forms: Vec<WordTerm>,
     word: Vec<u8>,
     /// The current document's `FieldValues::epoch`, which decides which synonyms apply.
     epoch: u64,
@@ -56,7 +57,7 @@ impl<'a> Analyzer<'a> {
             index,
             fields,
             scope: Scope::new(budget),
-            cache: Table::default(),
+            cache: BytesMap::default(),
             forms: Vec::new(),
             word: Vec::new(),
             epoch: 0,
@@ -74,7 +75,7 @@ impl<'a> Analyzer<'a> {
             for (value, text) in field_values.texts(at).enumerate() {
                 self.scope.spend(20 + 8 * text.len())?;
                 if value > 0 {
-                    position = position.saturating_add(VALUE_DISTANCE - 1);
+                    position = position.saturating_add(POSITION_GAP - 1);
                 }
                 let empty = (text.is_empty() && field.indexes_empty).then_some(0..0);
                 // As in Redis, an empty text takes a position even if it is not indexed.
@@ -84,7 +85,7 @@ impl<'a> Analyzer<'a> {
                     position = position.saturating_add(1);
                     length = length.saturating_add(weight);
                     for form in forms {
-                        terms.post_term(
+                        terms.record_occurrence(
                             form.term,
                             field.mask,
                             position,
@@ -97,21 +98,22 @@ impl<'a> Analyzer<'a> {
         Ok(length)
     }
 
-    /// The terms of a word that matter to the query. None if the word is not indexed.
+    /// Analyzes one word, and returns those of its terms that `terms` tracks. `None` for a stop word, or a word that
+    /// normalizes to nothing.
     pub(super) fn forms(
         &mut self,
         raw: &[u8],
         language: Language,
         options: TextOptions,
         terms: &mut Terms<'_>,
-    ) -> Result<Option<&[Form]>, Error> {
+    ) -> Result<Option<&[WordTerm]>, Error> {
         normalize(raw, &mut self.word);
         if self.word.is_empty() && !raw.is_empty() || self.index.options.stop_words.contains(&self.word) {
             return Ok(None);
         }
         // An English stem has the same first letter as its word. Testing that letter lets most words skip the stemmer and the cache.
         let initial = self.word.first().filter(|byte| byte.is_ascii_alphanumeric() && language == Language::default());
-        if !terms.wants_words(initial.copied()) {
+        if !terms.may_match_initial(initial.copied()) {
             return Ok(Some(&[]));
         }
         let word_len = self.word.len();
@@ -128,7 +130,7 @@ impl<'a> Analyzer<'a> {
         let (word, start) = (&self.word[..word_len], self.forms.len());
         let mut add = |text: &[u8], is_stem| {
             self.scope.spend(400 + text.len())?;
-            terms.find(text).map(|found| self.forms.extend(found.map(|term| Form { term, is_stem })))
+            terms.find(text).map(|found| self.forms.extend(found.map(|term| WordTerm { term, is_stem })))
         };
         add(word, false)?;
         if options.stems
@@ -139,12 +141,13 @@ impl<'a> Analyzer<'a> {
             add(&marked(STEM_MARK, &stem), true)?;
         }
         if options.phonetic
-            && word_len >= SOUNDED_BYTES_MIN
-            && let Some(sound) = sound(word)
+            && word_len >= PHONETIC_BYTES_MIN
+            && let Some(phonetic_code) = phonetic_code(word)
         {
-            add(&marked(SOUND_MARK, &sound), false)?;
+            add(&marked(SOUND_MARK, &phonetic_code), false)?;
         }
-        for group in self.index.groups_of(word).filter(|group| !self.index.skips.hides_synonym(word, group, self.epoch))
+        for group in
+            self.index.synonym_groups_of(word).filter(|group| !self.index.skips.skips_synonym(word, group, self.epoch))
         {
             add(&marked(SYNONYM_MARK, group), false)?;
         }

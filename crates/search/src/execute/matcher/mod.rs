@@ -7,7 +7,7 @@ mod terms;
 use smallvec::{SmallVec, smallvec};
 
 pub(crate) use analyzer::Analyzer;
-pub(crate) use proximity::Limit;
+pub(crate) use proximity::SlopConstraint;
 pub(crate) use terms::{TermId, Terms};
 
 use crate::budget::Budget;
@@ -18,10 +18,10 @@ use crate::query::{Condition, Node, Proximity, Query, VectorClause};
 use crate::schema::{FieldMask, TextOptions};
 use crate::tokenizer::{Language, PatternKind};
 
-/// The named distances of a document, in the order of the query's names.
+/// A document's vector distances, in the order of `Query::distance_names`.
 pub(crate) type Distances = SmallVec<[Option<f64>; 1]>;
 
-/// Why a document matches a node. Its score can be computed from this later, without the document.
+/// The tree of subqueries and terms that a document matched. The score is computed from it later, without the document.
 #[derive(Debug)]
 pub(crate) enum Hit {
     Term {
@@ -45,7 +45,7 @@ pub(crate) enum Hit {
 pub(crate) enum GroupKind {
     Intersection,
     Union,
-    /// The terms of one pattern. As in Redis, only one of them counts for the score.
+    /// The expansions of one prefix, wildcard or fuzzy pattern. As in Redis, only one of them counts for the score.
     Pattern,
 }
 
@@ -99,7 +99,7 @@ impl<'a> Matcher<'a> {
         let mut searched: FieldMask = 0;
         query.root.walk(&mut |node| match node.condition {
             Condition::Probe(probe) if query.probes[probe].tag_field.is_none() => searched |= node.fields,
-            _ if limit_of(node, query).is_some() => {
+            _ if slop_constraint_of(node, query).is_some() => {
                 detail = detail.max(Detail::Positions);
             }
             _ => {}
@@ -115,12 +115,13 @@ impl<'a> Matcher<'a> {
     pub(crate) fn read(&mut self, field_values: &FieldValues<'_>) -> Result<u32, Error> {
         self.terms.clear_postings();
         for &field in &self.tag_fields {
-            field_values.for_each_tag(self.index, field, self.budget, |tag| self.terms.post_tag(field, tag))?;
+            field_values.for_each_tag(self.index, field, self.budget, |tag| self.terms.record_tag(field, tag))?;
         }
         self.analyzer.read(field_values, &mut self.terms)
     }
 
-    /// The query's terms that a word of a document stands for. None if it is a stop word.
+    /// The query terms that a document's word matches, directly or by stem, phonetic code or synonym. `None` for a stop
+    /// word.
     pub(crate) fn terms_of(
         &mut self,
         word: &[u8],
@@ -131,44 +132,45 @@ impl<'a> Matcher<'a> {
         Ok(forms.map(|forms| forms.iter().map(|form| form.term)))
     }
 
-    /// Tests the current document. With KNN, a match is only a candidate. The hit's memory is charged to `scope`.
+    /// Evaluates the query on the current document. With KNN, it computes the distance and leaves the top-k selection
+    /// to the caller. The hit's memory is charged to `scope`.
     pub(crate) fn test(
         &self,
         field_values: &FieldValues<'_>,
         scope: &dyn Budget,
     ) -> Result<Option<(Hit, Distances)>, Error> {
-        let Some((hit, distances)) = self.test_filter(field_values, scope)? else { return Ok(None) };
+        let Some((hit, distances)) = self.match_without_knn(field_values, scope)? else { return Ok(None) };
         let Some(nearest) = &self.query.nearest else { return Ok(Some((hit, distances))) };
-        let mut test = Test { query: self.query, terms: &self.terms, field_values, budget: scope, distances };
+        let mut test = Evaluation { query: self.query, terms: &self.terms, field_values, budget: scope, distances };
         let hit = if let Hit::Everything = hit { Hit::Unscored } else { hit };
         Ok(test.is_near(&nearest.clause, None)?.then_some((hit, test.distances)))
     }
 
     /// Like `test`, but ignores the KNN clause.
-    pub(crate) fn test_filter(
+    pub(crate) fn match_without_knn(
         &self,
         field_values: &FieldValues<'_>,
         scope: &dyn Budget,
     ) -> Result<Option<(Hit, Distances)>, Error> {
         let distances = smallvec![None; self.query.distance_names().len()];
-        let mut test = Test { query: self.query, terms: &self.terms, field_values, budget: scope, distances };
+        let mut test = Evaluation { query: self.query, terms: &self.terms, field_values, budget: scope, distances };
         Ok(test.node(&self.query.root)?.map(|hit| (hit, test.distances)))
     }
 
-    /// How far apart the parts of a hit are in the current document: at least 1.
-    pub(crate) fn spread(&self, hit: &Hit) -> Result<u32, Error> {
+    /// The proximity penalty of the current document: how far apart its matched terms are. At least 1.
+    pub(crate) fn proximity_penalty(&self, hit: &Hit) -> Result<u32, Error> {
         let Hit::Group { kind: GroupKind::Intersection | GroupKind::Union, hits, .. } = hit else { return Ok(1) };
-        proximity::spread(hits, &self.terms, self.budget)
+        proximity::proximity_penalty(hits, &self.terms, self.budget)
     }
 }
 
 /// The slop and order constraint of a node, if it is a phrase or another intersection that needs word positions.
-pub(crate) fn limit_of(node: &Node, query: &Query) -> Option<Limit> {
+pub(crate) fn slop_constraint_of(node: &Node, query: &Query) -> Option<SlopConstraint> {
     if let Condition::And(_, own) = node.condition { proximity::limit(own, query.options.proximity) } else { None }
 }
 
 /// The state of evaluating the query tree against one document.
-struct Test<'a, 'd> {
+struct Evaluation<'a, 'd> {
     query: &'a Query,
     terms: &'a Terms<'a>,
     field_values: &'a FieldValues<'d>,
@@ -176,7 +178,7 @@ struct Test<'a, 'd> {
     distances: Distances,
 }
 
-impl Test<'_, '_> {
+impl Evaluation<'_, '_> {
     fn node(&mut self, node: &Node) -> Result<Option<Hit>, Error> {
         self.budget.spend(20)?;
         let group = |kind, hits: Vec<Hit>| (!hits.is_empty()).then_some(Hit::Group { kind, weight: node.weight, hits });
@@ -189,11 +191,13 @@ impl Test<'_, '_> {
                 let kind = if is_pattern { GroupKind::Pattern } else { GroupKind::Union };
                 group(kind, self.terms.hits(*probe, node.fields, self.budget)?)
             }
-            Condition::Numeric { field, interval } => {
-                self.any_item(*field, 2, |item| matches!(item, Item::Number(number) if interval.contains(*number)))?
-            }
+            Condition::Numeric { field, interval } => self.match_any_value(
+                *field,
+                2,
+                |item| matches!(item, Item::Number(number) if interval.contains(*number)),
+            )?,
             Condition::Geo { field, circle } => {
-                self.any_item(*field, 100, |item| matches!(item, Item::Point(point) if circle.contains(*point)))?
+                self.match_any_value(*field, 100, |item| matches!(item, Item::Point(point) if circle.contains(*point)))?
             }
             Condition::Shape { field, clause } => {
                 clause.admits(self.field_values.texts(*field), self.budget)?.then_some(Hit::Unscored)
@@ -235,7 +239,12 @@ impl Test<'_, '_> {
         Ok(hits)
     }
 
-    fn any_item(&self, field: usize, work: usize, test: impl Fn(&Item<'_>) -> bool) -> Result<Option<Hit>, Error> {
+    fn match_any_value(
+        &self,
+        field: usize,
+        work: usize,
+        test: impl Fn(&Item<'_>) -> bool,
+    ) -> Result<Option<Hit>, Error> {
         let items = self.field_values.items(field);
         self.budget.spend(work * items.len())?;
         Ok(items.iter().any(test).then_some(Hit::Value))

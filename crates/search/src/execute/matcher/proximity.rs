@@ -1,4 +1,4 @@
-//! How near to each other the words of a document are: phrases, SLOP and INORDER. Parts without words, such as tags, do not count.
+//! Checks of word positions for phrases, SLOP and INORDER. Operands without positions, such as tags, are ignored.
 
 use super::{Hit, Terms};
 use crate::budget::{Budget, Scope};
@@ -6,37 +6,38 @@ use crate::error::Error;
 use crate::query::Proximity;
 
 #[derive(Clone, Copy)]
-pub(crate) struct Limit {
+pub(crate) struct SlopConstraint {
     slop: i64,
     in_order: bool,
 }
 
 /// An intersection's slop and order constraint, from its own attributes or else the query's options. `None` if it has no constraint.
-pub(super) fn limit(own: Proximity, default: Proximity) -> Option<Limit> {
+pub(super) fn limit(own: Proximity, default: Proximity) -> Option<SlopConstraint> {
     if own.is_phrase {
-        return Some(Limit { slop: 0, in_order: true });
+        return Some(SlopConstraint { slop: 0, in_order: true });
     }
     let (slop, in_order) = (own.slop.or(default.slop), own.in_order.or(default.in_order) == Some(true));
-    (slop.is_some() || in_order).then(|| Limit { slop: slop.map_or(i64::MAX, i64::from), in_order })
+    (slop.is_some() || in_order).then(|| SlopConstraint { slop: slop.map_or(i64::MAX, i64::from), in_order })
 }
 
-impl Limit {
-    /// Whether each hit has a position such that at most `slop` other words are between them.
+impl SlopConstraint {
+    /// Whether the matched operands `hits` occur with at most `slop` other words between them, and in order if that is
+    /// required.
     pub(super) fn admits(self, hits: &[Hit], terms: &Terms<'_>, budget: &dyn Budget) -> Result<bool, Error> {
         let scope = Scope::new(budget);
-        self.admits_positions(&positions(hits, terms, &scope)?, budget)
+        self.matches_positions(&positions(hits, terms, &scope)?, budget)
     }
 
     /// Like `admits`, given the ascending positions of each operand. No list may be empty.
-    pub(crate) fn admits_positions(self, lists: &[Vec<i64>], budget: &dyn Budget) -> Result<bool, Error> {
+    pub(crate) fn matches_positions(self, lists: &[Vec<i64>], budget: &dyn Budget) -> Result<bool, Error> {
         if lists.len() < 2 {
             return Ok(true);
         }
-        if self.in_order { self.admits_in_order(lists, budget) } else { self.admits_any_order(lists, budget) }
+        if self.in_order { self.matches_in_order(lists, budget) } else { self.matches_any_order(lists, budget) }
     }
 
     /// The INORDER check. As in Redis, one word of the document may satisfy two adjacent operands.
-    fn admits_in_order(self, lists: &[Vec<i64>], budget: &dyn Budget) -> Result<bool, Error> {
+    fn matches_in_order(self, lists: &[Vec<i64>], budget: &dyn Budget) -> Result<bool, Error> {
         for &first in &lists[0] {
             budget.spend(10 * lists.len())?;
             let step = |previous, (steps, list): (i64, &Vec<i64>)| {
@@ -50,8 +51,9 @@ impl Limit {
         Ok(false)
     }
 
-    /// Moves a window over the document. The window has the next position of each list.
-    fn admits_any_order(self, lists: &[Vec<i64>], budget: &dyn Budget) -> Result<bool, Error> {
+    /// The slop check without INORDER. Slides a window that holds one position of each operand, always advancing the
+    /// smallest.
+    fn matches_any_order(self, lists: &[Vec<i64>], budget: &dyn Budget) -> Result<bool, Error> {
         let mut rests: Vec<&[i64]> = lists.iter().map(Vec::as_slice).collect();
         let mut last = rests.iter().map(|rest| rest[0]).max().unwrap_or(0);
         while let Some(first) = rests.iter_mut().min_by_key(|rest| rest[0]) {
@@ -67,8 +69,9 @@ impl Limit {
     }
 }
 
-/// The root of the sum of the squared distances between neighbouring hits. TFIDF and BM25 divide by it.
-pub(super) fn spread(hits: &[Hit], terms: &Terms<'_>, budget: &dyn Budget) -> Result<u32, Error> {
+/// The proximity penalty that TFIDF and BM25 scores are divided by: the L2 norm of the smallest position gaps between
+/// adjacent operands.
+pub(super) fn proximity_penalty(hits: &[Hit], terms: &Terms<'_>, budget: &dyn Budget) -> Result<u32, Error> {
     let scope = Scope::new(budget);
     let squares = positions(hits, terms, &scope)?
         .windows(2)
@@ -86,7 +89,7 @@ fn least_distance(mut left: &[i64], mut right: &[i64]) -> u64 {
     least
 }
 
-/// The ascending positions of each hit that has any.
+/// One sorted list of word positions for each hit. Hits without positions are left out.
 fn positions(hits: &[Hit], terms: &Terms<'_>, scope: &Scope<'_>) -> Result<Vec<Vec<i64>>, Error> {
     let mut lists = Vec::new();
     for hit in hits {

@@ -10,11 +10,11 @@ use crate::collector::partial_result::TermCount;
 use crate::error::Error;
 use crate::query::Probe;
 use crate::schema::FieldMask;
-use crate::segment::format::Details;
+use crate::segment::format::PostingPayload;
 use crate::tokenizer::{Pattern, PatternKind, SOUND_MARK, STEM_MARK, SYNONYM_MARK};
 
 /// A hash map with a random seed, since clients choose the keys. No result depends on its iteration order, so the crate stays deterministic.
-pub(super) type Table<V> = hashbrown::HashMap<Vec<u8>, V, foldhash::fast::RandomState>;
+pub(super) type BytesMap<V> = hashbrown::HashMap<Vec<u8>, V, foldhash::fast::RandomState>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct TermId(usize);
@@ -41,7 +41,7 @@ pub(crate) struct Posting {
 /// The terms of all TEXT fields, or the tags of one field.
 #[derive(Default)]
 struct Dictionary<'a> {
-    ids: Table<TermId>,
+    ids: BytesMap<TermId>,
     /// The affix, wildcard and fuzzy patterns, each with its index in `Query::probes`.
     patterns: Vec<(usize, &'a Pattern)>,
 }
@@ -56,9 +56,9 @@ pub(crate) struct Terms<'a> {
     dictionaries: BTreeMap<Option<usize>, Dictionary<'a>>,
     terms: Vec<Term>,
     /// The number of leading `terms` that come from the query's exact patterns. The rest were added as they were encountered.
-    spelled: usize,
-    /// A bit set of the ASCII bytes that a relevant word or stem can begin with.
-    initials: u128,
+    exact_terms: usize,
+    /// A bit set of the ASCII bytes that a query term can begin with. Words with another first byte skip analysis.
+    first_bytes: u128,
     /// The terms of the current document.
     present: Vec<TermId>,
     /// For each query leaf, the terms of the current document that it matches.
@@ -75,8 +75,8 @@ impl<'a> Terms<'a> {
             postings: Scope::new(budget),
             dictionaries: BTreeMap::from_iter((detail >= Detail::AllTerms).then(Default::default)),
             terms: Vec::new(),
-            spelled: 0,
-            initials: if detail >= Detail::AllTerms { u128::MAX } else { initials_of(probes) },
+            exact_terms: 0,
+            first_bytes: if detail >= Detail::AllTerms { u128::MAX } else { first_bytes_of(probes) },
             present: Vec::new(),
             found: vec![Vec::new(); probes.len()],
             frequency_max: 0,
@@ -98,7 +98,7 @@ impl<'a> Terms<'a> {
                 }
             }
         }
-        terms.spelled = terms.terms.len();
+        terms.exact_terms = terms.terms.len();
         Ok(terms)
     }
 
@@ -114,10 +114,11 @@ impl<'a> Terms<'a> {
         self.dictionaries.keys().flatten().copied()
     }
 
-    /// Whether any term of a TEXT field can matter. `initial` is the first byte of a word and of its stem, if that is known and ASCII.
+    /// Whether a word that begins with the ASCII byte `initial` could produce a tracked term. With `None`, whether any
+    /// word could.
     #[inline]
-    pub(super) fn wants_words(&self, initial: Option<u8>) -> bool {
-        self.initials & initial.map_or(u128::MAX, |byte| 1 << byte) != 0
+    pub(super) fn may_match_initial(&self, initial: Option<u8>) -> bool {
+        self.first_bytes & initial.map_or(u128::MAX, |byte| 1 << byte) != 0
     }
 
     /// The id of a TEXT term, if the query looks for it or `detail` requires all terms.
@@ -126,11 +127,12 @@ impl<'a> Terms<'a> {
     }
 
     /// The id of a term or tag, if the query looks for it.
-    pub(crate) fn sought(&mut self, tag_field: Option<usize>, text: &[u8]) -> Result<Option<TermId>, Error> {
+    pub(crate) fn query_term_id(&mut self, tag_field: Option<usize>, text: &[u8]) -> Result<Option<TermId>, Error> {
         Ok(self.intern(tag_field, text, false)?.filter(|id| !self.terms[id.0].probes.is_empty()))
     }
 
-    /// The id of a term or tag. A new one gets an id if it is wanted, or if a pattern matches it.
+    /// Looks up the id of a term or tag. An unknown one is added only if `is_wanted` is set or a query pattern matches
+    /// it.
     fn intern(&mut self, tag_field: Option<usize>, text: &[u8], is_wanted: bool) -> Result<Option<TermId>, Error> {
         let Some(dictionary) = self.dictionaries.get_mut(&tag_field) else { return Ok(None) };
         if let Some(&id) = dictionary.ids.get(text) {
@@ -179,14 +181,20 @@ impl<'a> Terms<'a> {
         Ok(&mut term.posting)
     }
 
-    pub(super) fn post_tag(&mut self, field: usize, tag: &[u8]) -> Result<(), Error> {
+    pub(super) fn record_tag(&mut self, field: usize, tag: &[u8]) -> Result<(), Error> {
         if let Some(id) = self.intern(Some(field), tag, false)? {
             self.posting(id)?.frequency = 1;
         }
         Ok(())
     }
 
-    pub(super) fn post_term(&mut self, id: TermId, field: FieldMask, position: u32, weight: u32) -> Result<(), Error> {
+    pub(super) fn record_occurrence(
+        &mut self,
+        id: TermId,
+        field: FieldMask,
+        position: u32,
+        weight: u32,
+    ) -> Result<(), Error> {
         self.budget.spend(10)?;
         let posting = self.posting(id)?;
         let frequency = posting.frequency.saturating_add(weight);
@@ -201,18 +209,18 @@ impl<'a> Terms<'a> {
         Ok(())
     }
 
-    /// Takes the posting of the current document from a segment.
-    pub(crate) fn post_stored(&mut self, id: TermId, details: Details<'_>) -> Result<(), Error> {
+    /// Sets a term's posting for the current document to one read from a segment.
+    pub(crate) fn set_stored_posting(&mut self, id: TermId, payload: PostingPayload<'_>) -> Result<(), Error> {
         let needs_positions = self.detail >= Detail::Positions;
         let posting = self.posting(id)?;
-        (posting.frequency, posting.fields) = (details.frequency, details.fields);
+        (posting.frequency, posting.fields) = (payload.frequency, payload.fields);
         if needs_positions {
-            posting.positions.extend(details.positions());
+            posting.positions.extend(payload.positions());
         }
         Ok(())
     }
 
-    /// The postings of the current document, each with the place of its term in [`Terms::all`].
+    /// The postings of the current document, each with the index of its term in [`Terms::all`].
     pub(crate) fn postings(&self) -> impl Iterator<Item = (usize, &Posting)> {
         self.present.iter().map(|id| (id.0, &self.terms[id.0].posting))
     }
@@ -238,15 +246,15 @@ impl<'a> Terms<'a> {
     }
 
     /// Replaces a term's document frequency, if the query looks for the term.
-    pub(crate) fn set_count(&mut self, count: &TermCount) -> Result<(), Error> {
-        if let Some(id) = self.sought(count.tag_field.map(|field| field as usize), &count.text)? {
+    pub(crate) fn set_doc_frequency(&mut self, count: &TermCount) -> Result<(), Error> {
+        if let Some(id) = self.query_term_id(count.tag_field.map(|field| field as usize), &count.text)? {
             self.terms[id.0].documents = count.documents;
         }
         Ok(())
     }
 
     /// Increments the document frequency of each term in the current document.
-    pub(crate) fn count_document(&mut self) {
+    pub(crate) fn add_to_doc_frequencies(&mut self) {
         for id in &self.present {
             self.terms[id.0].documents += 1;
         }
@@ -277,16 +285,16 @@ impl<'a> Terms<'a> {
             }
         }
         // A sum of floats depends on its order, and documents with the same terms must tie.
-        let place = |id: &TermId| (id.0.min(self.spelled), &self.terms[id.0].text);
+        let place = |id: &TermId| (id.0.min(self.exact_terms), &self.terms[id.0].text);
         hits.sort_by_key(|hit| if let Hit::Term { term, .. } = hit { Some(place(term)) } else { None });
         Ok(hits)
     }
 }
 
-fn initials_of(probes: &[Probe]) -> u128 {
+fn first_bytes_of(probes: &[Probe]) -> u128 {
     let patterns = probes.iter().filter(|probe| probe.tag_field.is_none()).flat_map(|probe| &probe.patterns);
-    patterns.fold(0, |initials, pattern| match pattern.prefix() {
-        [STEM_MARK, byte, ..] | [byte, ..] if byte.is_ascii_alphanumeric() => initials | 1 << byte,
+    patterns.fold(0, |first_bytes, pattern| match pattern.prefix() {
+        [STEM_MARK, byte, ..] | [byte, ..] if byte.is_ascii_alphanumeric() => first_bytes | 1 << byte,
         _ => u128::MAX,
     })
 }

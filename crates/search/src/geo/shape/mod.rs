@@ -9,17 +9,18 @@ mod wkt;
 
 use bytes::Bytes;
 
-use ring::{Place, Ring};
+use ring::{Location, Ring};
 pub(crate) use space::Coordinates;
 use space::Vertex;
 
 use crate::budget::{Budget, Scope};
 use crate::error::{Error, refuse};
 
-/// The most points of a shape.
+/// The maximum number of vertices in a shape.
 pub const SHAPE_POINTS_MAX: usize = 100_000;
 
-/// How the shape of a document relates to that of the query. FT.EXPLAIN shows the numbers.
+/// The spatial relation of a document's shape to the query's. FT.EXPLAIN prints the discriminants, so they must not
+/// change.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Relation {
     Contains = 1,
@@ -60,7 +61,7 @@ impl ShapeClause {
         }
     }
 
-    /// Whether one of a document's texts is a valid shape with the relation.
+    /// Whether any of a document's WKT strings is a valid shape that satisfies this clause.
     pub(crate) fn admits<'t>(&self, texts: impl Iterator<Item = &'t [u8]>, budget: &dyn Budget) -> Result<bool, Error> {
         for text in texts {
             match self.test(text, &Scope::new(budget)) {
@@ -115,8 +116,8 @@ impl Shape {
             return invalid("invalid self-intersections");
         }
         for (at, hole) in holes.iter().enumerate() {
-            let course = hole.course(shell, budget)?;
-            if course.runs_outside || !course.runs_inside {
+            let relation = hole.relate(shell, budget)?;
+            if relation.runs_outside || !relation.runs_inside {
                 return invalid("interior rings defined outside the outer boundary");
             }
             if any_ring(&holes[..at], |other| hole.overlaps(other, budget))? {
@@ -130,7 +131,7 @@ impl Shape {
     fn is_within(&self, other: &Shape, budget: &dyn Budget) -> Result<bool, Error> {
         match (self, other) {
             (_, Shape::Point(_)) => Ok(false),
-            (Shape::Point(point), Shape::Polygon(outer)) => Ok(outer.locate(*point, budget)? == Place::Inside),
+            (Shape::Point(point), Shape::Polygon(outer)) => Ok(outer.locate(*point, budget)? == Location::Inside),
             (Shape::Polygon(inner), Shape::Polygon(outer)) => {
                 let cuts_inner = |hole: &Ring| {
                     Ok(hole.overlaps(&inner.shell, budget)?
@@ -145,31 +146,32 @@ impl Shape {
         match (self, other) {
             (Shape::Point(one), Shape::Point(other)) => Ok(one == other),
             (Shape::Point(point), Shape::Polygon(polygon)) | (Shape::Polygon(polygon), Shape::Point(point)) => {
-                Ok(polygon.locate(*point, budget)? != Place::Outside)
+                Ok(polygon.locate(*point, budget)? != Location::Outside)
             }
             (Shape::Polygon(one), Shape::Polygon(other)) => {
-                Ok(one.meets(&other.shell, budget)? || other.meets(&one.shell, budget)?)
+                Ok(one.intersects(&other.shell, budget)? || other.intersects(&one.shell, budget)?)
             }
         }
     }
 }
 
 impl Polygon {
-    fn locate(&self, point: Vertex, budget: &dyn Budget) -> Result<Place, Error> {
+    fn locate(&self, point: Vertex, budget: &dyn Budget) -> Result<Location, Error> {
         for hole in &self.holes {
             match hole.locate(point, budget)? {
-                Place::Inside => return Ok(Place::Outside),
-                Place::Boundary => return Ok(Place::Boundary),
-                Place::Outside => {}
+                Location::Inside => return Ok(Location::Outside),
+                Location::Boundary => return Ok(Location::Boundary),
+                Location::Outside => {}
             }
         }
         self.shell.locate(point, budget)
     }
 
     /// Whether the polygon contains or touches any point on the boundary of `ring`.
-    fn meets(&self, ring: &Ring, budget: &dyn Budget) -> Result<bool, Error> {
-        let course = ring.course(&self.shell, budget)?;
-        let surrounds = |hole: &Ring| ring.course(hole, budget).map(|course| course.runs_inside && !course.touches);
-        Ok(course.touches || (course.runs_inside && !any_ring(&self.holes, surrounds)?))
+    fn intersects(&self, ring: &Ring, budget: &dyn Budget) -> Result<bool, Error> {
+        let relation = ring.relate(&self.shell, budget)?;
+        let surrounds =
+            |hole: &Ring| ring.relate(hole, budget).map(|relation| relation.runs_inside && !relation.touches);
+        Ok(relation.touches || (relation.runs_inside && !any_ring(&self.holes, surrounds)?))
     }
 }

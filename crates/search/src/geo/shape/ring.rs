@@ -1,25 +1,25 @@
-//! [`Ring`]: a closed line, and where points and other rings lie relative to it.
+//! [`Ring`]: a closed boundary of a polygon, with point-in-ring and ring-against-ring tests.
 //!
 //! No point of intersection is ever computed: all answers follow from the side of an edge on which a vertex lies.
 
 use super::invalid;
-use super::space::{Bounds, Coordinates, Vertex};
+use super::space::{BoundingBox, Coordinates, Vertex};
 use crate::budget::Budget;
 use crate::error::Error;
 
-/// The work to compare an edge with a point or another edge.
-const EDGE_WORK: usize = 50;
+/// The cost of testing an edge against a point or another edge, in budget units.
+const EDGE_TEST_COST: usize = 50;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Place {
+pub(super) enum Location {
     Inside,
     Boundary,
     Outside,
 }
 
-/// Where the boundary of a ring runs, relative to another ring.
+/// Whether parts of a ring's boundary lie inside, outside or on another ring.
 #[derive(Default)]
-pub(super) struct Course {
+pub(super) struct RingRelation {
     pub(super) runs_inside: bool,
     pub(super) runs_outside: bool,
     pub(super) touches: bool,
@@ -31,23 +31,28 @@ pub(super) struct Ring {
     /// At least three vertices, with the interior on their left. Consecutive vertices differ, including the last and the first.
     vertices: Vec<Vertex>,
     /// The bounding box of the edges. On the sphere, the interior may bulge out of it.
-    bounds: Bounds,
-    zenith: Vertex,
+    bounds: BoundingBox,
+    hemisphere_pole: Vertex,
 }
 
 impl Ring {
-    /// The vertices may go round in either direction, and need not repeat the first one.
+    /// Creates a ring. The vertices may be in either winding order, and the last need not repeat the first.
     pub(super) fn new(mut vertices: Vec<Vertex>, coordinates: Coordinates) -> Result<Ring, Error> {
         vertices.dedup();
         if vertices.first() == vertices.last() {
             vertices.pop();
         }
         let [first, _, _, ..] = vertices[..] else { return invalid("too few points") };
-        let Some(zenith) = coordinates.zenith(&vertices) else { return invalid("the size of a hemisphere") };
-        let mut ring = Ring { coordinates, vertices, bounds: Bounds::of(first), zenith };
-        ring.bounds = ring.edges().map(|edge| coordinates.bounds(edge)).fold(ring.bounds, Bounds::with);
+        let Some(hemisphere_pole) = coordinates.hemisphere_pole(&vertices) else {
+            return invalid("the size of a hemisphere");
+        };
+        let mut ring = Ring { coordinates, vertices, bounds: BoundingBox::of(first), hemisphere_pole };
+        ring.bounds = ring.edges().map(|edge| coordinates.bounds(edge)).fold(ring.bounds, BoundingBox::with);
         // The orientation is the sign of the ring's area under a gnomonic projection, which keeps edges straight.
-        let area: f64 = ring.edges().map(|[from, to]| first.turn(from, to) / (from.dot(zenith) * to.dot(zenith))).sum();
+        let area: f64 = ring
+            .edges()
+            .map(|[from, to]| first.orientation(from, to) / (from.dot(hemisphere_pole) * to.dot(hemisphere_pole)))
+            .sum();
         if area < 0.0 {
             ring.vertices.reverse();
         }
@@ -63,30 +68,32 @@ impl Ring {
     }
 
     /// Locates a point by ray casting: counts the edges crossed between the point and the outside.
-    pub(super) fn locate(&self, point: Vertex, budget: &dyn Budget) -> Result<Place, Error> {
-        budget.spend(EDGE_WORK)?;
+    pub(super) fn locate(&self, point: Vertex, budget: &dyn Budget) -> Result<Location, Error> {
+        budget.spend(EDGE_TEST_COST)?;
         let space = self.coordinates;
-        // Treating the bounding box's diagonal as an edge pads the box enough for the interior's bulge on the sphere.
-        if point.dot(self.zenith) <= 0.0 || !space.bounds([self.bounds.low, self.bounds.high]).meets(&Bounds::of(point))
+        // Rejects points outside the ring's hemisphere or bounding box. On the sphere the interior bulges out of the
+        // box, so the box is padded by as much as an arc along its diagonal would bulge.
+        if point.dot(self.hemisphere_pole) <= 0.0
+            || !space.bounds([self.bounds.low, self.bounds.high]).intersects(&BoundingBox::of(point))
         {
-            return Ok(Place::Outside);
+            return Ok(Location::Outside);
         }
-        budget.spend(EDGE_WORK * self.vertices.len())?;
-        let (ray, mut is_inside) = ([point, space.far_point(self.zenith, &self.bounds)], false);
+        budget.spend(EDGE_TEST_COST * self.vertices.len())?;
+        let (ray, mut is_inside) = ([point, space.exterior_point(self.hemisphere_pole, &self.bounds)], false);
         for edge in self.edges() {
             if space.is_on(edge, point) {
-                return Ok(Place::Boundary);
+                return Ok(Location::Boundary);
             }
             // A vertex on the ray counts as right of it.
             let sides = edge.map(|end| if space.side(ray, end) > 0 { 1 } else { -1 });
             is_inside ^= sides[0] != sides[1] && ray.map(|end| space.side(edge, end)) == [sides[1], sides[0]];
         }
-        Ok(if is_inside { Place::Inside } else { Place::Outside })
+        Ok(if is_inside { Location::Inside } else { Location::Outside })
     }
 
     /// Classifies this ring's boundary against `other`. It can change sides only where the rings meet, so only these points are examined.
-    pub(super) fn course(&self, other: &Ring, budget: &dyn Budget) -> Result<Course, Error> {
-        let (space, mut course) = (self.coordinates, Course::default());
+    pub(super) fn relate(&self, other: &Ring, budget: &dyn Budget) -> Result<RingRelation, Error> {
+        let (space, mut relation) = (self.coordinates, RingRelation::default());
         let has_both_sides = self.any_near_edges(other, budget, |own, at| {
             let (line @ [from, to], edge) = (self.edge(own), other.edge(at));
             let side = if edge[0] != to && space.is_on(line, edge[0]) {
@@ -96,22 +103,23 @@ impl Ring {
             } else {
                 return space.cross(line, edge);
             };
-            course.touches = true;
-            course.runs_inside |= side > 0;
-            course.runs_outside |= side < 0;
-            course.runs_inside && course.runs_outside
+            relation.touches = true;
+            relation.runs_inside |= side > 0;
+            relation.runs_outside |= side < 0;
+            relation.runs_inside && relation.runs_outside
         })?;
         if has_both_sides {
-            return Ok(Course { runs_inside: true, runs_outside: true, touches: true });
+            return Ok(RingRelation { runs_inside: true, runs_outside: true, touches: true });
         }
-        if !course.touches {
-            course.runs_inside = other.locate(self.vertices[0], budget)? == Place::Inside;
-            course.runs_outside = !course.runs_inside;
+        if !relation.touches {
+            relation.runs_inside = other.locate(self.vertices[0], budget)? == Location::Inside;
+            relation.runs_outside = !relation.runs_inside;
         }
-        Ok(course)
+        Ok(relation)
     }
 
-    /// Whether the way from a vertex to a point begins inside (1), outside (-1) or along an edge (0).
+    /// Whether the segment from vertex `at` towards `point` starts inside the ring (1), outside it (-1) or along an
+    /// edge (0).
     fn side_of_corner(&self, at: usize, point: Vertex) -> i8 {
         let (before, after) = (self.edge(at + self.vertices.len() - 1), self.edge(at));
         let [one, other] = [before, after].map(|edge| self.coordinates.side(edge, point));
@@ -119,12 +127,12 @@ impl Ring {
     }
 
     pub(super) fn is_within(&self, other: &Ring, budget: &dyn Budget) -> Result<bool, Error> {
-        Ok(!self.course(other, budget)?.runs_outside)
+        Ok(!self.relate(other, budget)?.runs_outside)
     }
 
-    /// Whether the insides have a common point.
+    /// Whether the interiors of the two rings intersect.
     pub(super) fn overlaps(&self, other: &Ring, budget: &dyn Budget) -> Result<bool, Error> {
-        Ok(self.course(other, budget)?.runs_inside || other.is_within(self, budget)?)
+        Ok(self.relate(other, budget)?.runs_inside || other.is_within(self, budget)?)
     }
 
     pub(super) fn touches_itself(&self, budget: &dyn Budget) -> Result<bool, Error> {
@@ -143,14 +151,14 @@ impl Ring {
         budget: &dyn Budget,
         mut test: impl FnMut(usize, usize) -> bool,
     ) -> Result<bool, Error> {
-        if !self.bounds.meets(&other.bounds) {
+        if !self.bounds.intersects(&other.bounds) {
             return Ok(false);
         }
-        budget.spend(2 * EDGE_WORK * (self.vertices.len() + other.vertices.len()))?;
+        budget.spend(2 * EDGE_TEST_COST * (self.vertices.len() + other.vertices.len()))?;
         let axis = self.bounds.longest_axis();
         let mut waiting = [(self, other), (other, self)].map(|(ring, near)| {
             let all = ring.edges().map(|edge| ring.coordinates.bounds(edge)).enumerate();
-            let mut edges = Vec::from_iter(all.filter(|(_, bounds)| bounds.meets(&near.bounds)));
+            let mut edges = Vec::from_iter(all.filter(|(_, bounds)| bounds.intersects(&near.bounds)));
             edges.sort_unstable_by(|(_, one), (_, other)| other.low.0[axis].total_cmp(&one.low.0[axis]));
             edges
         });
@@ -161,8 +169,8 @@ impl Ring {
             for (later, near) in
                 waiting[1 - first].iter().rev().take_while(|(_, near)| near.low.0[axis] <= bounds.high.0[axis])
             {
-                let (meets, pair) = (bounds.meets(near), [at, *later]);
-                budget.spend(if meets { EDGE_WORK } else { 10 })?;
+                let (meets, pair) = (bounds.intersects(near), [at, *later]);
+                budget.spend(if meets { EDGE_TEST_COST } else { 10 })?;
                 if meets && test(pair[first], pair[1 - first]) {
                     return Ok(true);
                 }

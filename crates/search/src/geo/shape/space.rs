@@ -1,4 +1,4 @@
-//! [`Coordinates`]: the plane or the sphere, and all that differs between them.
+//! [`Coordinates`]: the geometric primitives that differ between planar and spherical coordinates.
 //!
 //! A point of the plane is the vector (x, y, 1), and a point of the sphere is a unit vector. An edge is the shortest line between its ends.
 
@@ -33,8 +33,9 @@ impl Vertex {
         self.dot(self).sqrt()
     }
 
-    /// Positive if the way through the three points turns left. In the plane it is twice the area of their triangle.
-    pub(super) fn turn(self, second: Vertex, third: Vertex) -> f64 {
+    /// The orientation test: positive if the path `self`, `second`, `third` turns left. In the plane it is twice the
+    /// triangle's signed area.
+    pub(super) fn orientation(self, second: Vertex, third: Vertex) -> f64 {
         let (Vertex([a, b, c]), Vertex([x, y, z])) = (second - self, third - self);
         self.dot(Vertex([b * z - c * y, c * x - a * z, a * y - b * x]))
     }
@@ -42,21 +43,21 @@ impl Vertex {
 
 /// An axis-aligned bounding box.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Bounds {
+pub(super) struct BoundingBox {
     pub(super) low: Vertex,
     pub(super) high: Vertex,
 }
 
-impl Bounds {
-    pub(super) fn of(point: Vertex) -> Bounds {
-        Bounds { low: point, high: point }
+impl BoundingBox {
+    pub(super) fn of(point: Vertex) -> BoundingBox {
+        BoundingBox { low: point, high: point }
     }
 
-    pub(super) fn with(self, other: Bounds) -> Bounds {
-        Bounds { low: self.low.zip(other.low, f64::min), high: self.high.zip(other.high, f64::max) }
+    pub(super) fn with(self, other: BoundingBox) -> BoundingBox {
+        BoundingBox { low: self.low.zip(other.low, f64::min), high: self.high.zip(other.high, f64::max) }
     }
 
-    pub(super) fn meets(&self, other: &Bounds) -> bool {
+    pub(super) fn intersects(&self, other: &BoundingBox) -> bool {
         (0..3).all(|axis| self.low.0[axis] <= other.high.0[axis] && other.low.0[axis] <= self.high.0[axis])
     }
 
@@ -82,7 +83,7 @@ impl Coordinates {
         }
     }
 
-    /// None if a coordinate is out of range.
+    /// Converts WKT coordinates to a 3D vertex. `None` if a coordinate is out of range.
     pub(super) fn vertex(self, x: f64, y: f64) -> Option<Vertex> {
         if self == Coordinates::Flat {
             return (x.abs() <= COORDINATE_MAX && y.abs() <= COORDINATE_MAX).then_some(Vertex([x, y, 1.0]));
@@ -98,7 +99,7 @@ impl Coordinates {
         let flat = |Vertex([x, y, _])| robust::Coord { x, y };
         let (turn, tolerance) = match self {
             Coordinates::Flat => (robust::orient2d(flat(from), flat(to), flat(point)), 0.0),
-            Coordinates::Spherical => (from.turn(to, point), TOLERANCE * (to - from).length()),
+            Coordinates::Spherical => (from.orientation(to, point), TOLERANCE * (to - from).length()),
         };
         i8::from(turn > tolerance) - i8::from(turn < -tolerance)
     }
@@ -114,25 +115,26 @@ impl Coordinates {
         side != 0 && self.side(one, other[1]) == -side && one.map(|end| self.side(other, end)) == [-side, side]
     }
 
-    pub(super) fn bounds(self, [from, to]: [Vertex; 2]) -> Bounds {
+    pub(super) fn bounds(self, [from, to]: [Vertex; 2]) -> BoundingBox {
         let bulge = if self == Coordinates::Flat { 0.0 } else { (to - from).dot(to - from) / 4.0 + TOLERANCE };
-        let Bounds { low, high } = Bounds::of(from).with(Bounds::of(to));
-        Bounds { low: low - Vertex([bulge; 3]), high: high - Vertex([-bulge; 3]) }
+        let BoundingBox { low, high } = BoundingBox::of(from).with(BoundingBox::of(to));
+        BoundingBox { low: low - Vertex([bulge; 3]), high: high - Vertex([-bulge; 3]) }
     }
 
     /// A direction whose dot product with every vertex is positive. `None` if the vertices do not clearly fit in one hemisphere.
-    pub(super) fn zenith(self, vertices: &[Vertex]) -> Option<Vertex> {
+    pub(super) fn hemisphere_pole(self, vertices: &[Vertex]) -> Option<Vertex> {
         if self == Coordinates::Flat {
             return Some(Vertex([0.0, 0.0, 1.0]));
         }
         let add = |one: Vertex, other| one.zip(other, |one, other| one + other);
-        let Bounds { low, high } = vertices.iter().copied().map(Bounds::of).reduce(Bounds::with)?;
+        let BoundingBox { low, high } = vertices.iter().copied().map(BoundingBox::of).reduce(BoundingBox::with)?;
         let middles = [add(low, high), vertices.iter().copied().reduce(add)?];
         middles.into_iter().find(|middle| vertices.iter().all(|vertex| vertex.dot(*middle) > 1e-6))
     }
 
-    /// A point outside a ring with this zenith and these bounds.
-    pub(super) fn far_point(self, Vertex([x, y, _]): Vertex, bounds: &Bounds) -> Vertex {
+    /// A point that is certainly outside a ring, as the target for ray casting. Takes the ring's `hemisphere_pole` and bounding
+    /// box.
+    pub(super) fn exterior_point(self, Vertex([x, y, _]): Vertex, bounds: &BoundingBox) -> Vertex {
         let width = x.hypot(y);
         match self {
             Coordinates::Flat => Vertex([2.0 * bounds.high.0[0].abs() + 1.0, bounds.high.0[1], 1.0]),

@@ -6,7 +6,7 @@ use crate::budget::Budget;
 use crate::error::{Error, excerpt, refuse};
 use crate::numbers::parse_float;
 
-/// About the work and the memory of one point of a ring.
+/// The budget charge for one vertex, both in work units and in bytes.
 const POINT_COST: usize = 200;
 
 impl Shape {
@@ -52,7 +52,7 @@ impl<'a> Reader<'a> {
         &text[..len]
     }
 
-    /// Reads at least one item in parentheses.
+    /// Parses a non-empty, comma-separated list in parentheses.
     fn list<T>(&mut self, item: impl Fn(&mut Self) -> Result<T, Error>) -> Result<Vec<T>, Error> {
         if !self.accept(b'(') {
             return self.expected("'('");
