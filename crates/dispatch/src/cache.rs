@@ -3,8 +3,8 @@
 //! The node fills it from descriptors, from the leaders' reports and from its own replicas. Each of these may lag, so the highest
 //! generation wins. An outdated entry only costs time: a node refuses keys that its range lacks, and a range that it does not lead.
 //!
-//! A range leaves the table only when a range of a later generation owns its first key. That successor, its *heir*, inherits the records that
-//! deduplicate requests, so requests may be resent there.
+//! A range leaves the table only when a range of a later generation owns its first key. That successor inherits the
+//! records that deduplicate requests, so requests may be resent there.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -27,21 +27,21 @@ pub struct Route {
     pub is_served_here: bool,
     /// Whether this node lacks a replica that it could read from.
     pub is_remote: bool,
-    /// Whether the range has had no leader for so long that no request waits for one.
+    /// Whether the range has been without a leader for so long that requests for it fail at once.
     pub is_down: bool,
 }
 
-/// The state of a range that this node's transactions read.
+/// A range's span and applied timestamp, as this node's transactions see them.
 #[derive(Debug, Default)]
 pub(crate) struct ReadState {
     /// The span of the local replica, which may lag behind a split or a merge; or the last known span of a remote range.
     pub(crate) span: Range<Bytes>,
-    /// The stamp that the local replica has applied; none for a remote range.
+    /// The timestamp that the local replica has applied; none for a remote range.
     pub(crate) applied: Option<Stamp>,
-    /// The highest stamp that a leader has reported as applied.
+    /// The highest timestamp that a leader has reported as applied.
     pub(crate) heard: u64,
-    /// A transaction gave up waiting for the local replica to apply this stamp. Until it is applied, no transaction that needs the replica takes
-    /// locks.
+    /// The timestamp that a transaction last gave up waiting for the local replica to apply. Until the replica reaches
+    /// it, transactions that need the replica take no locks.
     pub(crate) missed: u64,
 }
 
@@ -52,7 +52,7 @@ struct Entry {
     /// The range's span in its highest known generation; none unless the range is in `RangeCache::owners`.
     span: Option<Range<Bytes>>,
     route: Route,
-    /// None while the range can take part in no transaction.
+    /// The span and timestamps that transactions read. None while the range can take part in no transaction.
     state: Option<ReadState>,
 }
 
@@ -60,13 +60,13 @@ struct Entry {
 #[derive(Debug)]
 pub struct RangeCache {
     entries: PerRange<Entry>,
-    /// The ranges that own keys, in the order of their keys. Keys without a known owner count for the range before them.
+    /// The ranges that own keys, in key order. A key in a gap between known spans is routed to the preceding range.
     owners: Vec<RangeId>,
-    /// The first data key of each owner, ascending from the empty key.
+    /// The start key of each range in `owners`, ascending from the empty key.
     starts: Vec<Bytes>,
     /// The ranges that were added, resized or removed since the last `take_changed`.
     changed: Vec<RangeId>,
-    /// The ranges that were removed or replaced since the last `take_heirs`, each with its first key.
+    /// The ranges that were removed or replaced since the last `take_successors`, each with its first key.
     absorbed: Vec<(RangeId, Bytes)>,
     pub(crate) indexes: IndexCache,
 }
@@ -86,7 +86,7 @@ impl RangeCache {
 
     /// Records a range's span in `generation`, unless the cache has newer information. An empty `end` means no upper bound.
     pub fn learn(&mut self, range: RangeId, (start, end): (&Bytes, &Bytes), generation: u64) {
-        // The descriptor of a range that was never split has a generation, but its replicas have none.
+        // Ignore a range that was never split: its descriptor has a generation, but its replicas have none to compare with.
         let is_unsplit = start.is_empty() && end.is_empty();
         if is_unsplit || self.generation(range) >= generation {
             return;
@@ -123,9 +123,12 @@ impl RangeCache {
     }
 
     /// Maps each range that was removed since the last call to the range that now owns its first key.
-    pub(crate) fn take_heirs(&mut self) -> BTreeMap<RangeId, RangeId> {
+    pub(crate) fn take_successors(&mut self) -> BTreeMap<RangeId, RangeId> {
         let absorbed = std::mem::take(&mut self.absorbed).into_iter();
-        absorbed.map(|(range, start)| (range, self.range_at(&start))).filter(|(range, heir)| range != heir).collect()
+        absorbed
+            .map(|(range, start)| (range, self.range_at(&start)))
+            .filter(|(range, successor)| range != successor)
+            .collect()
     }
 
     /// Sets the route to a range. Returns the previous route.
@@ -134,7 +137,7 @@ impl RangeCache {
         if let Some(state) = &mut entry.state
             && entry.route.leader != route.leader
         {
-            // The log entry with the awaited stamp may have been lost with the old leader.
+            // The log entry with the awaited timestamp may have been lost with the old leader.
             state.missed = 0;
         }
         std::mem::replace(&mut entry.route, route)
@@ -144,7 +147,7 @@ impl RangeCache {
         self.entries.get_or_default(range).state.get_or_insert_default()
     }
 
-    /// Drops the state of a range of which the node has neither a replica nor a span. True if transactions could use the range until now.
+    /// Drops the `ReadState` of a range that has no local replica and no known span. Returns whether it had one.
     pub(crate) fn forget(&mut self, range: RangeId) -> bool {
         let had_state = self.entries.get_mut(range).and_then(|entry| entry.state.take()).is_some();
         if !self.owners.contains(&range) {
@@ -159,12 +162,12 @@ impl RangeCache {
         &self.owners
     }
 
-    /// The first data key and the id of each range that owns keys, in key order.
+    /// The first encoded key and the id of each range that owns keys, in key order.
     pub fn starts(&self) -> impl Iterator<Item = (&Bytes, &RangeId)> {
         self.starts.iter().zip(&self.owners)
     }
 
-    /// The owners whose leader is known, each with that leader.
+    /// Each key-owning range whose leader is known, with that leader.
     pub fn leaders(&self) -> impl Iterator<Item = (RangeId, NodeId)> {
         self.owners.iter().filter_map(|range| Some((*range, self.leader(*range)?)))
     }
@@ -178,7 +181,7 @@ impl RangeCache {
     /// The keys that a range is known to own; none before the first split.
     pub fn span(&self, range: RangeId) -> Option<Range<Bytes>> {
         let Range { start, end } = self.entries.get(range)?.span.as_ref().filter(|span| !span.end.is_empty())?;
-        let end = self.starts.get(self.place_at(start) + 1).map_or(end, |next| end.min(next)).clone();
+        let end = self.starts.get(self.position_at(start) + 1).map_or(end, |next| end.min(next)).clone();
         Some(if start.is_empty() { Bytes::from_static(&[tag::USER]) } else { start.clone() }..end)
     }
 
@@ -186,25 +189,25 @@ impl RangeCache {
         self.entries.get(range).and_then(|entry| entry.span.as_ref()).map_or(&[], |span| &span.end)
     }
 
-    /// The position in [`RangeCache::ids`] of the range that gets the requests for a data key.
-    pub(crate) fn place_at(&self, data_key: &[u8]) -> usize {
+    /// The position in [`RangeCache::ids`] of the range that gets the requests for an encoded key.
+    pub(crate) fn position_at(&self, data_key: &[u8]) -> usize {
         self.starts.partition_point(|start| start[..] <= *data_key) - 1
     }
 
     /// The position in `ids` of the range that covers all cached spans of a search index, if there is such a range and it has a leader.
-    pub(crate) fn place_of_index(&self, name: &[u8]) -> Option<usize> {
+    pub(crate) fn position_of_index(&self, name: &[u8]) -> Option<usize> {
         let spans = self.indexes.spans(name)?.spans();
-        let at = self.place_at(spans.iter().map(|span| &span.start).min()?);
+        let at = self.position_at(spans.iter().map(|span| &span.start).min()?);
         let has_all = self.starts.get(at + 1).is_none_or(|next| spans.iter().all(|span| span.end <= *next));
         (has_all && self.leader(self.owners[at]).is_some()).then_some(at)
     }
 
-    /// The range that gets the requests for a data key.
+    /// The range that gets the requests for an encoded key.
     pub fn range_at(&self, data_key: &[u8]) -> RangeId {
-        self.owners[self.place_at(data_key)]
+        self.owners[self.position_at(data_key)]
     }
 
-    /// The range of a data key; none if the key lies in a gap between the known spans.
+    /// The range of an encoded key; none if the key lies in a gap between the known spans.
     pub(crate) fn owner_of(&self, data_key: &[u8]) -> Option<RangeId> {
         Some(self.range_at(data_key)).filter(|range| data_key < self.end_of(*range))
     }
@@ -243,7 +246,7 @@ impl RangeCache {
         self.entries.iter().filter_map(|(range, entry)| Some((range, entry.state.as_ref()?)))
     }
 
-    /// Whether transactions can read some keys from no range, as in the middle of a split or a merge.
+    /// Whether some user keys are covered by no readable range, as in the middle of a split or a merge.
     pub(crate) fn has_gap(&self) -> bool {
         let (all, spans) = (key::user_span(), self.states().map(|(_, state)| &state.span));
         let is_continued = |end: &Bytes| *end >= all.end || spans.clone().any(|span| span.contains(end));
@@ -251,12 +254,13 @@ impl RangeCache {
             || !spans.clone().filter(|span| !span.is_empty()).all(|span| is_continued(&span.end))
     }
 
-    /// The stamp that this node's replica has applied. None for a remote range, whose leader delays a fetch until it has the required stamp.
+    /// The timestamp that this node's replica has applied. None for a remote range, whose leader delays a fetch until
+    /// it has the required timestamp.
     pub(crate) fn applied(&self, range: RangeId) -> Option<u64> {
         self.state(range).map_or(Some(0), |state| state.applied.map(Stamp::as_u64))
     }
 
-    /// The highest stamp that a range is known to have applied.
+    /// The highest timestamp that a range is known to have applied.
     pub(crate) fn known_stamp(&self, range: RangeId) -> u64 {
         self.state(range).map_or(0, |state| state.heard.max(state.applied.map_or(0, Stamp::as_u64)))
     }
@@ -275,7 +279,7 @@ mod tests {
         cache
     }
 
-    /// The owners after the cache has learned of these ranges, each with its keys and generation.
+    /// Feeds these range reports into a new cache, and formats each resulting range's start key and id.
     fn after(reports: &[(u64, &'static str, &'static str, u64)]) -> String {
         learned(reports).starts().map(|(start, range)| format!("{}{range} ", start.escape_ascii())).collect()
     }
@@ -290,9 +294,9 @@ mod tests {
     }
 
     #[test]
-    fn the_heir_of_a_merged_range_is_the_latest_owner_of_its_first_key() {
+    fn the_successor_of_a_merged_range_is_the_latest_owner_of_its_first_key() {
         let mut cache = learned(&[(1, "", "m", 4), (4, "m", "z", 4), (1, "", "z", 5), (6, "k", "z", 6)]);
-        assert_eq!(cache.take_heirs(), [(RangeId(4), RangeId(6))].into());
+        assert_eq!(cache.take_successors(), [(RangeId(4), RangeId(6))].into());
     }
 
     #[test]
@@ -302,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn old_news_bring_no_range_back_and_take_none_away() {
+    fn stale_reports_neither_restore_nor_remove_a_range() {
         assert_eq!(after(&[(1, "", "z", 5), (4, "m", "z", 4)]), "1 ");
         assert_eq!(after(&[(4, "m", "z", 4), (1, "", "z", 3)]), "1 m4 ");
     }

@@ -1,4 +1,5 @@
-//! Divides a command that only reads among the ranges of its keys, and merges their replies. The command table says how.
+//! Splits a multi-key read, such as MGET, into one command for each range, and merges the replies by the policy in the
+//! command table.
 
 use bytes::Bytes;
 use dstore_resp::{ProtocolVersion, Reply, parse_i64};
@@ -8,7 +9,7 @@ use dstore_transaction::messages::read::Read;
 
 /// How the per-range replies of a command are merged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Merge {
+pub(crate) enum ReplyMerge {
     /// All keys are in one range, whose reply is used unchanged.
     Whole,
     /// Each reply has an element for each key: MGET.
@@ -17,73 +18,73 @@ pub(crate) enum Merge {
     Sum,
 }
 
-/// A *share*: a command reduced to its keys in one range.
+/// A read command reduced to its keys in one range.
 #[derive(Debug)]
-pub(crate) struct Share {
+pub(crate) struct RangeRead {
     /// The range's position, as returned by `locate`.
     pub(crate) range: usize,
     pub(crate) read: Read,
 }
 
-/// A divided command.
+/// A multi-key read, split into one command for each range.
 #[derive(Debug)]
-pub(crate) struct Divided {
-    pub(crate) merge: Merge,
-    pub(crate) shares: Vec<Share>,
-    /// For [`Merge::ByKey`]: each key's position in `shares`, in argument order.
+pub(crate) struct DividedCommand {
+    pub(crate) merge: ReplyMerge,
+    pub(crate) shares: Vec<RangeRead>,
+    /// For [`ReplyMerge::ByKey`]: each key's position in `shares`, in argument order.
     pub(crate) order: Vec<usize>,
 }
 
-/// Divides an item. None if it does not divide, or `locate` knows no range for one of its data keys.
-pub(crate) fn divide(item: &Item, locate: impl Fn(&[u8]) -> Option<usize>) -> Option<Divided> {
+/// Splits a read command by range. None if the command cannot be split, or `locate` knows no range for one of its keys.
+pub(crate) fn divide(item: &Item, locate: impl Fn(&[u8]) -> Option<usize>) -> Option<DividedCommand> {
     let Work::One(command) = &item.work else { return None };
     if !command.names_all_keys() || command.user.is_some() {
         return None;
     }
     let share = |range, args, wants_elements| {
         let (db, is_resp3) = (command.db.into(), item.version == ProtocolVersion::Resp3);
-        Share { range, read: Read { args, db, is_resp3, no_touch: item.no_touch, wants_elements } }
+        RangeRead { range, read: Read { args, db, is_resp3, no_touch: item.no_touch, wants_elements } }
     };
     let mut ranges = command.data_keys().map(|key| locate(&key));
     let first = ranges.next()??;
     if ranges.all(|range| range == Some(first)) {
         let shares = vec![share(first, command.args.clone(), false)];
-        return Some(Divided { merge: Merge::Whole, shares, order: Vec::new() });
+        return Some(DividedCommand { merge: ReplyMerge::Whole, shares, order: Vec::new() });
     }
     let (merge, mut shares, mut order) =
-        (merge_of(command)?, Vec::<Share>::new(), Vec::with_capacity(command.args.len()));
+        (merge_of(command)?, Vec::<RangeRead>::new(), Vec::with_capacity(command.args.len()));
     for (name, key) in command.keys().zip(command.data_keys()) {
         let range = locate(&key)?;
         let at = shares.iter().position(|share| share.range == range).unwrap_or_else(|| {
-            shares.push(share(range, vec![command.args[0].clone()], merge == Merge::ByKey));
+            shares.push(share(range, vec![command.args[0].clone()], merge == ReplyMerge::ByKey));
             shares.len() - 1
         });
         shares[at].read.args.push(name.clone());
         order.push(at);
     }
-    Some(Divided { merge, shares, order })
+    Some(DividedCommand { merge, shares, order })
 }
 
 /// How a command's per-range replies merge. None unless the command table allows dividing it and all its arguments are keys.
-fn merge_of(command: &Command) -> Option<Merge> {
+fn merge_of(command: &Command) -> Option<ReplyMerge> {
     let tip = |prefix| command.spec.tips.iter().find_map(|tip| tip.strip_prefix(prefix));
     let has_only_keys = command.keys().count() + 1 == command.args.len();
     match (tip("request_policy:"), tip("response_policy:")) {
-        (Some("multi_shard"), None) if has_only_keys => Some(Merge::ByKey),
-        (Some("multi_shard"), Some("agg_sum")) if has_only_keys => Some(Merge::Sum),
+        (Some("multi_shard"), None) if has_only_keys => Some(ReplyMerge::ByKey),
+        (Some("multi_shard"), Some("agg_sum")) if has_only_keys => Some(ReplyMerge::Sum),
         _ => None,
     }
 }
 
 /// Merges the RESP-encoded reply fragments of all ranges. None if they do not have the shape that the command should return.
-pub(crate) fn merge(merge: Merge, order: &[usize], shares: &[&[Bytes]]) -> Option<Reply> {
+pub(crate) fn merge(merge: ReplyMerge, order: &[usize], shares: &[&[Bytes]]) -> Option<Reply> {
     match merge {
-        Merge::Whole => shares.first()?.first().cloned().map(Reply::Encoded),
-        Merge::Sum => {
+        ReplyMerge::Whole => shares.first()?.first().cloned().map(Reply::Encoded),
+        ReplyMerge::Sum => {
             let number = |pieces: &&[Bytes]| parse_i64(pieces.first()?.strip_prefix(b":")?.strip_suffix(b"\r\n")?);
             shares.iter().try_fold(0_i64, |sum, pieces| sum.checked_add(number(pieces)?)).map(Reply::Integer)
         }
-        Merge::ByKey => {
+        ReplyMerge::ByKey => {
             let mut out = format!("*{}\r\n", order.len()).into_bytes();
             out.reserve(shares.iter().copied().flatten().map(Bytes::len).sum());
             let mut left = Vec::from_iter(shares.iter().map(|pieces| pieces.iter()));

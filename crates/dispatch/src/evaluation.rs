@@ -13,24 +13,24 @@ use dstore_transaction::messages::{Assumptions, Id, Part, QuotaState, Transactio
 use dstore_transaction::{KeySet, Locks, Member, PortionQueue, Waiter};
 use dstore_wire::{Batch, Charge, Done, Outgoing, Work};
 
-/// Asks the node for an evaluation.
+/// A request to execute a transaction's commands optimistically, without committing them.
 #[derive(Clone, Debug)]
 pub(crate) struct EvaluationRequest {
     /// The transaction that gets the result.
     pub(crate) name: TransactionName,
-    /// The work of an unbatched request, or of a batch's first member.
+    /// The work of an unbatched request, or of a batch's first request.
     pub(crate) batch: Arc<Batch>,
-    /// The members, if a batch is evaluated.
+    /// The requests, if several are evaluated as one transaction.
     pub(crate) members: Option<Arc<Members>>,
-    /// For a forwarded request that runs alone: its home range, and the request.
+    /// For an unbatched request that a leader has forwarded: that leader's range, and the request.
     pub(crate) forwarded: Option<(RangeId, Member)>,
-    /// Whether a batch of this work alone has exceeded the limits of a short evaluation.
+    /// Whether the request is already known to be too expensive for the event loop.
     pub(crate) is_long: bool,
     /// The leaders' wall-clock time, if they have granted locks. Otherwise this node's clock is used.
     pub(crate) date_ms: Option<u64>,
     /// The quota state that leaders have reported when they refused earlier attempts for lack of space.
     pub(crate) quota_state: QuotaState,
-    /// The evaluation reads these ranges at these stamps or later.
+    /// The evaluation reads these ranges at these timestamps or later.
     pub(crate) at_least: BTreeMap<RangeId, u64>,
     pub(crate) snapshot: Option<SnapshotUse>,
 }
@@ -54,9 +54,9 @@ pub(crate) enum SnapshotUse {
 /// The requests of a batch, with the coordinator's state that their evaluation needs.
 #[derive(Debug)]
 pub(crate) struct Members {
-    /// The members, in the order of their arrival.
+    /// The requests, in the order of their arrival.
     pub(crate) all: Vec<Member>,
-    /// The home range in whose queue the members have waited, if any.
+    /// The range in whose contention queue the requests have waited, if any.
     pub(crate) home: Option<RangeId>,
     /// The outcome (true for commit) of each transaction of this node that is decided, but may not be finished everywhere.
     pub(crate) outcomes: BTreeMap<Id, bool>,
@@ -71,7 +71,7 @@ impl EvaluationRequest {
 }
 
 /// Whether a batch is `KV.BACKUP POINT`: a read of all keys, whose result is the log positions of the ranges.
-pub(crate) fn asks_for_point(batch: &Batch) -> bool {
+pub(crate) fn is_backup_point(batch: &Batch) -> bool {
     matches!(&batch.items[0].work, Work::One(command) if command.spec.id == CommandId::KvBackup)
 }
 
@@ -86,7 +86,8 @@ pub(crate) fn feed_cursor(work: &Work) -> Option<u64> {
 /// The result or the progress of an [`EvaluationRequest`].
 #[derive(Debug)]
 pub(crate) enum Evaluated {
-    /// The work is long, and has begun on frozen data, which includes the ranges of [`EvaluationRequest::at_least`]. Its result follows.
+    /// The commands are long-running, and have begun on a snapshot that includes the ranges of
+    /// [`EvaluationRequest::at_least`]. The result follows.
     Frozen(Assumptions),
     /// The evaluation is complete.
     Done(Box<Evaluation>),
@@ -96,35 +97,35 @@ pub(crate) enum Evaluated {
     Unavailable,
     /// The leader of this range has not answered a fetch, or has refused it.
     Unreachable(RangeId),
-    /// The members of a batch cannot be evaluated together.
+    /// The requests of a batch cannot be evaluated together.
     Regroup(Regroup),
 }
 
-/// How the members of a batch must be grouped anew.
+/// How the requests of a batch must be grouped anew.
 #[derive(Debug)]
 pub(crate) enum Regroup {
-    /// The members read or write too much together.
+    /// The requests read or write too much together.
     TooMany,
-    /// The members at these positions cannot run in a batch. The others need a new evaluation.
-    Leaving(Vec<usize>),
-    /// The ranges of the batch or its blocked clients have changed. All members need a new evaluation.
+    /// The requests at these positions cannot run in a batch. The others need a new evaluation.
+    Excluded(Vec<usize>),
+    /// The ranges of the batch or its blocked clients have changed. All requests need a new evaluation.
     Outdated,
-    /// Only the first N members can share this batch. They need a new evaluation.
+    /// Only the first N requests can share this batch. They need a new evaluation.
     Fewer(usize),
 }
 
-/// Results and changes that no leader has seen yet.
+/// The replies, reads and writes of an optimistically executed transaction, before the leaders validate them.
 #[derive(Debug, Default)]
 pub(crate) struct Evaluation {
     /// The result of an unbatched request. For a WATCH, it is filled in after validation.
     pub(crate) done: Vec<Done>,
-    /// For a batch: the results of its first members, at least one; then those of `woken`.
+    /// For a batch: the results of the requests that fitted into it (at least one), followed by those of `woken`.
     pub(crate) results: Vec<MemberResult>,
-    /// The blocked clients that a batch has served at its home range.
+    /// The blocked clients for which a batch has popped elements.
     pub(crate) woken: Vec<Waiter>,
     /// The locks and changes for each range that the evaluation has read or changed; at least one.
     pub(crate) parts: BTreeMap<RangeId, (Locks, Part)>,
-    /// The lowest and the highest user key that the evaluation has read. In a batch, only the first member counts.
+    /// The lowest and the highest user key that the evaluation has read. In a batch, only the first request counts.
     pub(crate) ends: Option<(Bytes, Bytes)>,
     /// The ranges in which the evaluation has read a key that a prepared transaction writes.
     pub(crate) locked_ranges: Vec<RangeId>,
@@ -132,17 +133,17 @@ pub(crate) struct Evaluation {
     pub(crate) locked_keys: Vec<Bytes>,
     /// The scripts, functions and indexes that the evaluation has read.
     pub(crate) used_code: KeySet,
-    /// Whether the evaluation is a [backup point](asks_for_point). The node's data stays as evaluated until the node handles further input.
+    /// Whether the evaluation is a [backup point](is_backup_point). The node's data stays as evaluated until the node handles further input.
     pub(crate) is_point: bool,
     /// The messages to publish once the evaluation is committed.
     pub(crate) messages: Vec<Outgoing>,
     /// The commands that the evaluation's scripts have called.
     pub(crate) script_calls: Option<Box<ScriptCalls>>,
-    /// Counts the memory of a large evaluation.
+    /// Charges a large result to the node's reply memory budget.
     pub(crate) charge: Option<Charge>,
-    /// Set for a standalone `KV.WATCH ... FROM`, whose evaluation has no parts.
+    /// What a standalone `KV.WATCH ... FROM` has read. It is not validated, so `parts` is empty then.
     pub(crate) feed: Option<FeedRead>,
-    /// Whether the evaluation flushes databases that are empty. No range tells clients to drop their caches then.
+    /// Whether the transaction flushes only empty databases. No range then sends cache invalidations to tracking clients.
     pub(crate) flushes_nothing: bool,
     /// New values that are too large for a Prepare, and must be logged before it.
     pub(crate) staged: Option<StagedRecords>,
@@ -150,21 +151,21 @@ pub(crate) struct Evaluation {
     pub(crate) searched: KeySet,
 }
 
-/// The result of a batch member, to be sent once the batch is confirmed.
+/// The result of one request in a batch, to be sent once the batch is committed or validated.
 #[derive(Debug, Default)]
 pub(crate) struct MemberResult {
     /// The result of each item.
     pub(crate) done: Vec<Done>,
-    /// The commands that the member's scripts have called.
+    /// The commands that the request's scripts have called.
     pub(crate) script_calls: Option<Box<ScriptCalls>>,
-    /// Whether the member is a blocking command that found no data. `done` then holds its timeout reply.
+    /// Whether the request is a blocking command that found no data. `done` then holds its timeout reply.
     pub(crate) blocks: bool,
 }
 
 /// The records of the large collections and strings that an evaluation creates.
 #[derive(Debug, Default)]
 pub(crate) struct StagedRecords {
-    /// One portion for each log entry, range by range. Empty if the evaluation was made without locks.
+    /// The records in chunks of one log entry each, range by range. Empty if the attempt held no locks.
     pub(crate) portions: PortionQueue,
     /// Counts the evaluation among the node's long evaluations until it is dropped. This bounds their memory.
     pub(crate) slot: Arc<()>,
@@ -173,26 +174,27 @@ pub(crate) struct StagedRecords {
 /// The range states that a `KV.WATCH ... FROM` has read, and how complete they are.
 #[derive(Debug)]
 pub(crate) struct FeedRead {
-    /// The watched prefix, encoded as a data key.
+    /// The watched prefix, in key encoding.
     pub(crate) prefix: Bytes,
     /// The FROM version.
     pub(crate) cursor: u64,
     /// The ranges of the prefix, with their applied states.
     pub(crate) ranges: BTreeMap<RangeId, State>,
-    /// These states have all changes up to this version. The reply has no later ones.
+    /// The resolved version: `ranges` have all changes up to it, and the reply has no later ones.
     pub(crate) complete_to: u64,
 }
 
 impl Evaluation {
-    /// Tells the leaders that a client waits for the Finish, or that a blocked client was served.
-    pub(crate) fn flag_parts(&mut self, is_awaited: bool, has_woken: bool) {
+    /// Sets two flags for all participants: whether the client waits until the commit is applied, and whether a blocked
+    /// client was served.
+    pub(crate) fn set_participant_flags(&mut self, is_awaited: bool, has_woken: bool) {
         for (_, part) in self.parts.values_mut() {
             part.is_awaited |= is_awaited;
             part.has_woken |= has_woken;
         }
     }
 
-    /// Whether the evaluation only reads, and needs no logged time later than `stamp`. A fetch may have raised the evaluation's own stamp.
+    /// Whether the evaluation is read-only and valid at timestamp `stamp`. A fetch may have raised its own timestamp beyond that.
     pub(crate) fn is_read_at(&self, stamp: u64) -> bool {
         !self.writes()
             && self.parts.values().all(|(_, part)| !part.assumptions.needs_time || part.assumptions.stamp <= stamp)

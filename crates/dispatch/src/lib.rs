@@ -17,7 +17,7 @@
 //! | `evaluation`, `status` | what `commit` and `evaluate` exchange; what operators see |
 //! | `divide` | divides a read among ranges by the command table, and merges the replies |
 //! | `cache` | [`RangeCache`]: the span, generation and leader of each range |
-//! | `indexes` | the spans of the indexes that were searched lately |
+//! | `search` | index spans, shared snapshots and shard requests of searches |
 //!
 //! A *stamp* is a hybrid logical clock value. A *lane* is an ordered stream of one connection's requests. A *part* is a transaction's reads and
 //! changes in one range, and a *step* is a coordinator's message to a leader. A *home* is the range whose leader batches the requests that contend

@@ -12,9 +12,9 @@ pub struct TransactionCounts {
     pub reads: u64,
     /// Attempts that met a conflict.
     pub conflicts: u64,
-    /// Transactions that this node has taken over, as the leader of one of their parts.
+    /// Overdue transactions that this node has recovered, as the leader of a participant.
     pub recoveries: u64,
-    /// Requests that were forwarded to this node's coordinator, because the node leads their home range.
+    /// Contending requests that were forwarded to this node's coordinator.
     pub guests: u64,
 }
 

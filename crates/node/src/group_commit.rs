@@ -84,7 +84,7 @@ impl GroupCommit {
         if load.open_entries == 0 {
             return false;
         }
-        if load.patient_entries == load.open_entries && load.open_bytes < GROUP_BYTES_MAX {
+        if load.unawaited_entries == load.open_entries && load.open_bytes < GROUP_BYTES_MAX {
             let until = patient_until.unwrap_or(now + self.delay_max * PATIENT_DELAYS);
             self.patient_until = Some(until).filter(|until| now < *until);
             return self.patient_until.is_none() && self.seal(now);
@@ -132,7 +132,7 @@ mod tests {
     fn load(open_writers: usize, sealed_writers: usize) -> Uncommitted {
         let (open_entries, sealed_entries) = (open_writers.min(1), sealed_writers.min(1));
         let open_bytes = 100 * open_writers;
-        Uncommitted { open_entries, patient_entries: 0, open_bytes, open_writers, sealed_entries, sealed_writers }
+        Uncommitted { open_entries, unawaited_entries: 0, open_bytes, open_writers, sealed_entries, sealed_writers }
     }
 
     /// An entry of so many writers is committed.
@@ -152,7 +152,7 @@ mod tests {
     #[test]
     fn the_end_of_a_transaction_waits_for_the_next_writer_or_the_delay() {
         let (mut policy, at) = (GroupCommit::new(DELAY), Time::from_millis);
-        let patient = Uncommitted { open_entries: 1, patient_entries: 1, ..load(0, 0) };
+        let patient = Uncommitted { open_entries: 1, unawaited_entries: 1, ..load(0, 0) };
         assert!(!policy.should_seal(at(10), patient) && policy.should_seal(at(11), load(1, 0)));
         assert!(!policy.should_seal(at(12), patient) && !policy.should_seal(at(13), patient));
         assert_eq!(policy.deadline(), Some(at(22)));

@@ -20,7 +20,7 @@ use crate::ranges::{Ranges, metadata_replicas};
 /// This node's contact with the leader of the range that stores the users.
 pub(crate) fn metadata_contact(now: Time, ranges: &Ranges<impl Engine>) -> Option<MetadataContact> {
     let metadata = ranges.metadata_range()?;
-    if let Some(certain_until) = metadata.leads_until() {
+    if let Some(certain_until) = metadata.lease_expiry() {
         // A follower bears a whole election timeout of silence, and so does the leader.
         let limits = &ranges.resources().limits;
         let until = certain_until + limits.election_timeout.saturating_sub(limits.lease);
@@ -53,7 +53,7 @@ pub(crate) fn witness(now: Time, ranges: &Ranges<impl Engine>, attempt: usize) -
 /// How often users were changed, if this node's lease of the range proves that no later change is confirmed.
 pub(crate) fn vouch(now: Time, ranges: &Ranges<impl Engine>, range: RangeId) -> Option<u64> {
     let (metadata, replica) = (ranges.metadata_range()?, ranges.get(range)?);
-    let has_lease = replica.leads_until().is_some_and(|until| now < until);
+    let has_lease = replica.lease_expiry().is_some_and(|until| now < until);
     (has_lease
         && (range == metadata.id()
             || (replica.agrees_with_metadata(metadata) && metadata_replicas::is_latest(now, ranges))))

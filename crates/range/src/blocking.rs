@@ -1,4 +1,5 @@
-//! The rules for blocked clients: when a command such as BLPOP waits, what it waits for, and whether the clients behind it get a turn.
+//! The rules for blocked clients: when a command such as BLPOP waits, what it waits for, and whether the clients queued
+//! behind it may be served.
 //!
 //! A client may wait at a leader, within a batch, or at a coordinator. All three ask this module, which has no state.
 
@@ -12,7 +13,7 @@ use dstore_wire::{Batch, Command, Done, Work};
 pub enum Found {
     /// The keys have no data, neither for this client nor for the clients queued behind it.
     Nothing,
-    /// The keys have no data for this client, but may have some for later clients, which read from other positions.
+    /// The keys have no data for this client, but may have some for later clients, such as stream readers at other ids.
     NothingForItself,
     /// A key has the wrong type, and may be replaced. If that key is the destination of a [move](is_move), the client gets the error.
     WrongType,
@@ -29,26 +30,26 @@ impl Found {
                 Some(if shares_data { Found::NothingForItself } else { Found::Nothing })
             }
             (Done::Reply(Reply::Error(text)), Work::One(command)) if has_waited && command.may_wait() => {
-                (text.starts_with(b"WRONGTYPE") && !is_of_group(command)).then_some(Found::WrongType)
+                (text.starts_with(b"WRONGTYPE") && !is_group_read(command)).then_some(Found::WrongType)
             }
             _ => None,
         }
     }
 }
 
-/// The reply at the timeout of a client that has kept waiting after this result.
+/// The null reply that a blocked client gets at its timeout, matching the type of its empty result `done`.
 pub fn timeout_reply(done: &Done) -> Reply {
     if matches!(done, Done::Reply(Reply::Null)) { Reply::Null } else { Reply::NullArray }
 }
 
-/// What a client waits for. A leader must be told this if the client's command is at a coordinator.
+/// The condition that wakes a blocked client. A coordinator sends it to the leaders, which do not see the command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Awaited {
     /// Any change of a key, even its deletion.
     AnyChange,
     /// A key whose [`Kind`] has this number.
     Kind(u32),
-    /// A new change in a feed.
+    /// A new record in a change feed.
     Feed,
 }
 
@@ -80,18 +81,18 @@ impl Awaited {
         }
     }
 
-    /// Whether the client gets a turn at a changed key with this head record.
+    /// Whether a changed key with this main record should wake the client.
     pub(crate) fn is_met_by(self, record: Option<&[u8]>) -> bool {
         self == Awaited::AnyChange || kind_of(record).is_some_and(|kind| self == Awaited::Kind(kind as u32))
     }
 
-    /// Whether the client may change the key. XREAD takes nothing away.
+    /// Whether the woken client may change the key. False for XREAD, which consumes nothing.
     pub(crate) fn writes(self) -> bool {
         self != Awaited::Kind(Kind::Stream as u32)
     }
 }
 
-/// Whether a key with this head record may have data for some blocked client.
+/// Whether a key with this main record may have data for some blocked client.
 pub fn may_serve(record: Option<&[u8]>) -> bool {
     matches!(kind_of(record), Some(Kind::List | Kind::SortedSet | Kind::Stream))
 }
@@ -101,7 +102,7 @@ fn kind_of(record: Option<&[u8]>) -> Option<Kind> {
 }
 
 /// Whether a command waits for a consumer group. It gets an error as soon as the stream is gone or replaced.
-pub(crate) fn is_of_group(command: &Command) -> bool {
+pub(crate) fn is_group_read(command: &Command) -> bool {
     command.spec.id == CommandId::XReadGroup
 }
 
@@ -110,7 +111,7 @@ pub fn is_move(command: &Command) -> bool {
     matches!(command.spec.id, CommandId::BLMove | CommandId::BRPopLPush)
 }
 
-/// The data key that a blocked move fills.
+/// The destination key of a BLMOVE or BRPOPLPUSH.
 pub fn destination(batch: &Batch) -> Option<KeyBuf> {
     batch.commands().find(|command| is_move(command))?.data_keys().last()
 }

@@ -10,7 +10,7 @@ use crate::format::shape::Shape;
 use crate::replica::Replica;
 use crate::scheduler::Scheduler;
 
-/// The time, and the parts of a range that outlive a term.
+/// The current time, and the components of a range that outlive a leader's term.
 pub(crate) struct Context<'a, E> {
     pub(crate) now: Now,
     pub(crate) replica: &'a mut Replica<E>,

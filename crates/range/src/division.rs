@@ -1,6 +1,6 @@
 //! [`Division`]: follows the applied entries while a leader prepares a split. It counts the child's keys, and collects the records to copy again.
 //!
-//! Another thread counts the data once, frozen at an applied entry. The loop adds what each later entry changes.
+//! A background thread counts an engine snapshot once. The event loop adds the changes of each later entry.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -11,9 +11,9 @@ use dstore_storage::layout::local;
 use dstore_storage::{EngineError, RangeId, Reader, WriteOp};
 
 use crate::job::Token;
-use crate::tally::Tally;
+use crate::tally::KeyStats;
 
-/// Tracks a split in preparation (a *division*): the child's key counts and sizes, and the records that must be copied to it again.
+/// Tracks a split in preparation: the child's key counts and sizes, and the records that must be copied to it again.
 #[derive(Debug)]
 pub(crate) struct Division {
     range: RangeId,
@@ -23,13 +23,13 @@ pub(crate) struct Division {
     counting: Option<Token>,
     /// Dropping this handle cancels the counting job.
     _wanted: Arc<()>,
-    tally: Tally,
-    /// The keys of the range's expiry index, request records and feeds that have changed, and so must be copied again.
+    tally: KeyStats,
+    /// The keys of the range's expiry index, deduplication records and feeds that have changed, and so must be copied again.
     changed: BTreeSet<Bytes>,
 }
 
 /// The effect of some entries on a `Division`: the change of its counts, and the keys of the records to copy again.
-pub(crate) struct Changes(Tally, Vec<Bytes>);
+pub(crate) struct Changes(KeyStats, Vec<Bytes>);
 
 impl Division {
     /// Starts tracking at the engine snapshot `data`. Also returns the counting job, which yields none if it is cancelled.
@@ -37,21 +37,21 @@ impl Division {
         (range, token): (RangeId, Token),
         span: Range<Bytes>,
         data: Box<dyn Reader + Send + Sync>,
-    ) -> (Division, impl FnOnce() -> Result<Option<Tally>, EngineError>) {
-        let (wanted, count) = Tally::count(data, span.clone());
-        let (counting, tally, changed) = (Some(token), Tally::default(), BTreeSet::new());
+    ) -> (Division, impl FnOnce() -> Result<Option<KeyStats>, EngineError>) {
+        let (wanted, count) = KeyStats::count(data, span.clone());
+        let (counting, tally, changed) = (Some(token), KeyStats::default(), BTreeSet::new());
         (Division { range, span, counting, _wanted: wanted, tally, changed }, count)
     }
 
     /// Adds the result of the counting job, unless the job belongs to an earlier split.
-    pub(crate) fn counted(&mut self, token: Token, tally: &Tally) {
+    pub(crate) fn add_snapshot_counts(&mut self, token: Token, tally: &KeyStats) {
         if self.counting.take_if(|counting| *counting == token).is_some() {
             self.tally.add(tally);
         }
     }
 
     /// The span's key counts and sizes in the applied state; none until the counting job is done.
-    pub(crate) fn tally(&self) -> Option<&Tally> {
+    pub(crate) fn tally(&self) -> Option<&KeyStats> {
         self.counting.is_none().then_some(&self.tally)
     }
 
@@ -74,7 +74,7 @@ impl Division {
                 _ => {}
             }
         }
-        Ok(Changes(Tally::of_changes(newest.into_iter(), data)?, changed))
+        Ok(Changes(KeyStats::of_changes(newest.into_iter(), data)?, changed))
     }
 
     /// Adds the result of `Division::changes`, once its operations are applied.

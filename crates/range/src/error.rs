@@ -1,4 +1,4 @@
-//! [`NodeError`]: why a node must stop; and [`HandOverError`], why a leadership transfer is refused.
+//! [`NodeError`]: why a node must stop; and [`TransferLeaderError`], why a leadership transfer is refused.
 
 use dstore_storage::{EngineError, LogError, Position, RangeId};
 
@@ -22,19 +22,19 @@ pub enum NodeError {
     /// The members of a range cannot be decoded.
     #[error("the members of range {range} in the data are damaged, or of a version this binary does not know")]
     Members {
-        /// Which range.
+        /// The affected range.
         range: RangeId,
     },
     /// The record of a request cannot be decoded.
     #[error("a request record of range {range} is damaged, or of a version this binary does not know")]
     RequestRecord {
-        /// Which range.
+        /// The affected range.
         range: RangeId,
     },
-    /// The span of a range, or its part of a transaction, cannot be decoded.
+    /// A range's descriptor, or one of its transaction records, cannot be decoded.
     #[error("the span or a transaction record of range {range} is damaged, or of a version this binary does not know")]
     Ownership {
-        /// Which range.
+        /// The affected range.
         range: RangeId,
     },
     /// An entry of the log cannot be decoded.
@@ -57,7 +57,7 @@ pub enum NodeError {
     /// Entries are missing between the data and the log.
     #[error("range {range}: the data ends at entry {applied}, but the log begins behind {begin}: entries are missing")]
     LogGap {
-        /// Which range.
+        /// The affected range.
         range: RangeId,
         /// The position where the log begins.
         begin: Position,
@@ -69,7 +69,7 @@ pub enum NodeError {
         "range {range}: the data stands at entry {applied}, but there is no log: it was lost, or belongs to another node"
     )]
     LogMissing {
-        /// Which range.
+        /// The affected range.
         range: RangeId,
         /// The applied position.
         applied: Position,
@@ -77,12 +77,12 @@ pub enum NodeError {
     /// Log and data do not match.
     #[error("range {range} cannot start: {error}")]
     Start {
-        /// Which range.
+        /// The affected range.
         range: RangeId,
-        /// The error from consensus.
+        /// The error from Raft.
         error: String,
     },
-    /// An entry's stamp is not above the previous one.
+    /// An entry's timestamp is not above the previous one.
     #[error("entry {position} of the log has a stamp that is not above its predecessor's")]
     StampOrder {
         /// The entry's index and term.
@@ -105,20 +105,20 @@ impl NodeError {
 
 /// Why a leadership transfer is refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum HandOverError {
+pub enum TransferLeaderError {
     /// This node does not lead.
     #[error("this node does not lead")]
     NotLeader {
         /// The leader, if known.
         leader: Option<u64>,
     },
-    /// This node has just become the leader and does not serve yet.
+    /// This node has just become the leader and cannot execute commands yet.
     #[error("this node became leader only a moment ago")]
     Unsettled,
     /// There is no other voter.
     #[error("there is no other voter")]
-    NobodyElse,
-    /// Consensus refused the transfer.
+    NoOtherVoter,
+    /// Raft refused the transfer.
     #[error(transparent)]
     Refused(dstore_raft::TransferRefused),
 }

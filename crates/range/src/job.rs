@@ -11,7 +11,7 @@ use dstore_wire::{Done, Refused};
 use crate::error::NodeError;
 use crate::eval::read_set::ReadSet;
 use crate::eval::staged::Staged;
-use crate::tally::Tally;
+use crate::tally::KeyStats;
 
 /// Identifies a job, a waiting batch, or both if the batch waits for the job. The tokens of a range increase.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -98,10 +98,10 @@ pub(crate) enum Read {
     /// The access statistics of some keys, and the key at which the scan continues.
     Uses(dstore_kv::KnownUses, Option<Bytes>),
     /// The key counts and sizes of a range, or of its future child.
-    Tally(Box<Tally>),
+    KeyStats(Box<KeyStats>),
     /// The definitions of the indexes.
     Catalog(dstore_kv::Catalog),
-    /// A step of the indexer.
+    /// The result of one step of search indexing.
     Indexed(Box<dstore_kv::IndexStepDone>),
     /// The state of an index check after one more step, and the mismatch that the step has found, if any.
     IndexChecked(Box<(dstore_kv::IndexCheck, Option<dstore_kv::Disagreement>)>),
@@ -125,7 +125,7 @@ pub(crate) struct Prefetched {
 pub(crate) struct Answer {
     /// The cost of the read, as counted by its `Meter`.
     pub(crate) spent: u64,
-    /// None if a key has expired by the clock but not yet by the log's timestamp, so that the read must be repeated.
+    /// The reply. None if a key has expired by the clock but not yet by the log's timestamp, so that the read must be repeated.
     pub(crate) done: Option<Done>,
     pub(crate) events: Vec<Message>,
     /// The commands that the read's scripts have called, for statistics, MONITOR and client tracking.
@@ -137,9 +137,9 @@ pub(crate) struct Answer {
 /// The result of a long write.
 #[derive(Debug)]
 pub(crate) struct Written {
-    /// None if the write has exceeded its read limit, or if its reply waits for memory.
+    /// The write's reply and changes. None if it has exceeded its read limit, or if its reply waits for memory.
     pub(crate) outcome: Option<Outcome>,
-    /// Changes that are logged before those in the outcome.
+    /// The records of large new values, which are logged before the changes in `outcome`.
     pub(crate) staged: Staged,
     /// The commands that the write's scripts have called, for statistics, MONITOR and client tracking.
     pub(crate) script_calls: Option<Box<ScriptCalls>>,
@@ -169,7 +169,7 @@ impl Reading {
         Job::of(move || ReadDone { range, token, result: work() })
     }
 
-    /// Reads log entries for consensus.
+    /// Reads log entries for Raft.
     pub(crate) fn of_entries(
         range: RangeId,
         from: LogIndex,

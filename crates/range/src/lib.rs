@@ -1,4 +1,4 @@
-//! One replicated range, sans-IO: consensus, the state machine, request records, key locks, and blocked clients.
+//! One replicated range, sans-IO: Raft, the state machine, deduplication records, key locks, and blocked clients.
 //!
 //! ```text
 //!  handle_request ──> evaluated ──> open entry ──seal──> Raft ──> Output::Write, Output::Send
@@ -53,7 +53,7 @@ mod scratch;
 mod shares;
 mod tally;
 
-pub use error::{HandOverError, NodeError};
+pub use error::{NodeError, TransferLeaderError};
 pub use eval::ownership::{stored_shape, stored_span};
 pub use executor::lease_reader::{LeaseReader, is_simple_read};
 pub use executor::preload::preload_for;
@@ -69,7 +69,7 @@ pub use format::spans::{METADATA_RANGE, SYSTEM_RANGE, UNSHARDED, backup_spans_of
 pub use format::transaction_record::{id_of as transaction_of, is_prepared, key as transaction_key};
 pub use job::{Job, JobPurpose, ReadDone, Reading};
 pub use leader::check::{CheckStatus, IndexVerdict};
-pub use leader::eviction::{NEAR_SHARE, WAIT_MAX as EVICTION_WAIT_MAX, may_grow};
+pub use leader::eviction::{NEAR_LIMIT_DIVISOR, WAIT_MAX as EVICTION_WAIT_MAX, may_grow};
 pub use output::{Event, Output};
 pub use pool::NodePool;
 pub use pool::data_size::{ClusterSize, DataSize};
@@ -81,10 +81,10 @@ pub use range::split_key::group_of;
 pub use range::status::{Backlog, ReplicaStatus};
 pub use replica::RangeCounts;
 pub use replica::applied::Applied;
-pub use replica::boundary::{ops as boundary_ops, retirement};
+pub use replica::boundary::{ops as boundary_ops, tombstone_ops};
+pub use replica::clock_skew::{CLOCK_SKEW_MS_MAX, ClockEstimate, monotonic_ms, own_epoch_ms};
 pub use replica::commits::Uncommitted;
 pub use replica::contact::Contact;
-pub use replica::clock_skew::{BOUND_MS, Verdict, monotonic_ms, own_epoch_ms};
 pub use replica::leases::Leases;
 pub use replica::log::{check_log_continues, entry_id, position};
 pub use replica::retention::FLUSHES_MAX;
@@ -92,7 +92,7 @@ pub use replica::start::RangeParts;
 pub use replica::tombstone::{Tombstone, departed_at};
 pub use replica::validator::STAMP_MAX;
 pub use scratch::{BlockAddress, MemoryScratch, Scratch, ScratchBlocks, ScratchFile};
-pub use shares::{Allowance, divide};
+pub use shares::{EvictionAllowance, divide};
 
 /// The number of terms that a range skips when it is recovered from a lost quorum. The lost nodes may have reached later terms than any
 /// survivor knows, and transactions refer to those terms.

@@ -31,18 +31,19 @@ pub enum Output {
         /// The message.
         body: Bytes,
     },
-    /// Replace the data with a received snapshot, off the loop; then call [`Range::handle_installed`](crate::Range::handle_installed).
+    /// Replace the data with a received snapshot, off the event loop; then call
+    /// [`Range::handle_installed`](crate::Range::handle_installed).
     Install(Box<Install>),
-    /// Compute the checksum of the data, off the loop; then call [`Range::handle_checksum`](crate::Range::handle_checksum).
+    /// Compute the checksum of the data, off the event loop; then call [`Range::handle_checksum`](crate::Range::handle_checksum).
     Checksum(Checksum),
     /// Read, or evaluate a long command, on a thread that may block on the disk; then call
     /// [`Range::handle_read`](crate::Range::handle_read). Long writes come back the same way.
     Read(Reading),
-    /// Send the answer to a transaction step to the coordinator on the given node, which may be this one.
+    /// Send the answer to a transaction message to the coordinator on the given node, which may be this one.
     Answer(NodeId, Box<Answer>),
     /// Forward a request to this node's coordinator, which queues it for this range's next cross-range batch and answers it.
     ForwardedRequest(Box<Member>),
-    /// The coordinator of a transaction has not ended it in time.
+    /// Recover this transaction, because its coordinator has not ended it in time.
     Overdue(Overdue),
     /// Pass a notification to the gateway, such as a Pub/Sub message or the keys that have changed.
     Tell(Told),

@@ -19,7 +19,7 @@ use crate::output::Output;
 
 /// A gateway's incarnation and connection epoch: the count of its peer connections at its newest request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Life {
+pub(crate) struct GatewayEpoch {
     pub(crate) incarnation: Incarnation,
     pub(crate) epoch: u64,
 }
@@ -52,7 +52,7 @@ impl Task {
         self.request.origin
     }
 
-    /// The connection whose request record the batch updates; none unless the batch may be retried through another path.
+    /// The connection whose deduplication record the batch updates; none unless the batch may be retried through another path.
     pub(crate) fn remembered(&self) -> Option<Origin> {
         self.request.is_remembered.then_some(self.request.origin)
     }
@@ -98,9 +98,9 @@ pub(crate) enum Resume {
     Read,
     /// Read the applied state on another thread.
     LongRead,
-    /// Run in log order, but only in the current term and with this incarnation and epoch of the gateway (none if local). After these
-    /// change, a retry may have been executed and its request record deleted.
-    Write(Option<Life>),
+    /// Run in log order, but only in the current term and with this incarnation and epoch of the gateway (none if
+    /// local). After these change, a retry may have been executed and its deduplication record deleted.
+    Write(Option<GatewayEpoch>),
 }
 
 /// A waiting batch, with how it resumes and when it began to wait.
@@ -114,7 +114,7 @@ pub(crate) struct ParkedTask {
 /// A range's waiting batches, and its output queue for results and jobs.
 #[derive(Debug, Default)]
 pub(crate) struct Scheduler {
-    /// By reason, then in the order in which they began to wait.
+    /// The waiting batches, by reason and then oldest first.
     waiting: [BTreeMap<Token, ParkedTask>; REASONS],
     /// The batches to cancel when their connection closes. Short reads are harmless, and not listed.
     cancellable: BTreeMap<(Origin, Token), Reason>,
@@ -177,11 +177,11 @@ impl Scheduler {
             .collect()
     }
 
-    /// The batches that wait for `reason` and whose connection satisfies `is_meant`.
-    pub(crate) fn select(&self, reason: Reason, is_meant: impl Fn(Origin) -> bool) -> Vec<Token> {
+    /// The batches that wait for `reason` and whose connection satisfies `is_selected`.
+    pub(crate) fn select(&self, reason: Reason, is_selected: impl Fn(Origin) -> bool) -> Vec<Token> {
         self.waiting(reason)
             .iter()
-            .filter(|(_, waiter)| is_meant(waiter.task.origin()))
+            .filter(|(_, waiter)| is_selected(waiter.task.origin()))
             .map(|(token, _)| *token)
             .collect()
     }
@@ -232,12 +232,12 @@ impl Scheduler {
         if let Some(calls) = task.script_calls.take() {
             self.outputs.push_back(Output::Tell(Told::ScriptCalls(task.request.reply_to, calls)));
         }
-        self.tell_outcome(task, Ok(done));
+        self.send_outcome(task, Ok(done));
     }
 
     /// Returns a batch that was not executed here or whose result is unknown.
     pub(crate) fn refuse(&mut self, task: Task, why: Refused) {
-        self.tell_outcome(task, Err(why));
+        self.send_outcome(task, Err(why));
     }
 
     /// Like `refuse`, but first sends a hint to the batch's gateway.
@@ -246,7 +246,7 @@ impl Scheduler {
         self.refuse(task, why);
     }
 
-    fn tell_outcome(&mut self, task: Task, result: Result<Vec<Done>, Refused>) {
+    fn send_outcome(&mut self, task: Task, result: Result<Vec<Done>, Refused>) {
         let Request { reply_to, origin, batch, .. } = task.request;
         self.outputs.push_back(Output::Outcome(Outcome { reply_to, origin, batch, result, charge: task.charge }));
     }

@@ -1,4 +1,4 @@
-//! [`Scratch`]: files for data that does not fit into memory. Only jobs use them, never the loop.
+//! [`Scratch`]: files for data that does not fit into memory. Only jobs use them, never the event loop.
 
 use std::{fmt, io};
 
@@ -33,7 +33,7 @@ pub trait ScratchFile: Send {
     fn read(&self, offset: u64, bytes: &mut [u8]) -> io::Result<()>;
 }
 
-/// A scratch file of blocks with checksums. The first write creates the file.
+/// A temporary file of blocks with checksums. The first write creates the file.
 #[derive(Default)]
 pub struct ScratchBlocks {
     file: Option<Box<dyn ScratchFile>>,

@@ -4,12 +4,12 @@
 
 use dstore_wire::eviction::ScoreStep;
 
-/// An `Allowance`'s ceiling is the score below which lie the bytes to evict now, plus 1/N of all ranked bytes.
-const CEILING_SHARE: u64 = 5;
+/// Eviction candidates are collected up to the score that covers the bytes to evict now, plus 1/N of all ranked bytes.
+const CEILING_DIVISOR: u64 = 5;
 
-/// How much a range may evict until its node recomputes the shares.
+/// How much a range may evict until its node next divides the cluster's excess among the ranges.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Allowance {
+pub struct EvictionAllowance {
     /// The range's share of the bytes to evict.
     pub bytes: u64,
     /// The lowest score in the cluster.
@@ -19,13 +19,13 @@ pub struct Allowance {
 }
 
 /// Divides `bytes` among ranges by their score histograms, lowest scores first. Ranges with equal scores share in proportion to their bytes.
-pub fn divide(ranges: &[&[ScoreStep]], bytes: u64) -> Vec<Allowance> {
+pub fn divide(ranges: &[&[ScoreStep]], bytes: u64) -> Vec<EvictionAllowance> {
     let steps = ranges.iter().enumerate().flat_map(|(range, steps)| steps.iter().map(move |step| (*step, range)));
     let mut steps = Vec::from_iter(steps);
     steps.sort_by_key(|(step, _)| step.score);
     let sum = |steps: &[(ScoreStep, usize)]| steps.iter().fold(0, |sum: u64, (step, _)| sum.saturating_add(step.bytes));
     let (mut shares, mut left) = (vec![0_u64; ranges.len()], bytes);
-    let (mut ceiling, mut left_below_ceiling) = (u64::MAX, bytes.saturating_add(sum(&steps) / CEILING_SHARE));
+    let (mut ceiling, mut left_below_ceiling) = (u64::MAX, bytes.saturating_add(sum(&steps) / CEILING_DIVISOR));
     for equal in steps.chunk_by(|(a, _), (b, _)| a.score == b.score) {
         let (all, taken) = (sum(equal), sum(equal).min(left));
         for (step, range) in equal.iter().filter(|_| taken > 0) {
@@ -40,7 +40,7 @@ pub fn divide(ranges: &[&[ScoreStep]], bytes: u64) -> Vec<Allowance> {
         left_below_ceiling = left_below_ceiling.saturating_sub(all);
     }
     let floor = steps.first().map_or(0, |(step, _)| step.score);
-    shares.into_iter().map(|bytes| Allowance { bytes, floor, ceiling }).collect()
+    shares.into_iter().map(|bytes| EvictionAllowance { bytes, floor, ceiling }).collect()
 }
 
 #[cfg(test)]
@@ -69,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn absurd_news_does_no_harm() {
+    fn absurd_score_reports_do_no_harm() {
         assert_eq!(shares(&[&[(0, u64::MAX), (0, u64::MAX)], &[(0, 0)]], 5), [10, 0]);
     }
 }

@@ -1,4 +1,4 @@
-//! [`Tally`]: key counts and sizes per database; and [`Delta`], the change that a command makes to them.
+//! [`KeyStats`]: key counts and sizes per database; and [`Delta`], the change that a command makes to them.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -52,18 +52,18 @@ fn database_of(data_key: &[u8]) -> Option<u8> {
 
 /// The key counts and the size of each database.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Tally([Counts; DATABASES as usize]);
+pub(crate) struct KeyStats([Counts; DATABASES as usize]);
 
-impl Tally {
+impl KeyStats {
     /// Returns a handle, and a job that counts `span` in the engine snapshot `data`. Dropping the handle ends the job without a result.
     pub(crate) fn count(
         data: Box<dyn Reader + Send + Sync>,
         span: Range<Bytes>,
-    ) -> (Arc<()>, impl FnOnce() -> Result<Option<Tally>, EngineError>) {
+    ) -> (Arc<()>, impl FnOnce() -> Result<Option<KeyStats>, EngineError>) {
         let wanted = Arc::new(());
         let is_wanted = Arc::downgrade(&wanted);
         let count = move || {
-            let (mut cursor, mut tally) = (data.scan(&span.start..&span.end, Direction::Forward)?, Tally::default());
+            let (mut cursor, mut tally) = (data.scan(&span.start..&span.end, Direction::Forward)?, KeyStats::default());
             while let Some((key, stored)) = cursor.entry() {
                 if is_wanted.strong_count() == 0 {
                     return Ok(None);
@@ -83,8 +83,8 @@ impl Tally {
     pub(crate) fn of_changes<'a>(
         records: impl Iterator<Item = (&'a Bytes, Option<&'a Bytes>)>,
         data: &dyn Reader,
-    ) -> Result<Tally, EngineError> {
-        let mut tally = Tally::default();
+    ) -> Result<KeyStats, EngineError> {
+        let mut tally = KeyStats::default();
         for (key, new) in records {
             if let Some(db) = database_of(key) {
                 tally.0[usize::from(db)].add(Counts::of_change(key, data.get(key)?.as_ref(), new));
@@ -93,7 +93,7 @@ impl Tally {
         Ok(tally)
     }
 
-    pub(crate) fn add(&mut self, other: &Tally) {
+    pub(crate) fn add(&mut self, other: &KeyStats) {
         self.0.iter_mut().zip(other.0).for_each(|(sum, more)| sum.add(more));
     }
 
@@ -119,7 +119,7 @@ impl Tally {
     }
 }
 
-/// What the effects of one command do to a tally: first some databases are emptied, then the counts change.
+/// The change that one command makes to key counts and sizes: first some databases are emptied, then the counts change.
 #[derive(Debug, Default)]
 pub(crate) struct Delta {
     pub(crate) emptied: DatabaseSet,

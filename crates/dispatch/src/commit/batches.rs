@@ -1,16 +1,19 @@
 //! [`Batches`]: decides which requests run together as one transaction (a *batch*), and where they are retried when a batch fails.
 //!
-//! Requests that contend for a key are forwarded to the leader of one range, their *home*. These forwarded requests wait in the home's queue.
+//! Requests that contend for a key are forwarded to the leader of one range, their *home*, which queues them and runs
+//! them in batches. A request in a batch is called a *member*.
 //!
 //! ```text
-//!  own clients ──> gathered in a turn ───> batch ── a conflict ──> the home of the key, through the gateway
+//!  own clients ──> gathered in a turn ───> batch ── a conflict ──> the key's leader, through the gateway
 //!  forwarded ────> the queue of a range ─> batch ── a conflict ──> the queue again, which then locks the key
-//!                                            └───── anything else ─> apart: alone, or back to the gateway
+//!                                            └───── anything else ─> unbatched, or back to the gateway
 //! ```
 //!
-//! Local requests are gathered during one event loop turn, and any number of their batches may be in flight. A [`BatchQueue`] runs one batch at a time.
+//! Local requests are gathered during one event loop iteration, and any number of their batches may be in flight. A
+//! [`BatchQueue`] runs one batch at a time.
 //!
-//! One conflict fails a whole batch. When too many members fail without a conflict of their own, local writes queue in [`QueueId::Reserving`].
+//! One conflict aborts a whole batch. When too many requests abort for the conflicts of others, local writes go through
+//! [`QueueId::Reserving`], whose batches try-lock their keys first.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -21,46 +24,48 @@ use dstore_transaction::messages::{Refusal, RefusalReason, TransactionName};
 use dstore_wire::{Hint, Refused, Request, Routing};
 
 use super::clients::{ActiveTransaction, BatchClient, BatchFailure, BatchMember};
-use super::conflicts::Conflicts;
+use super::conflicts::ConflictStats;
 use super::locking::BatchLocks;
 use super::outbox::{Outbox, Output};
 use super::queue::{BatchQueue, QueueId};
 use super::scatter::Scatter;
 use crate::evaluation::Regroup;
 
-/// A batch takes no further request once it has this many members or argument bytes. Its evaluation may stop at fewer.
-const MEMBERS_MAX: usize = 256;
+/// The maximum number of requests, and of argument bytes, that are batched into one transaction.
+const BATCH_REQUESTS_MAX: usize = 256;
 const BYTES_MAX: usize = 256 << 10;
 
-/// Conflicts do not shrink batches below this size. Smaller batches cost more than they save; heavily contended work is forwarded to a home instead.
-const MEMBERS_MIN: usize = 8;
+/// Conflicts do not shrink the batch size limit below this. Smaller batches cost more than they save; heavily contended
+/// requests are forwarded to the contended key's leader instead.
+const BATCH_REQUESTS_MIN: usize = 8;
 
-/// The capacity of a home range's queue. Further requests are refused as busy.
+/// The maximum number of contending requests that are queued for one range. Further requests are refused as busy.
 const WAITING_MAX: usize = 16_384;
 
-/// After this many refused batches, a request runs alone. It can then lock all its keys, so it cannot starve.
+/// After this many of its batches were refused, a request runs as its own transaction. It can then lock all its keys,
+/// so it cannot starve.
 const REFUSALS_MAX: u32 = 5;
 
-/// After this many lock conflicts, a request that cannot reserve a key is forwarded to the key's home range.
-const TAKEN_MAX: u32 = 3;
+/// After this many failed try-locks, a request is forwarded to the leader of the contended key's range.
+const LOCK_CONFLICTS_MAX: u32 = 3;
 
-/// Requests of one turn share a batch only if they are of the same kind: reads need no log entry, and only writes with CLIENT TRACKING wait for
-/// Finish.
+/// The classes of requests that are batched separately: reads need no log entry, and only writes with CLIENT TRACKING
+/// delay their reply until every range has applied the commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Kind {
+enum BatchKind {
     Reads,
-    /// Reads that the coordinator must evaluate, because `Scatter` has declined to send them to the leaders.
+    /// Reads that cannot use scatter-gather, so that the coordinator executes them itself.
     EvaluatedReads,
     Writes,
     TrackedWrites,
 }
 
-impl Kind {
-    fn of(member: &BatchMember) -> Kind {
+impl BatchKind {
+    fn of(member: &BatchMember) -> BatchKind {
         match &member.inner.request.batch {
-            batch if !batch.writes() => Kind::Reads,
-            batch if batch.is_tracking() => Kind::TrackedWrites,
-            _ => Kind::Writes,
+            batch if !batch.writes() => BatchKind::Reads,
+            batch if batch.is_tracking() => BatchKind::TrackedWrites,
+            _ => BatchKind::Writes,
         }
     }
 }
@@ -68,19 +73,19 @@ impl Kind {
 /// The requests that wait to be batched, and the conflict statistics that size and route their batches.
 #[derive(Debug, Default)]
 pub(super) struct Batches {
-    gathered: BTreeMap<Kind, VecDeque<BatchMember>>,
-    /// Subtracted from `MEMBERS_MAX` to limit the batches of `gathered`. A large batch meets more conflicts.
-    shrinkage: usize,
-    conflicts: Conflicts,
+    gathered: BTreeMap<BatchKind, VecDeque<BatchMember>>,
+    /// How far the size limit for batches from `gathered` is below `BATCH_REQUESTS_MAX`. Smaller batches meet fewer conflicts.
+    size_reduction: usize,
+    conflicts: ConflictStats,
     queues: BTreeMap<QueueId, BatchQueue>,
     /// The queues that may be ready for their next batch.
     due: BTreeSet<QueueId>,
     /// The queues that delay their next batch to collect more requests, each with the end of its delay.
-    resting: BTreeMap<QueueId, Time>,
+    delayed: BTreeMap<QueueId, Time>,
     /// Requests that have left their batch, and will each run as a separate transaction.
     alone: VecDeque<BatchMember>,
     count: u64,
-    /// Whether all nodes support forwarding to home ranges (feature level 10).
+    /// Whether all nodes support forwarding contended requests to one range's leader (feature level 10).
     pub(super) has_homes: bool,
 }
 
@@ -90,20 +95,21 @@ impl Batches {
         !self.gathered.is_empty() || !self.due.is_empty() || !self.alone.is_empty()
     }
 
-    /// Adds a request of this node's gateway.
-    pub(super) fn gather(&mut self, member: BatchMember) {
-        let kind = Kind::of(&member);
-        if kind == Kind::Writes && self.conflicts.need_reservations() {
+    /// Queues a local client's request for the next batch.
+    pub(super) fn enqueue_local(&mut self, member: BatchMember) {
+        let kind = BatchKind::of(&member);
+        if kind == BatchKind::Writes && self.conflicts.need_reservations() {
             return self.queue(QueueId::Reserving).waiting.push_back(member);
         }
         self.gathered.entry(kind).or_default().push_back(member);
     }
 
-    /// Queues a forwarded request at its home range, or redirects it if it names a contended key of a range with a lower id. Under locks, two homes
-    /// would take turns without any conflict, so the client's node would never learn of the lower home.
+    /// Queues a request that was forwarded to the range `home`, or redirects it if it uses a contended key of a range
+    /// with a lower id. Otherwise the queues of both ranges would lock the key alternately, without a conflict, and the
+    /// client's node would never learn to use only one.
     pub(super) fn admit(&mut self, now: Time, home: RangeId, member: BatchMember, outbox: &mut Outbox<'_>) {
-        match self.queue(QueueId::Home(home)).lower_home(now, home, &member, outbox) {
-            Some(cause) => self.send_home(now, member, cause, outbox),
+        match self.queue(QueueId::Home(home)).lower_contended_range(now, home, &member, outbox) {
+            Some(cause) => self.forward_to_home_range(now, member, cause, outbox),
             None => self.enqueue(QueueId::Home(home), member, outbox),
         }
     }
@@ -122,29 +128,30 @@ impl Batches {
     }
 
     /// Drops the request of a client that has left, unless its batch has begun.
-    pub(super) fn leave(&mut self, is_its: impl Fn(&Request) -> bool) {
+    pub(super) fn leave(&mut self, is_from_client: impl Fn(&Request) -> bool) {
         let queues = self.queues.values_mut().map(|queue| &mut queue.waiting);
         for members in self.gathered.values_mut().chain(queues).chain([&mut self.alone]) {
-            members.retain(|member| !is_its(&member.inner.request));
+            members.retain(|member| !is_from_client(&member.inner.request));
         }
     }
 
-    /// The queued requests, each with the home range of its queue, if any.
+    /// The queued requests, each with the range whose contention queue it is in, if any.
     pub(super) fn waiting(&self) -> impl Iterator<Item = (Option<RangeId>, &BatchMember)> {
         self.queues.iter().flat_map(|(id, queue)| queue.waiting.iter().map(|member| (id.home(), member)))
     }
 
-    /// Takes up to one batch of gathered reads for a scatter-gather to the leaders. Unsuitable reads are queued for evaluation.
+    /// Builds a scatter-gather read from up to one batch of queued reads. Reads that cannot be divided among leaders
+    /// are queued for the coordinator to execute.
     pub(super) fn scatter(&mut self, now: Time, outbox: &mut Outbox<'_>) -> Option<(TransactionName, Scatter)> {
-        let reads = self.gathered.get_mut(&Kind::Reads).filter(|reads| !reads.is_empty())?;
+        let reads = self.gathered.get_mut(&BatchKind::Reads).filter(|reads| !reads.is_empty())?;
         if !self.has_homes || outbox.ranges.states().all(|(_, replica)| replica.applied.is_some()) {
             return None;
         }
         let mut scatter = Scatter::new(now, outbox);
         let evaluated = Vec::from_iter(
-            take_batch(reads, MEMBERS_MAX).into_iter().filter_map(|member| scatter.add(member, outbox.ranges)),
+            take_batch(reads, BATCH_REQUESTS_MAX).into_iter().filter_map(|member| scatter.add(member, outbox.ranges)),
         );
-        self.gathered.entry(Kind::EvaluatedReads).or_default().extend(evaluated);
+        self.gathered.entry(BatchKind::EvaluatedReads).or_default().extend(evaluated);
         Some((self.next_name(), scatter))
     }
 
@@ -160,7 +167,7 @@ impl Batches {
             return Some(ActiveTransaction::alone(member));
         }
         let name = self.next_name();
-        let (members, queue, locks) = self.next_of_queue(now, name, outbox).or_else(|| self.next_gathered())?;
+        let (members, queue, locks) = self.next_of_queue(now, name, outbox).or_else(|| self.next_local_batch())?;
         if members.len() > 1 {
             mark!(RequestsBatched);
         }
@@ -175,12 +182,12 @@ impl Batches {
     ) -> Option<(Vec<BatchMember>, Option<QueueId>, BatchLocks)> {
         while let Some(id) = self.due.pop_first() {
             let Some(queue) = self.queues.get_mut(&id).filter(|queue| queue.running.is_none()) else { continue };
-            if let Some(until) = queue.rests_until(now) {
-                self.resting.insert(id, until);
+            if let Some(until) = queue.delayed_until(now) {
+                self.delayed.insert(id, until);
                 continue;
             }
-            self.resting.remove(&id);
-            let members = take_batch(&mut queue.waiting, MEMBERS_MAX - queue.shrinkage);
+            self.delayed.remove(&id);
+            let members = take_batch(&mut queue.waiting, BATCH_REQUESTS_MAX - queue.size_reduction);
             if !members.is_empty() {
                 queue.begin(now, name, &members);
                 let locks = queue.locks(now, id, &members, outbox);
@@ -190,9 +197,9 @@ impl Batches {
         None
     }
 
-    fn next_gathered(&mut self) -> Option<(Vec<BatchMember>, Option<QueueId>, BatchLocks)> {
+    fn next_local_batch(&mut self) -> Option<(Vec<BatchMember>, Option<QueueId>, BatchLocks)> {
         while let Some(mut gathered) = self.gathered.first_entry() {
-            match take_batch(gathered.get_mut(), MEMBERS_MAX - self.shrinkage) {
+            match take_batch(gathered.get_mut(), BATCH_REQUESTS_MAX - self.size_reduction) {
                 members if members.is_empty() => _ = gathered.remove(),
                 members => return Some((members, None, BatchLocks::default())),
             }
@@ -202,26 +209,27 @@ impl Batches {
 
     /// The earliest time at which a queue's batching delay ends.
     pub(super) fn deadline(&self) -> Time {
-        self.resting.values().copied().min().unwrap_or(Time::FAR_FUTURE)
+        self.delayed.values().copied().min().unwrap_or(Time::FAR_FUTURE)
     }
 
     pub(super) fn handle_timeout(&mut self, now: Time) {
-        self.due.extend(self.resting.extract_if(.., |_, until| *until <= now).map(|(id, _)| id));
+        self.due.extend(self.delayed.extract_if(.., |_, until| *until <= now).map(|(id, _)| id));
     }
 
     /// Drops the idle queues.
-    pub(super) fn tidy(&mut self, now: Time) {
+    pub(super) fn drop_unused(&mut self, now: Time) {
         self.queues.retain(|_, queue| !queue.is_unused(now));
     }
 
-    /// Lets a queue start its next batch, because this one has ended or is slow. The queued requests may not need the range that delays it.
-    pub(super) fn pass(&mut self, name: TransactionName, batch: &BatchClient) {
+    /// Lets the queue that `batch` came from start its next batch, because `batch` has ended or is slow. The queued
+    /// requests may not need the range that delays it.
+    pub(super) fn unblock_queue(&mut self, name: TransactionName, batch: &BatchClient) {
         if let Some(id) = batch.queue {
             self.queue(id).running.take_if(|running| *running == name);
         }
     }
 
-    /// Handles the end of a batch's attempt: each unanswered member is retried, forwarded or run alone.
+    /// Handles the end of a batch's attempt: each unanswered request is retried, forwarded or run as its own transaction.
     pub(super) fn handle_ended(
         &mut self,
         now: Time,
@@ -229,7 +237,7 @@ impl Batches {
         mut batch: BatchClient,
         outbox: &mut Outbox<'_>,
     ) {
-        self.pass(name, &batch);
+        self.unblock_queue(name, &batch);
         if let Some(id) = batch.queue {
             if !batch.woken.is_empty() {
                 mark!(WokenReturned);
@@ -246,23 +254,23 @@ impl Batches {
         }
         let mut members = std::mem::take(&mut batch.members);
         batch.postponed.retain(|member| !member.has_left);
-        self.handle_taken(now, &mut batch, outbox);
+        self.handle_unreserved_members(now, &mut batch, outbox);
         if members.extract_if(.., |member| member.has_left).count() > 0 {
-            // The removed members may have caused the failure, and the member positions in it are no longer valid.
+            // Cancelled requests were just removed. They may have caused the failure, and its request indices are now invalid.
             batch.failure = Some(BatchFailure::Regroup(Regroup::Outdated));
         }
         match batch.failure.take() {
             None => batch.queue.into_iter().for_each(|id| self.queue(id).note_success(now)),
             Some(BatchFailure::Regroup(Regroup::Outdated)) => {}
-            Some(BatchFailure::Apart) => members.drain(..).for_each(|member| self.set_apart(member, outbox)),
+            Some(BatchFailure::RunUnbatched) => members.drain(..).for_each(|member| self.run_unbatched(member, outbox)),
             Some(BatchFailure::Regroup(Regroup::TooMany)) => {
                 let is_long = members.len() == 1;
-                members.drain(..).for_each(|member| self.set_apart(BatchMember { is_long, ..member }, outbox));
+                members.drain(..).for_each(|member| self.run_unbatched(BatchMember { is_long, ..member }, outbox));
             }
-            Some(BatchFailure::Regroup(Regroup::Leaving(places))) => {
+            Some(BatchFailure::Regroup(Regroup::Excluded(places))) => {
                 let mut at = 0..;
                 let leaving = members.extract_if(.., |_| at.next().is_some_and(|at| places.contains(&at)));
-                leaving.for_each(|member| self.set_apart(member, outbox));
+                leaving.for_each(|member| self.run_unbatched(member, outbox));
             }
             Some(BatchFailure::Regroup(Regroup::Fewer(count))) => {
                 members.get_mut(count).into_iter().for_each(|member| member.begins_batch = true)
@@ -280,22 +288,23 @@ impl Batches {
         let (mut met, mut is_refused) =
             (Vec::from_iter(batch.postponed.iter().filter_map(|member| member.taken.clone())), false);
         if let Some(BatchFailure::Refused(Refusal { why: None, keys })) = &batch.failure {
-            met.extend(causes(&batch.members, keys, outbox).into_iter().flatten());
+            met.extend(conflicting_key_per_member(&batch.members, keys, outbox).into_iter().flatten());
             is_refused = true;
         }
         let spared = if outbox.has_isolation && (is_refused || !met.is_empty()) { batch.size - met.len() } else { 0 };
         self.conflicts.note_batch(batch.size, spared, met.iter().map(|(_, key)| key));
     }
 
-    /// Keeps the members that could not reserve a key for the next batch, or forwards them to the key's home range if conflicts are frequent.
-    fn handle_taken(&mut self, now: Time, batch: &mut BatchClient, outbox: &mut Outbox<'_>) {
+    /// Handles the requests whose try-locks failed: keeps them for the next batch, or forwards them to the contended
+    /// key's leader if conflicts are frequent.
+    fn handle_unreserved_members(&mut self, now: Time, batch: &mut BatchClient, outbox: &mut Outbox<'_>) {
         let taken = batch.postponed.iter().filter(|member| member.taken.is_some()).count();
-        let is_accident = self.conflicts.is_accident(taken, batch.size);
+        let is_sporadic = self.conflicts.is_sporadic(taken, batch.size);
         for mut member in std::mem::take(&mut batch.postponed) {
             member.refusals += u32::from(member.taken.is_some());
             match member.taken.take() {
-                Some(cause) if !is_accident || member.refusals >= TAKEN_MAX => {
-                    self.send_home(now, member, cause, outbox)
+                Some(cause) if !is_sporadic || member.refusals >= LOCK_CONFLICTS_MAX => {
+                    self.forward_to_home_range(now, member, cause, outbox)
                 }
                 _ => batch.postponed.push(member),
             }
@@ -305,40 +314,43 @@ impl Batches {
     /// Adapts the batch size limit: half the batch's size after a failure, one more after a success.
     fn resize(&mut self, batch: &BatchClient) {
         let half = batch.members.len().div_ceil(2);
-        if let Some(BatchQueue { shrinkage, .. }) = batch.queue.map(|id| self.queue(id)) {
-            if matches!(batch.failure, Some(BatchFailure::Apart | BatchFailure::Regroup(Regroup::TooMany)))
-                && half >= MEMBERS_MIN
+        if let Some(BatchQueue { size_reduction, .. }) = batch.queue.map(|id| self.queue(id)) {
+            if matches!(batch.failure, Some(BatchFailure::RunUnbatched | BatchFailure::Regroup(Regroup::TooMany)))
+                && half >= BATCH_REQUESTS_MIN
             {
-                *shrinkage = (*shrinkage).max(MEMBERS_MAX - half);
+                *size_reduction = (*size_reduction).max(BATCH_REQUESTS_MAX - half);
             } else if batch.failure.is_none() {
-                *shrinkage = shrinkage.saturating_sub(1);
+                *size_reduction = size_reduction.saturating_sub(1);
             }
             return;
         }
         match batch.failure {
-            None => self.shrinkage = self.shrinkage.saturating_sub(1),
-            Some(BatchFailure::Apart | BatchFailure::Regroup(Regroup::TooMany)) => {
-                self.shrinkage = self.shrinkage.max(MEMBERS_MAX - half)
+            None => self.size_reduction = self.size_reduction.saturating_sub(1),
+            Some(BatchFailure::RunUnbatched | BatchFailure::Regroup(Regroup::TooMany)) => {
+                self.size_reduction = self.size_reduction.max(BATCH_REQUESTS_MAX - half)
             }
-            Some(BatchFailure::Refused(_)) => self.shrinkage = self.shrinkage.max(MEMBERS_MAX - half.max(MEMBERS_MIN)),
+            Some(BatchFailure::Refused(_)) => {
+                self.size_reduction = self.size_reduction.max(BATCH_REQUESTS_MAX - half.max(BATCH_REQUESTS_MIN))
+            }
             Some(
-                BatchFailure::Regroup(Regroup::Leaving(_))
+                BatchFailure::Regroup(Regroup::Excluded(_))
                 | BatchFailure::Regroup(Regroup::Fewer(_))
                 | BatchFailure::Regroup(Regroup::Outdated),
             ) => {}
         }
     }
 
-    /// Requeues members for another batch: at the front of their queue, or among the gathered requests if they had none.
+    /// Requeues requests for another batch: at the front of `queue`, or like new local requests if there is none.
     fn retry(&mut self, queue: Option<QueueId>, members: Vec<BatchMember>) {
         match queue {
             Some(id) => members.into_iter().rev().for_each(|member| self.queue(id).waiting.push_front(member)),
-            None => members.into_iter().for_each(|member| self.gather(member)),
+            None => members.into_iter().for_each(|member| self.enqueue_local(member)),
         }
     }
 
-    /// Lets a member run as its own transaction. Forwarded requests and pipelines are returned to their gateway instead.
-    fn set_apart(&mut self, member: BatchMember, outbox: &mut Outbox<'_>) {
+    /// Takes a request out of batching, to run as its own transaction. Forwarded requests and pipelines are returned to
+    /// their gateway instead.
+    fn run_unbatched(&mut self, member: BatchMember, outbox: &mut Outbox<'_>) {
         mark!(MemberLeaves);
         if member.inner.ticket.is_none() && member.inner.request.batch.items.len() == 1 {
             self.alone.push_back(member);
@@ -347,7 +359,7 @@ impl Batches {
         }
     }
 
-    /// Forwards, refuses or unbatches the members that caused a leader's refusal. Returns the members to batch again.
+    /// Forwards, refuses or unbatches the requests that caused a leader's refusal. Returns the requests to batch again.
     fn handle_refusal(
         &mut self,
         now: Time,
@@ -357,15 +369,15 @@ impl Batches {
         outbox: &mut Outbox<'_>,
     ) -> Vec<BatchMember> {
         let is_repeated = batch.queue.is_none_or(|id| self.note_refusal(now, id, batch, (&why, &keys), outbox));
-        let (causes, mut staying) = (causes(&members, &keys, outbox), Vec::new());
+        let (causes, mut staying) = (conflicting_key_per_member(&members, &keys, outbox), Vec::new());
         let reserves = batch.queue.is_none()
-            && members.first().map(Kind::of) == Some(Kind::Writes)
+            && members.first().map(BatchKind::of) == Some(BatchKind::Writes)
             && self.conflicts.need_reservations();
-        let is_accident = self.conflicts.is_accident(causes.iter().flatten().count(), members.len());
+        let is_sporadic = self.conflicts.is_sporadic(causes.iter().flatten().count(), members.len());
         for (mut member, cause) in members.into_iter().zip(causes) {
             member.refusals += 1;
             let is_dismissed = |all: &[_]| member.inner.ticket.is_some_and(|ticket| all.contains(&ticket));
-            // When two home ranges keep conflicting, the one with the lower id takes the contended requests.
+            // When the queues of two ranges keep conflicting, the range with the lower id takes the contended requests.
             let is_better = |(range, _): &(RangeId, Bytes)| {
                 batch.queue.is_none_or(|own| QueueId::Home(*range) < own && is_repeated)
             };
@@ -374,11 +386,11 @@ impl Batches {
                     mark!(GuestDismissed);
                     outbox.answer(member.inner.request, Err(Refused::Dismissed));
                 }
-                _ if member.refusals >= REFUSALS_MAX => self.set_apart(member, outbox),
+                _ if member.refusals >= REFUSALS_MAX => self.run_unbatched(member, outbox),
                 (Some(RefusalReason::Dismissed(_)), _) => staying.push(member),
-                (None, _) if reserves && member.refusals == 1 && is_accident => staying.push(member),
+                (None, _) if reserves && member.refusals == 1 && is_sporadic => staying.push(member),
                 (None | Some(RefusalReason::Observed(())), Some(cause)) if is_better(&cause) => {
-                    self.send_home(now, member, cause, outbox)
+                    self.forward_to_home_range(now, member, cause, outbox)
                 }
                 (None, None) if batch.queue.is_none() && keys.is_empty() && !reserves => {
                     let id = batch.locks.keys().next().copied().map_or(QueueId::Reserving, QueueId::Home);
@@ -387,13 +399,14 @@ impl Batches {
                 }
                 (None, _) => staying.push(member),
                 (Some(_), None) if !keys.is_empty() => staying.push(member),
-                (Some(_), _) => self.set_apart(member, outbox),
+                (Some(_), _) => self.run_unbatched(member, outbox),
             }
         }
         staying
     }
 
-    /// Updates the keys that a queue's next batch locks. True if the conflict is a repeated one, or the refusal had another reason.
+    /// After a leader has refused a queue's batch, updates the keys that the next batch locks. Returns false only for a
+    /// first conflict.
     fn note_refusal(
         &mut self,
         now: Time,
@@ -414,12 +427,19 @@ impl Batches {
         keys.iter().fold(was_last, |is_repeated, key| queue.note_conflict(now, key, outbox) | is_repeated)
     }
 
-    /// Moves a member to the queue of a contended key's range: at that range's leader if the request can be forwarded, else on this node.
-    fn send_home(&mut self, now: Time, member: BatchMember, (range, key): (RangeId, Bytes), outbox: &mut Outbox<'_>) {
+    /// Moves a request to the queue of a contended key's range: at that range's leader if the request can be forwarded,
+    /// else on this node.
+    fn forward_to_home_range(
+        &mut self,
+        now: Time,
+        member: BatchMember,
+        (range, key): (RangeId, Bytes),
+        outbox: &mut Outbox<'_>,
+    ) {
         let request = &member.inner.request;
         if member.inner.ticket.is_some() || (self.has_homes && request.routing == Routing::Direct) {
             mark!(MemberSentHome);
-            let is_crowded = member.inner.ticket.is_none() && self.conflicts.are_crowded();
+            let is_crowded = member.inner.ticket.is_none() && self.conflicts.is_contention_widespread();
             outbox.refuse(
                 member.inner.request,
                 Refused::Contended,
@@ -432,7 +452,7 @@ impl Batches {
     }
 }
 
-/// Takes the members for one batch from the front.
+/// Pops requests from the front of `waiting` until the batch is full.
 fn take_batch(waiting: &mut VecDeque<BatchMember>, members_max: usize) -> Vec<BatchMember> {
     let (mut members, mut bytes) = (Vec::new(), 0);
     while members.len() < members_max
@@ -445,9 +465,14 @@ fn take_batch(waiting: &mut VecDeque<BatchMember>, members_max: usize) -> Vec<Ba
     members
 }
 
-/// For each member, the conflicting key that it names, with the key's range; of several, the one with the lowest range id. A key that no member names
-/// is attributed to all members that may use undeclared keys.
-fn causes(members: &[BatchMember], keys: &[Bytes], outbox: &Outbox<'_>) -> Vec<Option<(RangeId, Bytes)>> {
+/// For each request of a batch, the one of the conflicting `keys` that it declares, with the key's range; the lowest
+/// range id wins. A key that no request declares is blamed on all requests that may use undeclared keys, such as
+/// scripts.
+fn conflicting_key_per_member(
+    members: &[BatchMember],
+    keys: &[Bytes],
+    outbox: &Outbox<'_>,
+) -> Vec<Option<(RangeId, Bytes)>> {
     let located = keys.iter().filter_map(|key| Some((&key[..], (outbox.ranges.owner_of(key)?, key.clone()))));
     let located: BTreeMap<&[u8], (RangeId, Bytes)> = located.collect();
     let mut unnamed = located.clone();

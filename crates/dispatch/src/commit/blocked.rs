@@ -1,8 +1,10 @@
-//! [`BlockedRequests`]: blocking commands on keys of several ranges, which were forwarded to this node because it leads their home range.
+//! [`BlockedRequests`]: blocking commands, such as BLPOP, on keys of several ranges. They wait at this node because it
+//! leads the range that they were forwarded to (their *home*).
 //!
-//! Each command is a transaction that is registered as a blocked client in all these ranges, so any of their leaders can wake it. But that takes
-//! several commits, so the leaders redirect writes of these keys here. The batch that pushes to a key then serves the blocked client too. It
-//! *borrows* the client's transaction, which gets no input until the batch's outcome is known.
+//! Each command is a transaction that is registered as a blocked client in all these ranges, so any of their leaders
+//! can wake it. But that takes several commits, so the leaders redirect writes of these keys here. The batch that
+//! pushes to a key then pops for the blocked client too. The client's own transaction is suspended until the batch's
+//! outcome is known.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -19,21 +21,21 @@ use super::clients::{ActiveTransaction, BatchClient};
 use super::queue::QueueId;
 use crate::cache::RangeCache;
 
-/// With this many clients blocked on each of its keys, a new blocking command will get no element soon.
-const LONG_QUEUE: usize = 8;
+/// A wait queue of this many clients counts as long: a new blocking command behind it will get no element soon.
+const LONG_QUEUE_CLIENTS_MIN: usize = 8;
 
 /// How long a blocking command behind a long queue waits for other requests that could share its batch.
-const PATIENCE: Duration = Duration::from_millis(20);
+const BATCHING_DELAY: Duration = Duration::from_millis(20);
 
 /// The transactions of forwarded blocking commands, indexed by key and by connection.
 #[derive(Debug, Default)]
 pub(super) struct BlockedRequests {
-    /// For each home range and data key: the arrival time and the transaction of each blocked command.
+    /// The blocked commands in arrival order, indexed by the range that forwarded them and by the awaited key.
     by_key: BTreeMap<RangeId, BTreeMap<Bytes, BTreeSet<(Time, TransactionName)>>>,
-    /// The name of the latest transaction of each lane.
+    /// The latest transaction of each client connection, by its node and request stream.
     by_lane: BTreeMap<(NodeId, LaneId), TransactionName>,
     /// The transactions that are suspended while a batch commits their pops, keyed by that batch.
-    borrowed: BTreeMap<TransactionName, Vec<(TransactionName, ActiveTransaction)>>,
+    suspended: BTreeMap<TransactionName, Vec<(TransactionName, ActiveTransaction)>>,
 }
 
 impl BlockedRequests {
@@ -65,29 +67,34 @@ impl BlockedRequests {
         }
     }
 
-    /// How long a new blocking command may wait for its first batch.
-    pub(super) fn patience(&self, home: RangeId, command: &Command) -> Duration {
+    /// How long to delay a new blocking command so that it can share a batch. Zero unless all its keys have long wait queues.
+    pub(super) fn batching_delay(&self, home: RangeId, command: &Command) -> Duration {
         let waiting = |key: &Bytes| self.by_key.get(&home).and_then(|keys| keys.get(key)).map_or(0, BTreeSet::len);
-        if awaited_keys(command).iter().map(waiting).min() >= Some(LONG_QUEUE) { PATIENCE } else { Duration::ZERO }
+        if awaited_keys(command).iter().map(waiting).min() >= Some(LONG_QUEUE_CLIENTS_MIN) {
+            BATCHING_DELAY
+        } else {
+            Duration::ZERO
+        }
     }
 
-    /// The transaction of the blocking command that was forwarded for this node and lane.
+    /// The transaction of the blocking command that this client connection has forwarded.
     pub(super) fn name_of(&self, node: NodeId, lane: LaneId) -> Option<TransactionName> {
         self.by_lane.get(&(node, lane)).copied()
     }
 }
 
 impl Coordinator {
-    /// Whether any command that was forwarded to this home range is blocked here.
+    /// Whether any command that was forwarded to the range `home` is blocked here.
     pub(crate) fn has_blocked_forwarded(&self, home: RangeId) -> bool {
         self.blocked.by_key.contains_key(&home)
     }
 
-    /// The forwarded commands that are blocked on a data key, if there are any.
+    /// The forwarded commands that are blocked on an encoded key, if there are any.
     pub(crate) fn waiters(&self, home: RangeId, data_key: &[u8]) -> Option<Waiters> {
-        // Skip a client that is taking an element offered by a leader. If it kept batches from serving the clients behind it,
-        // the leader would have to offer their elements too, and so on.
-        let is_queued = |name: &TransactionName| !self.transactions.get(name).is_some_and(ActiveTransaction::is_taking);
+        // Skip a client that a leader has already woken and that is popping its element. If it held up the clients
+        // behind it, the leader would have to wake each of them individually too.
+        let is_queued =
+            |name: &TransactionName| !self.transactions.get(name).is_some_and(ActiveTransaction::is_popping);
         let queue = self.blocked.by_key.get(&home)?.get(data_key)?.iter().map(|(_, name)| *name).filter(is_queued);
         Some(Waiters::of(queue.map(|name| self.waiter(home, name))))
     }
@@ -98,7 +105,7 @@ impl Coordinator {
         (own == home).then_some(Waiter { member, transaction: Some(name) })
     }
 
-    /// Ends the wait of each forwarded command whose ticket (the leader's permission to commit it) is no longer valid.
+    /// Ends each forwarded blocking command that its range's leader no longer permits to commit.
     pub(crate) fn check_tickets(
         &mut self,
         now: Time,
@@ -110,61 +117,61 @@ impl Coordinator {
         for name in Vec::from_iter(
             forwarded_requests.filter(|(_, (home, forwarded))| !is_valid(*home, forwarded)).map(|(name, _)| name),
         ) {
-            self.with(now, ranges, name, ActiveTransaction::dismiss);
+            self.drive(now, ranges, name, ActiveTransaction::cancel_forwarded);
         }
     }
 
-    /// Ends the wait of the command that `origin` has forwarded, because its commit ticket has just become invalid.
+    /// Ends the forwarded blocking command of connection `origin`, because the leader has revoked the permission to commit it.
     #[inline]
-    pub(crate) fn dismiss(&mut self, now: Time, ranges: &mut RangeCache, origin: Origin) {
-        let is_its = |name: &TransactionName| {
+    pub(crate) fn cancel_forwarded(&mut self, now: Time, ranges: &mut RangeCache, origin: Origin) {
+        let is_from_client = |name: &TransactionName| {
             self.transactions
                 .get(name)
                 .and_then(ActiveTransaction::forwarded)
                 .is_some_and(|(_, it)| it.request.origin == origin)
         };
-        if let Some(name) = self.blocked.name_of(origin.node, origin.lane).filter(is_its) {
-            self.with(now, ranges, name, ActiveTransaction::dismiss);
+        if let Some(name) = self.blocked.name_of(origin.node, origin.lane).filter(is_from_client) {
+            self.drive(now, ranges, name, ActiveTransaction::cancel_forwarded);
         }
     }
 
     /// Suspends the transactions of the blocked clients that a batch has served. The caller has checked that they still wait.
-    pub(super) fn borrow(&mut self, batch: TransactionName, woken: &[Waiter]) {
+    pub(super) fn suspend_woken(&mut self, batch: TransactionName, woken: &[Waiter]) {
         for name in woken.iter().filter_map(|woken| woken.transaction) {
             if let Some(transaction) = self.transactions.remove(&name) {
                 mark!(GuestServedInBatch);
                 self.timers.remove(&(transaction.timer(), name));
-                self.blocked.borrowed.entry(batch).or_default().push((name, transaction));
+                self.blocked.suspended.entry(batch).or_default().push((name, transaction));
             }
         }
     }
 
     /// After a batch, ends or resumes the transactions that it had suspended. Its blocking commands that found no data begin to wait.
-    pub(super) fn settle_blocked(
+    pub(super) fn resolve_blocked_after_batch(
         &mut self,
         now: Time,
         ranges: &mut RangeCache,
         batch: TransactionName,
         client: &mut BatchClient,
     ) {
-        for (name, transaction) in self.blocked.borrowed.remove(&batch).unwrap_or_default() {
+        for (name, transaction) in self.blocked.suspended.remove(&batch).unwrap_or_default() {
             let event = match transaction.forwarded() {
                 _ if client.woken.is_empty() => ActiveTransaction::end,
-                Some((_, forwarded)) if client.has_dismissed(&forwarded) => ActiveTransaction::dismiss,
+                Some((_, forwarded)) if client.has_revoked_ticket(&forwarded) => ActiveTransaction::cancel_forwarded,
                 _ => ActiveTransaction::resume_wait,
             };
             self.transactions.insert(name, transaction);
-            self.with(now, ranges, name, event);
+            self.drive(now, ranges, name, event);
         }
         let Some(home) = client.queue.and_then(QueueId::home) else { return };
         for (member, nothing) in client.blocked.drain(..) {
-            // An earlier copy of the request has lost its ticket.
-            self.dismiss(now, ranges, member.inner.request.origin);
+            // A resent request invalidates its earlier copy, so end that one.
+            self.cancel_forwarded(now, ranges, member.inner.request.origin);
             let name = self.batches.next_name();
-            let transaction = ActiveTransaction::of_blocked(name, home, member, nothing);
+            let transaction = ActiveTransaction::for_blocked_command(name, home, member, nothing);
             self.blocked.add(name, &transaction);
             self.transactions.insert(name, transaction);
-            self.with(now, ranges, name, ActiveTransaction::begin_wait);
+            self.drive(now, ranges, name, ActiveTransaction::begin_wait);
         }
     }
 }

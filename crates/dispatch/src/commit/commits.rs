@@ -8,8 +8,9 @@
 //!  in each of these three: one says No ──> Finishing(abort)
 //! ```
 //!
-//! A transaction is committed once its coordinator has all votes, or all its parts are confirmed. Until then the coordinator can revoke
-//! any part that is not confirmed. So any number of nodes may run this at once. A leader that recovers a transaction begins with Probes.
+//! A transaction is committed once its coordinator has all votes, or all participants have logged a Confirm. Until then
+//! the coordinator can abort it at any participant that has not confirmed. So any number of nodes may run the protocol
+//! at once. A leader that recovers a transaction begins by asking for the votes (Probe).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -27,8 +28,8 @@ use prost::Message as _;
 use super::outbox::{Outbox, Output};
 use crate::evaluation::Evaluation;
 
-/// The assumed transfer rate. The timeout before recovery grows by the time that a transaction's parts need at this rate.
-const BYTES_PER_MS: u64 = 5_000;
+/// The assumed transfer rate. The timeout before recovery grows by the time needed to send the transaction's writes at this rate.
+const TRANSFER_BYTES_PER_MS: u64 = 5_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
@@ -49,14 +50,16 @@ struct Commit {
     sent_at: Time,
     /// When the transaction began, or a pending participant last answered.
     advanced_at: Time,
-    /// Whether the parts' records may be deleted: the original coordinator can no longer mistake a missing record for a No vote.
+    /// Whether the participants may delete their transaction records: the original coordinator can no longer mistake a
+    /// missing record for a No vote.
     may_forget: bool,
-    /// Whether the client is answered only when all parts are finished: see [`Part::is_awaited`](dstore_transaction::messages::Part::is_awaited).
+    /// Whether the client is answered only after all participants have applied the commit.
     is_awaited: bool,
     is_batch: bool,
-    /// Set if this node may revoke the transaction: the time in which a healthy range votes.
+    /// The time within which a healthy range votes. None if this node may not abort the transaction for a late vote.
     vote_time: Option<Duration>,
-    /// Whether all parts must log a confirmation before the commit, because the original coordinator may still revoke the transaction.
+    /// Whether all participants must log a Confirm before the commit, because the original coordinator may still abort
+    /// the transaction.
     must_confirm: bool,
     /// A range whose leader has said that it cannot vote now.
     stalled: Option<RangeId>,
@@ -85,9 +88,9 @@ impl Commit {
         }
     }
 
-    /// The range whose late vote is a reason to revoke the transaction. A range that is stalled or has no leader gets only `vote_time`.
-    /// Any other gets half a request timeout more.
-    fn silent_range(&self, now: Time, request_timeout: Duration, outbox: &Outbox<'_>) -> Option<RangeId> {
+    /// A range whose vote is so late that the transaction should abort. A range that is stalled or has no leader gets
+    /// only `vote_time`. Any other gets half a request timeout more.
+    fn unresponsive_range(&self, now: Time, request_timeout: Duration, outbox: &Outbox<'_>) -> Option<RangeId> {
         let late = now.since(self.advanced_at).checked_sub(self.vote_time.filter(|_| self.phase == Phase::Voting)?)?;
         self.pending.iter().map(|participant| participant.range).find(|range| {
             late >= request_timeout / 2 || self.stalled == Some(*range) || outbox.ranges.participant(*range).is_none()
@@ -125,7 +128,7 @@ pub(super) struct Commits {
     all: BTreeMap<Id, Commit>,
     /// The locks of this node's unfinished transactions. They predict conflicts before a Prepare is sent.
     locked: LockBag,
-    /// The outcome (true for commit) of each transaction, from its decision until all parts are finished.
+    /// The outcome (true for commit) of each transaction, from its decision until all participants have applied it.
     finishing: BTreeMap<Id, bool>,
     #[cfg(feature = "planted")]
     pub(super) planted: Option<dstore_wire::Planted>,
@@ -174,7 +177,7 @@ impl Commits {
         locks.reads.keys().filter(|key| self.locked.forbids(key, locks)).cloned()
     }
 
-    /// Sends a Prepare to each participant. The evaluation has one part for each; its parts and Pub/Sub messages are moved out.
+    /// Sends each participant a Prepare with its reads and writes. These and the Pub/Sub messages are moved out of `evaluation`.
     pub(super) fn prepare(
         &mut self,
         now: Time,
@@ -188,7 +191,7 @@ impl Commits {
         let bytes: u64 = evaluation.parts.values().map(|(_, part)| part.encoded_len() as u64).sum();
         for (participant, (locks, part)) in commit.participants.iter().zip(evaluation.parts.values_mut()) {
             (part.participants, part.timeout_ms) =
-                (commit.participants.clone(), timeout.as_millis() as u64 + bytes / BYTES_PER_MS);
+                (commit.participants.clone(), timeout.as_millis() as u64 + bytes / TRANSFER_BYTES_PER_MS);
             part.is_revocable = outbox.has_isolation && commit.participants.len() > 1;
             commit.vote_time = part.is_revocable.then(|| Duration::from_millis(part.timeout_ms));
             (commit.is_awaited, commit.is_batch) = (part.is_awaited, part.assumptions.is_batch);
@@ -272,7 +275,7 @@ impl Commits {
             commit.enter(now, id, Phase::Finishing { commits: true }, outbox);
             self.finishing.insert(id, true);
             outbox.outputs.extend(commit.messages.drain(..).map(|message| Output::Tell(Told::Message(message.into()))));
-            // Later batches read a committed batch without waiting for its Finish.
+            // Drop the locks now: later batches can read a committed batch's writes before the participants have applied them.
             if commit.is_batch {
                 commit.locks.drain(..).for_each(|locks| self.locked.remove(&locks));
             }
@@ -281,7 +284,7 @@ impl Commits {
         commit.locks.drain(..).for_each(|locks| self.locked.remove(&locks));
         self.finishing.remove(&id);
         if commit.phase == (Phase::Finishing { commits: true }) && commit.may_forget {
-            // `repeat` sends the Forget, so that many transactions share an entry.
+            // Leave the Forget messages to the resend timer, so that the cleanup of many transactions shares one log entry.
             (commit.phase, commit.pending) = (Phase::Forgetting, commit.participants.clone());
             return commit.is_awaited.then_some((commit.name, Ok(())));
         }
@@ -289,10 +292,11 @@ impl Commits {
         None
     }
 
-    /// Repeats the steps that have had no answer for `interval`, and revokes the transactions that wait for a silent range.
+    /// Resends the messages that have had no answer for `interval`, and aborts the transactions that wait for an
+    /// unresponsive range.
     pub(super) fn repeat(&mut self, now: Time, interval: Duration, request_timeout: Duration, outbox: &mut Outbox<'_>) {
         for (id, commit) in self.all.iter_mut().filter(|(_, commit)| now.since(commit.sent_at) >= interval) {
-            match commit.silent_range(now, request_timeout, outbox).filter(|_| !planted!(self, NeverRevoke)) {
+            match commit.unresponsive_range(now, request_timeout, outbox).filter(|_| !planted!(self, NeverRevoke)) {
                 Some(silent) => commit.enter(now, *id, Phase::Revoking { silent }, outbox),
                 None => commit.send(now, *id, outbox),
             }

@@ -7,15 +7,15 @@ use dstore_raft::Time;
 use dstore_transaction::messages::Id;
 
 use super::commits::Commits;
-use super::cross_range_counts::Crossings;
+use super::cross_range_counts::CrossRangeCounts;
 use super::outbox::{Outbox, Output};
 use crate::cache::RangeCache;
 use crate::search::shared_snapshots::SharedSnapshots;
 use crate::status::TransactionCounts;
 
-/// The state that the transactions share.
+/// The state that all transactions of a coordinator share.
 #[derive(Debug, Default)]
-pub(super) struct Shared {
+pub(super) struct CoordinatorState {
     pub(super) request_timeout: Duration,
     /// After this time without a message, leaders end locks and begin recovery.
     pub(super) election_timeout: Duration,
@@ -24,26 +24,26 @@ pub(super) struct Shared {
     pub(super) outputs: VecDeque<Output>,
     pub(super) commits: Commits,
     pub(super) counts: TransactionCounts,
-    pub(super) crossings: Crossings,
+    pub(super) crossings: CrossRangeCounts,
     pub(super) shared_snapshots: SharedSnapshots,
 }
 
-/// The shared state during one event, with the time and the ranges.
+/// The coordinator's shared state, the range cache and the current time, borrowed while a transaction handles one event.
 pub(super) struct Context<'a> {
     pub(super) now: Time,
     pub(super) request_timeout: Duration,
     pub(super) election_timeout: Duration,
-    /// See [`Shared::interval`].
+    /// The interval at which unanswered messages are resent and locks are renewed.
     pub(super) interval: Duration,
     pub(super) outbox: Outbox<'a>,
     pub(super) commits: &'a mut Commits,
     pub(super) counts: &'a mut TransactionCounts,
-    pub(super) crossings: &'a mut Crossings,
+    pub(super) crossings: &'a mut CrossRangeCounts,
     pub(super) shared_snapshots: &'a mut SharedSnapshots,
 }
 
-impl Shared {
-    /// Steps are repeated, and locks renewed, at this interval.
+impl CoordinatorState {
+    /// The interval at which unanswered messages are resent and locks are renewed.
     pub(super) fn interval(&self) -> Duration {
         self.election_timeout / 4
     }

@@ -1,4 +1,4 @@
-//! [`Crossings`]: counts the commands that need several ranges, by the ranges of their lowest and their highest key.
+//! [`CrossRangeCounts`]: counts the commands that need several ranges, by the ranges of their lowest and their highest key.
 
 use std::collections::BTreeMap;
 
@@ -10,21 +10,21 @@ use dstore_wire::{Batch, Work};
 use super::outbox::Outbox;
 
 /// The most pairs of ranges that are counted separately. Further pairs count only in the total.
-const PAIRS_MAX: usize = 256;
+const RANGE_PAIRS_MAX: usize = 256;
 
 /// Reported keys are truncated to this length.
 const KEY_BYTES_MAX: usize = 66;
 
 /// The number of commands across ranges, in total and for each pair of ranges.
 #[derive(Debug, Default)]
-pub(super) struct Crossings {
+pub(super) struct CrossRangeCounts {
     commands: u64,
     by_ranges: BTreeMap<(RangeId, RangeId), Crossing>,
 }
 
-impl Crossings {
-    /// Counts requests that have run together. `first` and `last` are the lowest and highest key of one request, which is the sample for all.
-    /// `keys`: the number of keys in their parts, if they had any.
+impl CrossRangeCounts {
+    /// Counts the cross-range requests of one transaction. `first` and `last` are the lowest and highest key of one
+    /// request, which stands for all. `keys` is the number of keys that the transaction used, or 0 if unknown.
     pub(super) fn note<'a>(
         &mut self,
         (first, last): (&[u8], &[u8]),
@@ -43,19 +43,20 @@ impl Crossings {
         let (first, last, load) = (prefix(first), prefix(last), u64::max(commands, keys as u64));
         let crossing = Crossing { left: pair.0.0, right: pair.1.0, first, last, commands, load };
         self.commands += commands;
-        if self.by_ranges.len() < PAIRS_MAX || self.by_ranges.contains_key(&pair) {
+        if self.by_ranges.len() < RANGE_PAIRS_MAX || self.by_ranges.contains_key(&pair) {
             self.by_ranges.entry(pair).and_modify(|known| known.add(&crossing)).or_insert(crossing);
         }
     }
 
     /// Returns the counts since the last call, and resets them.
     pub(super) fn take(&mut self) -> Traffic {
-        let Crossings { commands, by_ranges } = std::mem::take(self);
+        let CrossRangeCounts { commands, by_ranges } = std::mem::take(self);
         Traffic { crossing: commands, crossings: by_ranges.into_values().collect(), ..Traffic::default() }
     }
 }
 
-/// The start of a head key's name. It ends before the first zero, which begins an escape or the end of the name.
+/// Truncates an encoded key for reporting: to `KEY_BYTES_MAX`, and before the first zero byte of its name, which begins
+/// an escape or the terminator.
 fn prefix(head: &[u8]) -> Bytes {
     let name = &head[..head.len().min(KEY_BYTES_MAX)];
     let end = name.iter().skip(2).position(|byte| *byte == 0).map_or(name.len(), |at| at + 2);

@@ -1,4 +1,4 @@
-//! [`GroupPause`]: the group commit delay of a request queue with few clients.
+//! [`GroupCommitDelay`]: the group commit delay of a request queue with few clients.
 //!
 //! Clients that were just answered mostly write again at once. Without a pause, a few clients alternate: each has a batch of its own, and also waits
 //! for another client's batch. So the next batch waits briefly for all their next requests. A single client never waits.
@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use dstore_raft::Time;
 
-/// With more clients than this, batches fill without a pause.
+/// With more clients than this, batches fill without a group commit delay.
 pub(super) const CLIENTS_MAX: usize = 8;
 
-/// The pause is at most this long, and at most as long as the last batch took.
+/// The group commit delay is at most this long, and at most as long as the last batch took.
 const PAUSE_MAX: Duration = Duration::from_millis(2);
 
 /// Each pause that ends without the expected writers doubles the number of batches that skip the pause, up to this limit.
@@ -18,19 +18,19 @@ const BACKOFF_BATCHES_MAX: u32 = 32;
 
 /// Decides whether a queue's next batch waits for more writers, and for how long.
 #[derive(Debug, Default)]
-pub(super) struct GroupPause {
+pub(super) struct GroupCommitDelay {
     /// The start time of the last batch, and its number of writers.
     last: (Time, usize),
     /// The number of writers that the next batch waits for, and until when.
     expected: Option<(usize, Time)>,
-    /// How many batches will skip the pause after the next unsuccessful one. `skipped` counts down the current skips.
+    /// How many batches will skip the delay after the next delay that times out. `skipped` counts down the current skips.
     backoff: u32,
     skipped: u32,
 }
 
-impl GroupPause {
+impl GroupCommitDelay {
     /// Records the start of a batch, and backs off if fewer writers came than expected.
-    pub(super) fn note_begun(&mut self, now: Time, writers: usize) {
+    pub(super) fn record_batch_start(&mut self, now: Time, writers: usize) {
         match self.expected.take() {
             Some((expected, _)) if writers < expected => {
                 self.skipped = self.backoff;
@@ -43,7 +43,7 @@ impl GroupPause {
     }
 
     /// Plans the next pause after a batch has answered its clients. `waiting` is the number of writers already queued.
-    pub(super) fn note_answered(&mut self, now: Time, waiting: usize) {
+    pub(super) fn record_batch_end(&mut self, now: Time, waiting: usize) {
         let (began, answered) = self.last;
         let pauses = self.skipped == 0 && (2..=CLIENTS_MAX).contains(&(answered + waiting));
         self.expected = pauses.then(|| (answered + waiting, now + now.since(began).min(PAUSE_MAX)));
@@ -63,21 +63,21 @@ mod tests {
     fn a_few_clients_wait_for_each_other_but_one_or_many_do_not() {
         let at = Time::from_millis;
         for (answered, waiting, pause) in [(1, 0, None), (1, 1, Some(at(12))), (2, 0, Some(at(12))), (5, 5, None)] {
-            let mut group_pause = GroupPause::default();
-            group_pause.note_begun(at(10), answered);
-            group_pause.note_answered(at(11), waiting);
-            assert_eq!(group_pause.pause(at(11), waiting.max(1)), pause);
-            assert_eq!(group_pause.pause(at(11), waiting + answered), None);
+            let mut group_commit_delay = GroupCommitDelay::default();
+            group_commit_delay.record_batch_start(at(10), answered);
+            group_commit_delay.record_batch_end(at(11), waiting);
+            assert_eq!(group_commit_delay.pause(at(11), waiting.max(1)), pause);
+            assert_eq!(group_commit_delay.pause(at(11), waiting + answered), None);
         }
     }
 
     #[test]
     fn clients_that_do_not_come_back_cause_few_pauses() {
-        let (mut group_pause, mut pauses, at) = (GroupPause::default(), 0, Time::from_millis);
+        let (mut group_commit_delay, mut pauses, at) = (GroupCommitDelay::default(), 0, Time::from_millis);
         for ms in (0..5000).step_by(5) {
-            group_pause.note_begun(at(ms), 1);
-            group_pause.note_answered(at(ms + 2), 1);
-            pauses += usize::from(group_pause.pause(at(ms + 2), 1).is_some());
+            group_commit_delay.record_batch_start(at(ms), 1);
+            group_commit_delay.record_batch_end(at(ms + 2), 1);
+            pauses += usize::from(group_commit_delay.pause(at(ms + 2), 1).is_some());
         }
         assert!((30..40).contains(&pauses), "{pauses} of 1000");
     }

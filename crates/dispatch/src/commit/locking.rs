@@ -1,9 +1,10 @@
 //! [`Locking`]: the unreplicated locks and waits that one transaction has at leaders, and the locks that its next attempt needs.
 //!
-//! Locks are taken in the order of range ids, which prevents deadlock but costs a round trip for each range. A transaction that still lacks locks at
-//! its first renewal *asks ahead*: it requests all remaining locks at once. While it is queued in one range, it releases its locks in later ones.
+//! Locks are taken in the order of range ids, which prevents deadlock but costs a round trip for each range. A
+//! transaction that still lacks locks at its first renewal requests all remaining locks at once. While it is queued in
+//! one range, it releases its locks in later ones.
 //!
-//! A transaction that waits long for one range *stands back*: it releases its other locks, and begins again when that range grants the lock.
+//! A transaction that waits long for one range releases its other locks, and begins again when that range grants the lock.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,32 +17,33 @@ use super::outbox::Outbox;
 use crate::evaluation::Evaluation;
 
 /// A transaction whose lock set has grown this many times locks all keys.
-const GROWTHS_MAX: u32 = 4;
+const LOCK_SET_GROWTHS_MAX: u32 = 4;
 
 /// This many lock grants must fit into the request timeout. Each may take a round trip, so further grants extend the timeout.
-const USUAL_GRANTS: usize = 2;
+const GRANTS_PER_TIMEOUT: usize = 2;
 
-/// For this many retreats, a transaction releases its other locks at the first stall. Then the stalls that it tolerates double, so it cannot starve.
-const QUICK_RETREATS: u32 = 4;
+/// How many times a transaction releases its other locks as soon as one range stalls. After that it tolerates twice as
+/// many stalls each time, so it cannot starve.
+const EAGER_RELEASES_MAX: u32 = 4;
 
 /// A leader that has not answered for this many renewals counts as stalled.
-const SILENT_RENEWALS: u32 = 3;
+const UNANSWERED_RENEWALS_MAX: u32 = 3;
 
 /// The reason why a transaction is still in its locking phase.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Awaits {
+pub(super) enum LockWait {
     /// The range has no known leader.
     Leader(RangeId),
     /// The range's leader was asked for a lock, and has not granted it yet.
     Grant(RangeId),
-    /// This node's replica lacks changes of locked keys.
+    /// The local replica has not yet applied the latest changes to the locked keys.
     Replica(RangeId),
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Locking {
     name: TransactionName,
-    /// The keys of all evaluations that have failed.
+    /// The locks to take before the next attempt: the keys that all failed attempts have used, by range.
     wanted: BTreeMap<RangeId, Locks>,
     growths: u32,
     /// The number of intervals that the transaction has waited for this node's replicas.
@@ -57,16 +59,17 @@ pub(super) struct Locking {
     is_slow: bool,
     /// Whether the transaction asks all ranges at once from the start, because its locks block many writers.
     is_parallel: bool,
-    /// The last range in which the transaction was queued while it had all earlier locks.
+    /// The last range that has queued this transaction's lock request behind another holder.
     queued_in: Option<RangeId>,
     /// The stalled range for which the transaction has released all its other locks.
-    stands_behind: Option<RangeId>,
+    stalled_on: Option<RangeId>,
     /// How often the transaction has released its other locks because a range stalled.
-    retreats: u32,
-    /// The number of renewals since the last grant. `stalls` counts the signs that the next grant will take long.
+    stall_releases: u32,
+    /// The number of lock renewals since the last grant. `stalls` counts the queued, refused or unanswered lock
+    /// requests in that time.
     renewals: u32,
     stalls: u32,
-    /// The asked ranges that were congested, and are asked again.
+    /// The ranges that refused a lock request for overload. The next renewal repeats the request.
     busy: BTreeSet<RangeId>,
     /// The range that has woken this blocked client with a lock for the next evaluation.
     offered: Option<RangeId>,
@@ -76,16 +79,17 @@ pub(super) struct Locking {
     batch: Option<BatchLocks>,
 }
 
-/// The locks and applied stamps that a batch needs before its evaluation.
+/// The locks and applied timestamps that a batch needs before its evaluation.
 #[derive(Debug, Default)]
 pub(super) struct BatchLocks {
     /// The keys to lock.
     pub(super) wanted: BTreeMap<RangeId, Locks>,
-    /// The range whose leader should forward plain writes of the locked keys to the next batch.
+    /// The range whose leader should send single-range writes of the locked keys into the next batch, instead of making
+    /// them wait.
     pub(super) inviting: Option<RangeId>,
-    /// Whether the batch takes only the keys that are free. It waits in no queue then, so it asks all ranges at once.
+    /// Whether the locks are try-locks, which take only the free keys. They never wait, so all ranges are asked at once.
     pub(super) is_reservation: bool,
-    /// The stamps that this node's replicas must apply first, so that they include the previous batch's Prepare.
+    /// The timestamps that this node's replicas must apply first, so that they include the previous batch's Prepare.
     pub(super) after: BTreeMap<RangeId, u64>,
 }
 
@@ -137,17 +141,17 @@ impl Locking {
         &self.wanted
     }
 
-    pub(super) fn is_about(&self, subject: Subject) -> bool {
+    pub(super) fn matches_answer(&self, subject: Subject) -> bool {
         subject.id == self.id && self.asked.contains_key(&subject.range)
     }
 
     /// Whether the transaction wants or has a lock in a range.
-    pub(super) fn concerns(&self, range: RangeId) -> bool {
+    pub(super) fn involves_range(&self, range: RangeId) -> bool {
         self.wanted.contains_key(&range) || self.asked.contains_key(&range)
     }
 
-    /// Reassigns the wanted keys to their current ranges. Otherwise an evaluation that takes longer than the time between two splits or merges would
-    /// never run under its locks. Fails with a range whose keys may have no replica here yet.
+    /// Reassigns the keys to lock to their current ranges, after splits and merges. Otherwise a slow transaction might
+    /// never run under its locks. Fails with the id of an outdated range while the range cache has a gap.
     fn regroup(&mut self, outbox: &Outbox<'_>) -> Result<(), RangeId> {
         self.batch.iter_mut().for_each(|batch| batch.after.retain(|range, _| outbox.ranges.state(*range).is_some()));
         // A metadata change needs the same lock in every range that is not down. If that set has changed, the next evaluation rebuilds it.
@@ -193,13 +197,13 @@ impl Locking {
         })
     }
 
-    /// The next attempt also locks the keys of this evaluation.
+    /// Adds an evaluation's read and write sets to the locks for the next attempt.
     pub(super) fn want(&mut self, evaluation: &Evaluation, outbox: &Outbox<'_>) {
         if self.covers(evaluation) {
             return;
         }
         self.growths += 1;
-        if self.growths < GROWTHS_MAX {
+        if self.growths < LOCK_SET_GROWTHS_MAX {
             return evaluation
                 .parts
                 .iter()
@@ -212,8 +216,8 @@ impl Locking {
         }
     }
 
-    /// The attempt locks these keys for reading, in one round trip.
-    pub(super) fn want_in_parallel(&mut self, keys: &KeySet, outbox: &Outbox<'_>) {
+    /// Makes the attempt read-lock `keys` in all their ranges in parallel, in one round trip.
+    pub(super) fn lock_in_parallel(&mut self, keys: &KeySet, outbox: &Outbox<'_>) {
         let states = outbox.ranges.states().filter(|(_, state)| !state.span.is_empty());
         let shares = states.map(|(range, state)| (range, Locks::shared(keys.within(&state.span))));
         self.wanted = shares.filter(|(_, locks)| !locks.reads.is_empty()).collect();
@@ -221,7 +225,7 @@ impl Locking {
     }
 
     /// Makes the next attempt read-lock the whole of each range that this evaluation writes, which excludes other writers.
-    pub(super) fn want_ranges(&mut self, evaluation: &Evaluation, outbox: &Outbox<'_>) {
+    pub(super) fn lock_whole_ranges(&mut self, evaluation: &Evaluation, outbox: &Outbox<'_>) {
         for (range, replica) in outbox.ranges.states() {
             if evaluation.parts.get(&range).is_some_and(|(locks, _)| !locks.writes.is_empty()) {
                 self.wanted.entry(range).or_default().join(&Locks::shared(replica.span.clone().into()));
@@ -229,22 +233,22 @@ impl Locking {
         }
     }
 
-    /// The range that the transaction waits for: `stands_behind` if set, else the lowest range whose lock is wanted and not granted.
+    /// The range that the transaction waits for: `stalled_on` if set, else the lowest range whose lock is wanted and not granted.
     fn first_missing(&self) -> Option<RangeId> {
-        self.stands_behind
+        self.stalled_on
             .or_else(|| self.wanted.keys().copied().find(|range| !matches!(self.asked.get(range), Some((_, Some(_))))))
     }
 
-    /// Asks for the next locks. None if an evaluation may begin.
-    pub(super) fn advance(&mut self, outbox: &mut Outbox<'_>) -> Option<Awaits> {
-        if self.stands_behind.is_some() {
+    /// Requests the next locks. Returns what the transaction waits for, or none if it has all locks and may execute.
+    pub(super) fn advance(&mut self, outbox: &mut Outbox<'_>) -> Option<LockWait> {
+        if self.stalled_on.is_some() {
             // The stalled lock was granted. Holding it while requesting locks in earlier ranges could deadlock, so start over.
             self.release(&[], outbox);
         }
         if self.asked.is_empty()
             && let Err(range) = self.regroup(outbox)
         {
-            return Some(Awaits::Replica(range));
+            return Some(LockWait::Replica(range));
         }
         let lags = |range: &RangeId| {
             outbox.ranges.state(*range).is_some_and(|it| it.applied.is_some_and(|at| at.as_u64() < it.missed))
@@ -252,17 +256,17 @@ impl Locking {
         if self.asked.is_empty()
             && let Some(range) = self.wanted.keys().find(|range| lags(range))
         {
-            return Some(Awaits::Replica(*range));
+            return Some(LockWait::Replica(*range));
         }
         let Some(range) = self.first_missing() else {
             let after = self.batch.iter().flat_map(|batch| &batch.after).map(|(range, stamp)| (*range, *stamp));
             let mut needed = self.grants().map(|(range, grant, _)| (range, grant.changed_at)).chain(after);
             let lagging = needed.find(|(range, stamp)| outbox.ranges.applied(*range).is_some_and(|at| at < *stamp));
-            return lagging.map(|(range, _)| Awaits::Replica(range));
+            return lagging.map(|(range, _)| LockWait::Replica(range));
         };
         // Keys of healthy ranges are not locked for a transaction that cannot succeed.
         if let Some(range) = self.wanted.keys().find(|range| outbox.ranges.participant(**range).is_none()) {
-            return Some(Awaits::Leader(*range));
+            return Some(LockWait::Leader(*range));
         }
         // Transactions on the same keys queue for their first lock, so only one of them requests its remaining locks in parallel.
         let asks_ahead = match self.is_parallel {
@@ -270,15 +274,15 @@ impl Locking {
             false => self.is_slow && self.queued_in != Some(range) && self.wanted.keys().next() != Some(&range),
         };
         let next = self.wanted.range(range..).take(if asks_ahead || self.is_reservation() { usize::MAX } else { 1 });
-        let unasked = next.filter(|(range, _)| !self.has(**range));
+        let unfetched_ranges = next.filter(|(range, _)| !self.has(**range));
         let steps =
-            Vec::from_iter(unasked.filter_map(|(range, locks)| {
+            Vec::from_iter(unfetched_ranges.filter_map(|(range, locks)| {
                 Some((outbox.ranges.participant(*range)?, self.lock_step(*range, locks)))
             }));
         for (participant, lock_step) in steps {
             self.ask(participant, lock_step, outbox);
         }
-        Some(Awaits::Grant(range))
+        Some(LockWait::Grant(range))
     }
 
     /// Releases the locks in later ranges when a lock request is queued in `range`: the current holder may be waiting for them.
@@ -294,7 +298,8 @@ impl Locking {
         }
     }
 
-    /// Counts a sign that the lock in `range` will take long. After enough signs, releases all other locks, so that they block nobody meanwhile.
+    /// Counts a queued, refused or unanswered lock request in `range`. After enough of them, releases all other locks,
+    /// so that they block nobody meanwhile.
     pub(super) fn note_stalled(&mut self, range: RangeId, outbox: &mut Outbox<'_>) {
         // Leaders also report short waits of parallel locks, so ignore reports before the first renewal.
         let is_early = self.is_parallel && !self.is_slow;
@@ -302,15 +307,15 @@ impl Locking {
             return;
         }
         self.stalls += 1;
-        if self.stalls >= 2u32.saturating_pow(self.retreats.saturating_sub(QUICK_RETREATS)) {
-            (self.stands_behind, self.retreats) = (Some(range), self.retreats + 1);
+        if self.stalls >= 2u32.saturating_pow(self.stall_releases.saturating_sub(EAGER_RELEASES_MAX)) {
+            (self.stalled_on, self.stall_releases) = (Some(range), self.stall_releases + 1);
             for (_, (participant, _)) in self.asked.extract_if(.., |other, _| *other != range) {
                 outbox.send(participant, (self.id, self.name), Action::Release(()));
             }
         }
     }
 
-    /// Sends a Lock or a Wait.
+    /// Sends a lock request, or a blocked client's registration, to a participant, and tracks it as not yet granted.
     pub(super) fn ask(&mut self, participant: Participant, action: Action, outbox: &mut Outbox<'_>) {
         if self.asked.is_empty() {
             self.id = outbox.next_id();
@@ -319,14 +324,14 @@ impl Locking {
         outbox.send(participant, (self.id, self.name), action);
     }
 
-    /// Sends a step about the lock in a range.
+    /// Sends a message about this transaction's lock in `range`, if one was requested there.
     pub(super) fn send(&self, range: RangeId, action: Action, outbox: &mut Outbox<'_>) {
         if let Some((participant, _)) = self.asked.get(&range) {
             outbox.send(*participant, (self.id, self.name), action);
         }
     }
 
-    /// Records that a congested range has refused the lock. The next renewal requests it again.
+    /// Records that an overloaded range has refused the lock. The next renewal requests it again.
     pub(super) fn note_busy(&mut self, range: RangeId, outbox: &mut Outbox<'_>) {
         self.busy.insert(range);
         self.note_queued(range, outbox);
@@ -340,9 +345,10 @@ impl Locking {
         self.asked.entry(range).and_modify(|(_, granted)| _ = granted.get_or_insert((grant, now)));
     }
 
-    /// After a grant: whether the transaction has got further than any attempt before. One that keeps failing at the same range must time out.
+    /// Whether the transaction now holds more locks than any earlier attempt did. Only that counts as progress, so a
+    /// transaction that keeps failing at the same range times out.
     pub(super) fn note_progress(&mut self) -> bool {
-        let before = self.grants_max.max(USUAL_GRANTS);
+        let before = self.grants_max.max(GRANTS_PER_TIMEOUT);
         self.grants_max = before.max(self.grants().count());
         self.grants_max > before
     }
@@ -351,7 +357,7 @@ impl Locking {
         self.asked.iter().filter_map(|(range, (_, granted))| granted.map(|(grant, at)| (*range, grant, at)))
     }
 
-    /// For each granted lock, the stamp after which its keys have not changed.
+    /// For each granted lock, the timestamp after which its keys have not changed.
     pub(super) fn changed_at(&self) -> BTreeMap<RangeId, u64> {
         self.grants().map(|(range, grant, _)| (range, grant.changed_at)).collect()
     }
@@ -361,8 +367,9 @@ impl Locking {
         self.grants().map(|(_, grant, at)| grant.date_ms.saturating_add(now.since(at).as_millis() as u64)).max()
     }
 
-    /// Counts an interval of waiting for this node's replica of a range. Locks must not block others for long, so this returns true after 2, 4, 8 ...
-    /// intervals, or after 8, 16 ... if this node leads the range. An interval does not count if the wait has moved on to a later range.
+    /// Counts one retry interval of waiting for a lagging local replica. Returns true if the transaction should release
+    /// its locks: after 2, 4, 8 ... intervals, or from 8 on if this node leads the range. An interval does not count if
+    /// the wait has moved on to a later range.
     pub(super) fn has_lagged_too_long(&mut self, range: RangeId, outbox: &mut Outbox<'_>) -> bool {
         let is_led_here = outbox.ranges.leader(range) == Some(outbox.last_id.node);
         if self.lagging.replace(range).is_some_and(|before| before < range) {
@@ -383,7 +390,10 @@ impl Locking {
     pub(super) fn renew(&mut self, outbox: &mut Outbox<'_>) -> bool {
         if let Some(range) = self.first_missing() {
             (self.is_slow, self.renewals) = (true, self.renewals + 1);
-            if self.renewals >= SILENT_RENEWALS && self.queued_in != Some(range) && self.grants().next().is_some() {
+            if self.renewals >= UNANSWERED_RENEWALS_MAX
+                && self.queued_in != Some(range)
+                && self.grants().next().is_some()
+            {
                 self.note_stalled(range, outbox);
             }
         }
@@ -397,16 +407,16 @@ impl Locking {
     }
 
     /// Releases all of a blocked client's waits, except in the range that has woken it with a lock.
-    pub(super) fn keep_only(&mut self, range: RangeId, outbox: &mut Outbox<'_>) {
+    pub(super) fn release_all_except(&mut self, range: RangeId, outbox: &mut Outbox<'_>) {
         let kept = self.asked.remove_entry(&range);
         self.release(&[], outbox);
         self.asked.extend(kept);
         (self.wanted, self.growths, self.offered) = (BTreeMap::new(), 0, Some(range));
     }
 
-    /// Asks the leader to keep a woken client's priority on its keys until [`Locking::end_turn`]. The offered lock ends with this attempt, which may
-    /// still fail in another range or while staging.
-    pub(super) fn keep_turn(&mut self, evaluation: &Evaluation, outbox: &mut Outbox<'_>) {
+    /// Asks the leader to keep a woken client first in its keys' wait queues until [`Locking::release_priority`]. The lock that
+    /// woke it ends with this attempt, which may still fail.
+    pub(super) fn keep_priority(&mut self, evaluation: &Evaluation, outbox: &mut Outbox<'_>) {
         if let Some(range) = self.offered.take()
             && let (Some((participant, _)), Some((locks, _))) = (self.asked.get(&range), evaluation.parts.get(&range))
             && !locks.writes.is_empty()
@@ -418,7 +428,7 @@ impl Locking {
         }
     }
 
-    pub(super) fn end_turn(&mut self, outbox: &mut Outbox<'_>) {
+    pub(super) fn release_priority(&mut self, outbox: &mut Outbox<'_>) {
         if let Some((participant, id)) = self.turn.take() {
             outbox.send(participant, (id, self.name), Action::Release(()));
         }
@@ -426,7 +436,7 @@ impl Locking {
 
     /// Releases all locks, but not at the leaders in `except`: their Prepare or Validate will release them.
     pub(super) fn release(&mut self, except: &[Participant], outbox: &mut Outbox<'_>) {
-        (self.busy, self.offered, self.queued_in, self.stands_behind, self.renewals, self.stalls) = Default::default();
+        (self.busy, self.offered, self.queued_in, self.stalled_on, self.renewals, self.stalls) = Default::default();
         for (participant, _) in
             std::mem::take(&mut self.asked).into_values().filter(|(participant, _)| !except.contains(participant))
         {

@@ -31,10 +31,10 @@ use dstore_wire::{LaneId, NodeLimits, Origin, Request};
 use self::batches::Batches;
 use self::blocked::BlockedRequests;
 use self::clients::{ActiveTransaction, BatchMember, SnapshotClient};
-use self::context::{Context, Shared};
+use self::context::{Context, CoordinatorState};
 
 pub(crate) use self::outbox::Output;
-use self::scatter::{Scatter, Scattered};
+use self::scatter::{Scatter, ScatterOutcome};
 use crate::cache::RangeCache;
 use crate::evaluation::Evaluated;
 use crate::status::{OpenTransaction, TransactionCounts};
@@ -42,12 +42,12 @@ use crate::status::{OpenTransaction, TransactionCounts};
 /// Runs the requests of this node's clients that need several ranges. It keeps nothing on disk.
 #[derive(Debug, Default)]
 pub(crate) struct Coordinator {
-    shared: Shared,
+    shared: CoordinatorState,
 
     transactions: BTreeMap<TransactionName, ActiveTransaction>,
     batches: Batches,
     blocked: BlockedRequests,
-    /// The scatter-gather reads in flight. Their names rise, so the oldest is first.
+    /// The scatter-gather reads in flight, oldest first.
     scatters: BTreeMap<TransactionName, Scatter>,
     timers: BTreeSet<(Time, TransactionName)>,
     /// The transactions that have their locks, and wait for this node's replicas.
@@ -59,11 +59,11 @@ pub(crate) struct Coordinator {
 }
 
 impl Coordinator {
-    /// Creates the coordinator for one start of a node. Its ids follow `last_id`.
+    /// Creates a node's coordinator. Its transaction ids begin after `last_id`.
     pub(crate) fn new(last_id: Id, limits: &NodeLimits) -> Coordinator {
         let NodeLimits { request_timeout, election_timeout, .. } = *limits;
         Coordinator {
-            shared: Shared { request_timeout, election_timeout, last_id, ..Shared::default() },
+            shared: CoordinatorState { request_timeout, election_timeout, last_id, ..CoordinatorState::default() },
             ..Coordinator::default()
         }
     }
@@ -80,7 +80,7 @@ impl Coordinator {
     /// Resumes the transactions that wait for a local replica, after one has applied entries.
     pub(crate) fn handle_applied(&mut self, now: Time, ranges: &mut RangeCache) {
         for name in self.catching_up.clone() {
-            self.with(now, ranges, name, |active, context| active.transaction.handle_applied(context));
+            self.drive(now, ranges, name, |active, context| active.transaction.handle_applied(context));
         }
     }
 
@@ -95,11 +95,12 @@ impl Coordinator {
     /// Tells all transactions that a range has a new span, or no longer exists.
     pub(crate) fn handle_reshaped(&mut self, now: Time, ranges: &mut RangeCache, range: RangeId) {
         for name in Vec::from_iter(self.transactions.keys().copied()) {
-            self.with(now, ranges, name, |active, _| active.transaction.handle_reshaped(range));
+            self.drive(now, ranges, name, |active, _| active.transaction.handle_reshaped(range));
         }
     }
 
-    /// Sets whether all nodes have feature level 11, and whether this node hears from more than half of them.
+    /// Sets whether all nodes can work around unavailable ranges (feature level 11), and whether this node hears from a
+    /// majority of nodes.
     pub(crate) fn set_cluster(&mut self, has_isolation: bool, hears_majority: bool) {
         (self.shared.has_isolation, self.may_skip) = (has_isolation, has_isolation && hears_majority);
     }
@@ -107,9 +108,9 @@ impl Coordinator {
     /// Takes a request of a local client. Its result follows as [`Output::Outcome`].
     pub(crate) fn handle_request(&mut self, now: Time, ranges: &mut RangeCache, request: Request) {
         let (name, deadline) = (TransactionName::Lane(request.origin.lane), now + self.shared.request_timeout);
-        self.with(now, ranges, name, ActiveTransaction::end);
+        self.drive(now, ranges, name, ActiveTransaction::end);
         if request.batch.may_join() || dstore_wire::planted!(self.shared.commits, BatchWatched) {
-            self.batches.gather(BatchMember::new(Member { request, ticket: None }, deadline));
+            self.batches.enqueue_local(BatchMember::new(Member { request, ticket: None }, deadline));
         } else {
             self.begin(
                 now,
@@ -122,13 +123,14 @@ impl Coordinator {
     /// Queues a request that was forwarded to `home`, a range that this node leads. Its result follows as [`Output::Outcome`].
     pub(crate) fn handle_forwarded(&mut self, now: Time, ranges: &mut RangeCache, home: RangeId, forwarded: Member) {
         self.shared.counts.guests += 1;
-        let rests_until = forwarded.request.batch.taker().map_or(now, |taker| now + self.blocked.patience(home, taker));
-        let member = BatchMember { rests_until, ..BatchMember::new(forwarded, now + self.shared.request_timeout) };
+        let delayed_until =
+            forwarded.request.batch.taker().map_or(now, |taker| now + self.blocked.batching_delay(home, taker));
+        let member = BatchMember { delayed_until, ..BatchMember::new(forwarded, now + self.shared.request_timeout) };
         self.batches.admit(now, home, member, &mut self.shared.outbox(ranges));
     }
 
-    /// Begins the batches of the queued requests; false if there are none. The later in a loop turn this is called, the larger the batches.
-    /// `has_homes`: whether all nodes support forwarding to home ranges.
+    /// Begins the batches of the queued requests; false if there are none. The later in an event loop iteration this is
+    /// called, the larger the batches. `has_homes`: whether all nodes support forwarding of contended requests.
     #[inline]
     pub(crate) fn begin_batches(&mut self, now: Time, ranges: &mut RangeCache, has_homes: bool) -> bool {
         if !self.batches.has_work() && !self.shared.shared_snapshots.has_work() {
@@ -151,19 +153,19 @@ impl Coordinator {
 
     fn begin(&mut self, now: Time, ranges: &mut RangeCache, active: ActiveTransaction) {
         let name = active.transaction.name();
-        // The name may be in use: the client of an unbatched member may have given it up and sent another request.
+        // The transaction name may be taken: the client may have abandoned this request and sent another.
         if let Entry::Vacant(place) = self.transactions.entry(name) {
             place.insert(active);
-            self.with(now, ranges, name, |active, context| active.transaction.begin_attempt(context));
+            self.drive(now, ranges, name, |active, context| active.transaction.begin_attempt(context));
         }
     }
 
-    /// The home range of a batch, if the batch is waiting for its evaluation.
-    pub(crate) fn evaluating_queue(&self, name: TransactionName) -> Option<RangeId> {
+    /// The range whose contention queue a batch came from, if the batch is waiting for its evaluation.
+    pub(crate) fn queue_range_of_batch(&self, name: TransactionName) -> Option<RangeId> {
         self.transactions.get(&name).filter(|active| active.transaction.awaits_evaluation())?.batch()?.queue?.home()
     }
 
-    /// Takes the result of [`Output::Evaluate`].
+    /// Passes the result of an [`Output::Evaluate`] to its transaction.
     pub(crate) fn handle_evaluated(
         &mut self,
         now: Time,
@@ -172,17 +174,17 @@ impl Coordinator {
         evaluated: Evaluated,
     ) {
         if let Evaluated::Done(evaluation) = &evaluated {
-            self.borrow(name, &evaluation.woken);
+            self.suspend_woken(name, &evaluation.woken);
         }
-        self.with(now, ranges, name, |active, context| active.transaction.handle_evaluated(evaluated, context));
+        self.drive(now, ranges, name, |active, context| active.transaction.handle_evaluated(evaluated, context));
     }
 
-    /// The job of an [`Output::Load`] has ended.
+    /// Resumes a transaction after [`Output::Load`] has read the next chunk of its large values from disk.
     pub(crate) fn handle_loaded(&mut self, now: Time, ranges: &mut RangeCache, name: TransactionName) {
-        self.with(now, ranges, name, |active, context| active.transaction.stage(context));
+        self.drive(now, ranges, name, |active, context| active.transaction.stage(context));
     }
 
-    /// Takes a leader's answer.
+    /// Passes a leader's answer to the transaction that waits for it.
     pub(crate) fn handle_answer(&mut self, now: Time, ranges: &mut RangeCache, answer: Answer) {
         if let Some(active) = self.transactions.get_mut(&answer.subject.name) {
             active.note_answer(&answer, &self.shared.context(now, ranges));
@@ -200,20 +202,20 @@ impl Coordinator {
             if scatter.has_ended() {
                 self.scatters.remove(&subject.name);
             }
-            self.end_reads(now, ranges, ended);
+            self.finish_scatter_reads(now, ranges, ended);
         } else if !commits.has(subject.id) {
-            self.with(now, ranges, subject.name, |active, context| {
+            self.drive(now, ranges, subject.name, |active, context| {
                 active.transaction.handle_answer(subject, verdict, context)
             });
         } else if let Some((name, vote)) = commits.handle_answer(now, subject, verdict, &mut outbox) {
-            self.with(now, ranges, name, |active, context| active.transaction.handle_vote(subject.id, vote, context));
+            self.drive(now, ranges, name, |active, context| active.transaction.handle_vote(subject.id, vote, context));
         }
     }
 
     /// Answers the scatter-gather reads that have succeeded, and requeues the others.
-    fn end_reads(&mut self, now: Time, ranges: &mut RangeCache, ended: Vec<Scattered>) {
+    fn finish_scatter_reads(&mut self, now: Time, ranges: &mut RangeCache, ended: Vec<ScatterOutcome>) {
         let mut context = self.shared.context(now, ranges);
-        let done = || ended.iter().filter_map(Scattered::done);
+        let done = || ended.iter().filter_map(ScatterOutcome::done);
         if let Some((first, last)) =
             done().next().and_then(|batch| batch.data_keys().min().zip(batch.data_keys().max()))
         {
@@ -221,11 +223,11 @@ impl Coordinator {
         }
         for scattered in ended {
             match scattered {
-                Scattered::Done(member, done) => {
+                ScatterOutcome::Done(member, done) => {
                     context.counts.reads += 1;
                     context.outbox.answer(member.inner.request, Ok(done));
                 }
-                Scattered::Failed(member) => self.batches.gather(member),
+                ScatterOutcome::Failed(member) => self.batches.enqueue_local(member),
             }
         }
     }
@@ -241,10 +243,10 @@ impl Coordinator {
         for batch in self.transactions.values_mut().filter_map(ActiveTransaction::batch_mut) {
             batch.leave(origin);
         }
-        self.with(now, ranges, TransactionName::Lane(origin.lane), ActiveTransaction::end);
+        self.drive(now, ranges, TransactionName::Lane(origin.lane), ActiveTransaction::end);
     }
 
-    /// A client of this node has closed its sending side.
+    /// Records that a local client has half-closed its connection.
     pub(crate) fn note_end_of_input(&mut self, lane: LaneId) {
         self.transactions
             .entry(TransactionName::Lane(lane))
@@ -261,7 +263,7 @@ impl Coordinator {
     ) {
         let own = Some(TransactionName::Lane(lane)).filter(|_| node == self.node());
         let Some(name) = self.blocked.name_of(node, lane).or(own) else { return };
-        self.with(now, ranges, name, |active, context| active.unblock(with_error, context));
+        self.drive(now, ranges, name, |active, context| active.unblock(with_error, context));
     }
 
     /// Recovers a transaction whose record is overdue in a range that this node leads. `is_orphan` if its coordinator's process is gone for good.
@@ -280,7 +282,7 @@ impl Coordinator {
             self.repeats_at = now + interval;
             let mut context = self.shared.context(now, ranges);
             context.commits.repeat(now, interval, context.request_timeout, &mut context.outbox);
-            self.batches.tidy(now);
+            self.batches.drop_unused(now);
         }
         self.batches.handle_timeout(now);
         while self.scatter_deadline() <= now
@@ -290,7 +292,7 @@ impl Coordinator {
                 (scatter.began, scatter.waiting().next().and_then(|(range, _)| ranges.leader(range?)));
             let ended = Vec::from_iter(scatter.give_up());
             ended.iter().for_each(|read| read.note_wait(began..now, silent));
-            self.end_reads(now, ranges, ended);
+            self.finish_scatter_reads(now, ranges, ended);
         }
         let due: Vec<TransactionName> =
             self.timers.iter().take_while(|(at, _)| *at <= now).map(|(_, name)| *name).collect();
@@ -298,9 +300,9 @@ impl Coordinator {
             if let Some(batch) = self.transactions.get(&name).and_then(ActiveTransaction::batch)
                 && batch.is_slow(now, self.shared.interval())
             {
-                self.batches.pass(name, batch);
+                self.batches.unblock_queue(name, batch);
             }
-            self.with(now, ranges, name, ActiveTransaction::handle_timeout);
+            self.drive(now, ranges, name, ActiveTransaction::handle_timeout);
         }
     }
 
@@ -329,7 +331,7 @@ impl Coordinator {
     }
 
     /// The commands that have needed several ranges since the last call.
-    pub(crate) fn take_crossings(&mut self) -> Traffic {
+    pub(crate) fn take_cross_range_counts(&mut self) -> Traffic {
         self.shared.crossings.take()
     }
 
@@ -361,7 +363,7 @@ impl Coordinator {
     }
 
     /// Passes input to a transaction and the resulting events to its client. Then reschedules its timer, or removes it if it has ended.
-    fn with(
+    fn drive(
         &mut self,
         now: Time,
         ranges: &mut RangeCache,
@@ -383,7 +385,7 @@ impl Coordinator {
             if let Some(ended) = active.snapshot() {
                 self.end_shared_snapshot(now, ranges, ended);
             } else if let Some(mut batch) = active.into_batch() {
-                self.settle_blocked(now, ranges, name, &mut batch);
+                self.resolve_blocked_after_batch(now, ranges, name, &mut batch);
                 self.batches.handle_ended(now, name, batch, &mut self.shared.outbox(ranges));
             }
         }
@@ -392,11 +394,11 @@ impl Coordinator {
     /// Resumes the searches that have waited for a shared snapshot.
     fn end_shared_snapshot(&mut self, now: Time, ranges: &mut RangeCache, ended: &SnapshotClient) {
         for name in self.shared.shared_snapshots.end(ended.snapshot.number) {
-            self.with(now, ranges, name, |active, context| active.handle_shared_snapshot(ended, context));
+            self.drive(now, ranges, name, |active, context| active.handle_shared_snapshot(ended, context));
         }
     }
 
-    /// Plants a bug for the simulator to find.
+    /// Injects a bug for the simulator to find.
     #[cfg(feature = "planted")]
     pub(crate) fn plant(&mut self, bug: dstore_wire::Planted) {
         self.shared.commits.planted = Some(bug);

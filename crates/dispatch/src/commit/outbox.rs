@@ -14,35 +14,38 @@ use crate::evaluation::EvaluationRequest;
 /// An action for the dispatcher. Outputs are carried out in order.
 #[derive(Debug)]
 pub(crate) enum Output {
-    /// Pass a step to a node, which may be this one. It may be lost.
+    /// Send a transaction message to the leader on a node, which may be this one. It may be lost.
     Step(NodeId, Step),
-    /// Tell the snapshot pacer of a node, which may be this one, that a write pause is wanted or has ended. The message may be lost.
+    /// Ask a node's snapshot rate limiter for permission to block writers, or report that they are unblocked. The node
+    /// may be this one, and the message may be lost.
     Pause(NodeId, Pause),
     /// Evaluate a batch; then call [`Coordinator::handle_evaluated`](super::Coordinator::handle_evaluated).
     Evaluate(EvaluationRequest),
     /// The evaluation for this transaction is no longer needed. Its result must not be passed in.
     CancelEvaluation(TransactionName),
-    /// Load a staged portion on another thread, then call [`Coordinator::handle_loaded`](super::Coordinator::handle_loaded) with this name.
+    /// Read the next chunk of a large value from its temporary file on another thread, then call
+    /// [`Coordinator::handle_loaded`](super::Coordinator::handle_loaded) with this name.
     Load(TransactionName, dstore_transaction::PortionLoad),
     /// Pass the result of a request to the gateway.
     Outcome(Outcome),
     /// Give a blocked client back to the range that it came from: the batch that would have served it has failed.
     Return(RangeId, Member),
-    /// Give the gateway a message to publish, or a note on the next outcome.
+    /// Give the gateway a Pub/Sub message, or details that accompany the next result, such as a routing hint.
     Tell(Told),
 }
 
-/// The coordinator's output queue, with the range cache and the id counter that address its steps.
+/// The coordinator's output queue, with the range cache and the id counter that are needed to address its messages.
 pub(super) struct Outbox<'a> {
     pub(super) ranges: &'a mut RangeCache,
     pub(super) last_id: &'a mut Id,
     pub(super) outputs: &'a mut VecDeque<Output>,
-    /// Whether all nodes support reservations and revocation (feature level 11).
+    /// Whether all nodes support try-locks, and aborts of prepared transactions by their coordinator (feature level 11).
     pub(super) has_isolation: bool,
 }
 
 impl Outbox<'_> {
-    /// Sends a step to the current leader. Without one it goes to this node, which may know that the range is gone.
+    /// Sends a transaction message to the range's leader. If none is known, it goes to this node, which may know that
+    /// the range was merged away.
     pub(super) fn send(
         &mut self,
         Participant { range, term }: Participant,

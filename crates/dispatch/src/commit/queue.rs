@@ -1,5 +1,5 @@
-//! [`BatchQueue`]: the queue of requests that contend for the keys of one range. Its batches run one at a time, so they do not conflict with each other.
-//! Only a batch that has exceeded its time is not waited for.
+//! [`BatchQueue`]: the queue of requests that contend for the keys of one range. Its batches run one at a time, so they
+//! do not conflict with each other. The next batch starts early only if the running one is slow.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -12,14 +12,14 @@ use dstore_transaction::messages::TransactionName;
 use dstore_wire::waits::Cause;
 
 use super::clients::BatchMember;
-use super::group_commit_delay::{CLIENTS_MAX, GroupPause};
+use super::group_commit_delay::{CLIENTS_MAX, GroupCommitDelay};
 use super::locking::BatchLocks;
 use super::outbox::Outbox;
 
 /// Identifies a request queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum QueueId {
-    /// The queue for the contended keys of a range, which is called the requests' *home*.
+    /// The queue of the requests that contend for keys of this range.
     Home(RangeId),
     /// The queue for this node's own writes while they meet many conflicts. Its batches reserve (try-lock) their keys in all ranges.
     Reserving,
@@ -31,14 +31,15 @@ impl QueueId {
     }
 }
 
-/// If a key causes two conflicts within this time, all batches of the queue lock it until this time after the last conflict.
-const CONTENDED_FOR: Duration = Duration::from_secs(1);
+/// How long a conflict on a key is remembered. After a second conflict in that time, every batch of the queue locks the key.
+const CONTENDED_KEY_TTL: Duration = Duration::from_secs(1);
 
 /// The most contended keys that a queue remembers.
-const CONTENDED_MAX: usize = 64;
+const CONTENDED_KEYS_MAX: usize = 64;
 
-/// After this many single-range batches in a row, the leader stops forwarding plain writes to the queue. They are cheaper in their range.
-const SINGLE_BATCHES_MAX: u32 = 4;
+/// After this many single-range batches in a row, the leader stops forwarding single-range writes to the queue.
+/// Executing them directly is cheaper.
+const SINGLE_RANGE_BATCHES_MAX: u32 = 4;
 
 /// A queue of contending requests, with the conflict history that decides which keys its next batch locks.
 #[derive(Debug, Default)]
@@ -48,17 +49,17 @@ pub(super) struct BatchQueue {
     pub(super) running: Option<TransactionName>,
     /// Whether the last batch has met a conflict.
     pub(super) has_conflicted: bool,
-    /// Subtracted from the maximum batch size. On a saturated node, a large batch times out and its members run alone.
-    pub(super) shrinkage: usize,
-    /// The next batch locks these keys too.
+    /// Subtracted from the maximum batch size. On a saturated node, a large batch times out and its requests run alone.
+    pub(super) size_reduction: usize,
+    /// Additional keys for the next batch to lock, learned from conflicts.
     wanted: BTreeMap<RangeId, Locks>,
-    /// The keys of recent conflicts, each with the time at which it is forgotten, and whether it had several.
+    /// The keys of recent conflicts, each with the entry's expiry time and whether the key has conflicted repeatedly.
     contended: BTreeMap<Bytes, (Time, bool)>,
     /// The ranges of the last batch.
     ranges: Vec<RangeId>,
     /// How many batches in a row had only one range.
     single_batches: u32,
-    group_pause: GroupPause,
+    group_commit_delay: GroupCommitDelay,
 }
 
 impl BatchQueue {
@@ -69,46 +70,46 @@ impl BatchQueue {
     }
 
     /// The time until which the next batch is delayed to collect more requests; none if there is no delay.
-    pub(super) fn rests_until(&self, now: Time) -> Option<Time> {
+    pub(super) fn delayed_until(&self, now: Time) -> Option<Time> {
         let first = self.waiting.front()?;
-        let of_blocking = self.waiting.iter().all(|member| now < member.rests_until).then_some(first.rests_until);
-        of_blocking.or_else(|| self.group_pause.pause(now, writers(&self.waiting)))
+        let of_blocking = self.waiting.iter().all(|member| now < member.delayed_until).then_some(first.delayed_until);
+        of_blocking.or_else(|| self.group_commit_delay.pause(now, writers(&self.waiting)))
     }
 
-    /// Marks a batch as running, and records its members' time in the queue.
+    /// Marks a batch as running, and records its requests' time in the queue.
     pub(super) fn begin(&mut self, now: Time, name: TransactionName, members: &[BatchMember]) {
         self.running = Some(name);
         for member in members {
             member.inner.request.batch.stopwatch.note_until(now, Cause::Lock, None);
         }
-        self.group_pause.note_begun(now, writers(members));
+        self.group_commit_delay.record_batch_start(now, writers(members));
     }
 
     /// Records that a batch has succeeded, and plans the group commit delay.
     pub(super) fn note_success(&mut self, now: Time) {
         self.has_conflicted = false;
-        self.group_pause.note_answered(now, writers(&self.waiting));
+        self.group_commit_delay.record_batch_end(now, writers(&self.waiting));
     }
 
-    /// Records the ranges in which the last batch had parts.
+    /// Records the ranges that the last batch has used.
     pub(super) fn note_ranges(&mut self, ranges: Vec<RangeId>) {
         self.single_batches = if ranges.len() == 1 { self.single_batches.saturating_add(1) } else { 0 };
         self.ranges = ranges;
     }
 
-    /// Records a conflict on a key, so that the next batch locks it. True if the key had another conflict within `CONTENDED_FOR`.
+    /// Records a conflict on a key, so that the next batch locks it. True if the key had another conflict within `CONTENDED_KEY_TTL`.
     pub(super) fn note_conflict(&mut self, now: Time, data_key: &Bytes, outbox: &Outbox<'_>) -> bool {
-        want_key(&mut self.wanted, data_key, outbox);
+        add_key_lock(&mut self.wanted, data_key, outbox);
         let is_repeated = self.contended.get(data_key).is_some_and(|(until, _)| now < *until);
-        if is_repeated || self.contended.len() < CONTENDED_MAX {
-            // A copy: the key may share its memory with a large message.
-            self.contended.insert(Bytes::copy_from_slice(data_key), (now + CONTENDED_FOR, is_repeated));
+        if is_repeated || self.contended.len() < CONTENDED_KEYS_MAX {
+            // Copy the key, so that it does not keep a large message buffer alive.
+            self.contended.insert(Bytes::copy_from_slice(data_key), (now + CONTENDED_KEY_TTL, is_repeated));
         }
         is_repeated
     }
 
     /// A repeatedly contended key of the request, with its range, if that range has a lower id than `home`.
-    pub(super) fn lower_home(
+    pub(super) fn lower_contended_range(
         &self,
         now: Time,
         home: RangeId,
@@ -126,25 +127,26 @@ impl BatchQueue {
             .min()
     }
 
-    /// Later batches no longer lock this key.
+    /// Removes a key from the contended keys, so that later batches no longer lock it.
     pub(super) fn forget(&mut self, data_key: &Bytes) {
         self.contended.remove(data_key);
     }
 
-    /// The next batch locks all of these keys.
+    /// Adds these locks to those that the next batch takes.
     pub(super) fn want(&mut self, locks: &BTreeMap<RangeId, Locks>) {
         locks.iter().for_each(|(range, locks)| self.wanted.entry(*range).or_default().join(locks));
     }
 
-    /// The locks and stamps that a batch needs before its evaluation. It locks its members' keys in the home range, which is usually led here.
-    /// Otherwise a plain write of a hot key would always come between the evaluation and the Prepare.
+    /// The locks and applied timestamps that a batch needs before it executes. It locks its keys in the queue's own
+    /// range, which is usually led here. Otherwise a single-range write of a hot key would always come between its
+    /// reads and its Prepare.
     pub(super) fn locks(&mut self, now: Time, id: QueueId, members: &[BatchMember], outbox: &Outbox<'_>) -> BatchLocks {
         let mut wanted = std::mem::take(&mut self.wanted);
         self.contended.retain(|_, (until, _)| now < *until);
         self.contended
             .iter()
             .filter(|(_, (_, is_repeated))| *is_repeated)
-            .for_each(|(key, _)| want_key(&mut wanted, key, outbox));
+            .for_each(|(key, _)| add_key_lock(&mut wanted, key, outbox));
         let is_reservation = id == QueueId::Reserving && outbox.has_isolation;
         let is_locked =
             |range: &RangeId| id == QueueId::Home(*range) || (is_reservation && outbox.ranges.leader(*range).is_some());
@@ -162,18 +164,18 @@ impl BatchQueue {
         BatchLocks {
             wanted,
             is_reservation,
-            inviting: id.home().filter(|_| self.single_batches < SINGLE_BATCHES_MAX),
+            inviting: id.home().filter(|_| self.single_batches < SINGLE_RANGE_BATCHES_MAX),
             after: std::mem::take(&mut self.ranges).iter().filter_map(heard).collect(),
         }
     }
 }
 
-/// Counts the non-blocking requests, up to one more than the client limit of [`GroupPause`].
+/// Counts the non-blocking requests, up to one more than the client limit of [`GroupCommitDelay`].
 fn writers<'a>(members: impl IntoIterator<Item = &'a BatchMember>) -> usize {
     members.into_iter().filter(|member| member.inner.request.batch.taker().is_none()).take(CLIENTS_MAX + 1).count()
 }
 
-fn want_key(wanted: &mut BTreeMap<RangeId, Locks>, data_key: &[u8], outbox: &Outbox<'_>) {
+fn add_key_lock(wanted: &mut BTreeMap<RangeId, Locks>, data_key: &[u8], outbox: &Outbox<'_>) {
     if let Some(Locks { reads, writes }) =
         outbox.ranges.owner_of(data_key).map(|range| wanted.entry(range).or_default())
     {

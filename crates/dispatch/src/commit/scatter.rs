@@ -1,7 +1,9 @@
-//! [`Scatter`]: scatter-gather reads, which the leaders execute in one round trip. All reads of a loop turn share one step for each range.
+//! [`Scatter`]: scatter-gather reads, which the leaders execute in one round trip. All reads of an event loop iteration
+//! share one message for each range.
 //!
-//! Each step names a stamp that its range had applied before any step was sent. A leader answers a command only if its keys have not
-//! changed since. So all values that a request gets were current together, at the moment of sending.
+//! Each message names a timestamp that its range had applied before any message was sent. A leader answers a command
+//! only if its keys have not changed since. So all values that a request gets were current together, at the time of
+//! sending.
 
 use std::ops::Range;
 
@@ -15,51 +17,53 @@ use dstore_wire::{Batch, Done};
 use super::clients::BatchMember;
 use super::outbox::Outbox;
 use crate::cache::RangeCache;
-use crate::divide::{self, Divided, Merge, divide};
+use crate::divide::{self, DividedCommand, ReplyMerge, divide};
 
-/// After this many scatter attempts, the coordinator evaluates a read itself. The first attempt may use a stamp that is long outdated.
-const ROUNDS_MAX: u32 = 3;
+/// After this many scatter attempts, the coordinator evaluates a read itself. The first attempt may use a timestamp
+/// that is long outdated.
+const SCATTER_ATTEMPTS_MAX: u32 = 3;
 
 /// The outcome of one scatter-gather read.
-pub(super) enum Scattered {
+pub(super) enum ScatterOutcome {
     Done(BatchMember, Vec<Done>),
     /// The request has no result. `BatchMember::rounds` decides whether it may be scattered again.
     Failed(BatchMember),
 }
 
-impl Scattered {
+impl ScatterOutcome {
     /// Notes that the request has waited for a leader's answer.
     pub(super) fn note_wait(&self, period: Range<Time>, leader: Option<NodeId>) {
-        let (Scattered::Done(member, _) | Scattered::Failed(member)) = self;
+        let (ScatterOutcome::Done(member, _) | ScatterOutcome::Failed(member)) = self;
         member.inner.request.batch.stopwatch.note_answer(period, leader, &[]);
     }
 
     /// The request's work, if the read has succeeded.
     pub(super) fn done(&self) -> Option<&Batch> {
-        if let Scattered::Done(member, _) = self { Some(&member.inner.request.batch) } else { None }
+        if let ScatterOutcome::Done(member, _) = self { Some(&member.inner.request.batch) } else { None }
     }
 }
 
-/// A request whose commands are under way.
+/// A read request that waits for its per-range replies.
 #[derive(Debug)]
-struct Reader {
+struct PendingRead {
     member: BatchMember,
-    /// For each item: how the replies of its per-range commands merge, their positions in [`Reader::shares`], and the order of its keys.
-    items: Vec<(Merge, Range<usize>, Vec<usize>)>,
+    /// For each command of the request: how its per-range replies merge, their positions in [`PendingRead::shares`], and the
+    /// order of its keys.
+    items: Vec<(ReplyMerge, Range<usize>, Vec<usize>)>,
     /// For each per-range command, the positions of its reply fragments in [`Scatter::pieces`].
     shares: Vec<Range<usize>>,
     missing: usize,
     is_outdated: bool,
 }
 
-/// A range that gets commands.
+/// The commands that a scatter-gather read sends to one range.
 #[derive(Debug)]
-struct Asked {
+struct RangeRequest {
     participant: Participant,
 
     is_remote: bool,
     commands: Vec<Read>,
-    /// For each command, its positions in `Scatter::readers` and in `Reader::shares`.
+    /// For each command, its positions in `Scatter::readers` and in `PendingRead::shares`.
     senders: Vec<(usize, usize)>,
 }
 
@@ -69,16 +73,16 @@ pub(super) struct Scatter {
     pub(super) id: Id,
     pub(super) began: Time,
     /// The requests of this round. An entry becomes none when its request ends.
-    readers: Vec<Option<Reader>>,
+    readers: Vec<Option<PendingRead>>,
     /// The ranges with a leader, in the order of their ids.
-    ranges: Vec<Asked>,
+    ranges: Vec<RangeRequest>,
     pieces: Vec<Bytes>,
 }
 
 impl Scatter {
     pub(super) fn new(now: Time, outbox: &mut Outbox<'_>) -> Scatter {
         let asked = |range: &RangeId| {
-            Some(Asked {
+            Some(RangeRequest {
                 participant: outbox.ranges.participant(*range)?,
                 is_remote: outbox.ranges.applied(*range).is_none(),
                 commands: Vec::new(),
@@ -90,21 +94,21 @@ impl Scatter {
         Scatter { id: outbox.next_id(), began: now, readers: Vec::new(), ranges, pieces: Vec::new() }
     }
 
-    /// Adds a read-only request. Returns it if it must be evaluated instead: it has failed too often, does not divide, or needs only local replicas,
-    /// where an evaluation moves no values between nodes.
+    /// Adds a read-only request. Returns it instead if the coordinator should execute it: it has failed too often,
+    /// cannot be divided by range, or needs only local replicas.
     pub(super) fn add(&mut self, member: BatchMember, cache: &RangeCache) -> Option<BatchMember> {
-        if member.rounds >= ROUNDS_MAX {
+        if member.rounds >= SCATTER_ATTEMPTS_MAX {
             return Some(member);
         }
         let locate =
             |key: &[u8]| self.ranges.binary_search_by_key(&cache.owner_of(key)?, |asked| asked.participant.range).ok();
         let items = member.inner.request.batch.items.iter().map(|item| divide(item, locate));
-        let is_remote = |item: &Divided| item.shares.iter().any(|share| self.ranges[share.range].is_remote);
+        let is_remote = |item: &DividedCommand| item.shares.iter().any(|share| self.ranges[share.range].is_remote);
         let Some(divided) = items.collect::<Option<Vec<_>>>().filter(|all| all.iter().any(is_remote)) else {
             return Some(member);
         };
         let (mut items, mut count) = (Vec::with_capacity(divided.len()), 0);
-        for Divided { merge, shares, order } in divided {
+        for DividedCommand { merge, shares, order } in divided {
             items.push((merge, count..count + shares.len(), order));
             for share in shares {
                 self.ranges[share.range].commands.push(share.read);
@@ -112,7 +116,7 @@ impl Scatter {
                 count += 1;
             }
         }
-        self.readers.push(Some(Reader {
+        self.readers.push(Some(PendingRead {
             member,
             items,
             shares: vec![0..0; count],
@@ -125,7 +129,7 @@ impl Scatter {
     /// Sends each range its commands. The answers will carry `name`.
     pub(super) fn send(&mut self, name: TransactionName, outbox: &mut Outbox<'_>) {
         self.ranges.retain(|asked| !asked.commands.is_empty());
-        for Asked { participant, commands, .. } in &mut self.ranges {
+        for RangeRequest { participant, commands, .. } in &mut self.ranges {
             mark!(ReadsScattered);
             let reads =
                 Reads { since: outbox.ranges.known_stamp(participant.range), commands: std::mem::take(commands) };
@@ -145,7 +149,7 @@ impl Scatter {
     }
 
     /// Takes the answer of a range; none if it has refused all commands. Returns the requests that this completes.
-    pub(super) fn handle_replies(&mut self, range: RangeId, replies: Option<Replies>) -> Vec<Scattered> {
+    pub(super) fn handle_replies(&mut self, range: RangeId, replies: Option<Replies>) -> Vec<ScatterOutcome> {
         let Some(at) = self.ranges.iter().position(|asked| asked.participant.range == range) else { return Vec::new() };
         let Replies { counts, lengths, mut data } = replies.unwrap_or_default();
         let (mut counts, mut lengths, mut ended) = (counts.into_iter(), lengths.into_iter(), Vec::new());
@@ -156,7 +160,8 @@ impl Scatter {
                 .extend(pieces.map_while(|len| (len as usize <= data.len()).then(|| data.split_to(len as usize))));
             let Some(waiting) = &mut self.readers[reader] else { continue };
             (waiting.shares[share], waiting.missing) = (first..self.pieces.len(), waiting.missing - 1);
-            // The request is sent again only when all its leaders have told their stamps.
+            // Retry an outdated read only after all its leaders have answered, so that the retry has fresh timestamps
+            // for all ranges.
             waiting.is_outdated |= count == Some(OUTDATED);
             let is_refused = first == self.pieces.len() && count != Some(OUTDATED);
             if waiting.missing == 0 || is_refused {
@@ -167,17 +172,17 @@ impl Scatter {
     }
 
     /// Ends the requests that still wait.
-    pub(super) fn give_up(self) -> impl Iterator<Item = Scattered> {
+    pub(super) fn give_up(self) -> impl Iterator<Item = ScatterOutcome> {
         self.readers.into_iter().flatten().map(|reader| reader.end(true, &[]))
     }
 }
 
-impl Reader {
-    fn end(self, is_refused: bool, pieces: &[Bytes]) -> Scattered {
-        let Reader { member, items, shares, is_outdated, .. } = self;
+impl PendingRead {
+    fn end(self, is_refused: bool, pieces: &[Bytes]) -> ScatterOutcome {
+        let PendingRead { member, items, shares, is_outdated, .. } = self;
         if is_outdated && !is_refused {
             mark!(ReadOutdated);
-            return Scattered::Failed(BatchMember { rounds: member.rounds + 1, ..member });
+            return ScatterOutcome::Failed(BatchMember { rounds: member.rounds + 1, ..member });
         }
         let mut of_item = Vec::new();
         let done = items.into_iter().map(|(merge, places, order)| {
@@ -186,8 +191,8 @@ impl Reader {
             divide::merge(merge, &order, &of_item).map(Done::Reply)
         });
         match (!is_refused).then(|| done.collect()).flatten() {
-            Some(done) => Scattered::Done(member, done),
-            None => Scattered::Failed(BatchMember { rounds: ROUNDS_MAX, ..member }),
+            Some(done) => ScatterOutcome::Done(member, done),
+            None => ScatterOutcome::Failed(BatchMember { rounds: SCATTER_ATTEMPTS_MAX, ..member }),
         }
     }
 }

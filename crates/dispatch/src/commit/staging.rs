@@ -1,6 +1,8 @@
-//! [`Staging`]: sends the [`StagedRecords`] of an evaluation to their leaders, under its locks and before its Prepare.
+//! [`Staging`]: replicates the values that are too large for a Prepare ([`StagedRecords`]) ahead of it, under the
+//! transaction's locks.
 //!
-//! One portion is in flight at a time, and the next follows when it is committed. A portion that waits in a file is loaded first.
+//! The values are sent in chunks of one log entry each (*portions*). The next is sent when the previous one is
+//! committed. A chunk that was spilled to a file is loaded first.
 
 use std::time::Duration;
 
@@ -12,11 +14,11 @@ use super::locking::Locking;
 use super::outbox::{Outbox, Output};
 use crate::evaluation::{Evaluation, StagedRecords};
 
-/// The portions of a transaction's large values that are still to be logged.
+/// The chunks of a transaction's large values that are still to be logged.
 #[derive(Debug)]
 pub(super) struct Staging {
     left: StagedRecords,
-    /// When the current portion is sent, or sent again.
+    /// When the current chunk is sent, or sent again.
     sends_at: Time,
 }
 
@@ -25,18 +27,18 @@ impl Staging {
         Staging { left, sends_at: Time::default() }
     }
 
-    /// The range of the current portion; none if all are logged.
+    /// The range of the current chunk; none if all are logged.
     pub(super) fn range(&self) -> Option<RangeId> {
         self.left.portions.range()
     }
 
-    /// Requests a load of the current portion from its scratch file, if needed. False until the portion is in memory.
+    /// Requests a load of the current chunk from its temporary file, if needed. False until the chunk is in memory.
     pub(super) fn load(&mut self, name: TransactionName, outbox: &mut Outbox<'_>) -> bool {
         outbox.outputs.extend(self.left.portions.take_load().map(|load| Output::Load(name, load)));
         self.left.portions.is_loaded()
     }
 
-    /// Sends the current portion if it is due. Without an answer, it is due again after `timeout`.
+    /// Sends the current chunk if it is due. Without an answer, it is due again after `timeout`.
     pub(super) fn send(
         &mut self,
         now: Time,
@@ -62,12 +64,13 @@ impl Staging {
         self.sends_at = now + timeout;
     }
 
-    /// Delays resending the current portion, which a congested leader has refused.
-    pub(super) fn put_off(&mut self, until: Time) {
+    /// Delays resending the current chunk, which an overloaded leader has refused.
+    pub(super) fn defer_resend(&mut self, until: Time) {
         self.sends_at = until;
     }
 
-    /// Handles a range's report that it has logged `count` portions. If the last of them is the current one, advances and returns true.
+    /// Handles a range's report that it has logged `count` chunks. If the last of them is the current one, advances and
+    /// returns true.
     pub(super) fn note_logged(&mut self, range: RangeId, count: u64) -> bool {
         if self.range() != Some(range) || count != self.left.portions.number() + 1 {
             return false;

@@ -65,12 +65,12 @@ pub enum Output {
 pub enum Event {
     /// The result of a local or a forwarded request.
     Outcome(Outcome),
-    /// A message to publish, or a note on the next outcome.
+    /// A Pub/Sub message, or details that accompany the next result, such as a routing hint.
     Told(Told),
-    /// This local range was just asked for a lock. The coordinator waits for the range's outputs.
+    /// A lock request was just passed to this local range. The node should process the range's outputs now.
     Asked(RangeId),
-    /// A backup point was just evaluated for this client of this node. If it takes a backup, the data must be frozen now.
+    /// This local client's `KV.BACKUP POINT` was just evaluated. If it takes a backup, the node must snapshot the engine now.
     Point(Origin),
-    /// A range that is led here was just read for the backup point of a client whose node lacks the range.
+    /// A range that is led here was just read for the `KV.BACKUP POINT` of a client whose node has no replica of it.
     PointOf(Origin, RangeId),
 }

@@ -21,15 +21,15 @@ use dstore_wire::traffic::Traffic;
 use dstore_wire::{Batch, NodeLimits, Request, SessionId, SessionLane};
 
 pub use self::host::{Event, LocalRanges, Output};
-use self::peer_buffers::Links;
+use self::peer_buffers::PeerBuffers;
 use crate::cache::{RangeCache, Route};
 use crate::commit::Coordinator;
-use crate::evaluate::{Evaluations, Pages};
+use crate::evaluate::{Evaluations, FetchServer};
 use crate::search::pacers::Pacers;
 use crate::send::{Sender, Target};
 use crate::status::{OpenTransaction, TransactionCounts};
 
-/// Takes the work of a node's sessions to the ranges, and runs the work that needs several ranges as transactions.
+/// Routes the commands of a node's sessions to their ranges, and runs those that need several ranges as transactions.
 ///
 /// # Errors
 ///
@@ -39,40 +39,41 @@ pub struct Dispatcher {
     pub sender: Sender,
     coordinator: Coordinator,
     evaluations: Evaluations,
-    pages: Pages,
+    pages: FetchServer,
     pacers: Pacers,
-    links: Links,
+    peer_buffers: PeerBuffers,
     me: Identity,
     /// Answers from leaders. They are buffered until the log entries that arrived with them are applied.
     answers: VecDeque<Answer>,
-    /// Answers to fetches, to be sent.
+    /// The responses to remote reads that are not sent yet.
     unsent: VecDeque<Page>,
 }
 
 impl Dispatcher {
-    /// Creates the dispatcher for one start of a node. Until it learns better, range `first` has all keys. The seed must differ at every start.
+    /// Creates a node's dispatcher. Its range cache initially maps all keys to range `first`. The seed must differ at
+    /// every start.
     pub fn new(me: Identity, first: RangeId, limits: &NodeLimits, pool: &NodePool, seed: u64) -> Dispatcher {
         let last_id = Id { node: me.node, incarnation: me.incarnation, number: 0 };
         Dispatcher {
             sender: Sender::new(me.node, me.incarnation, limits, RangeCache::new(first), pool.replies.clone()),
             coordinator: Coordinator::new(last_id, limits),
             evaluations: Evaluations::new(last_id, limits, pool.clone(), seed),
-            pages: Pages::new(pool.clone(), limits),
+            pages: FetchServer::new(pool.clone(), limits),
             pacers: Pacers::new(limits.election_timeout),
-            links: Links::default(),
+            peer_buffers: PeerBuffers::default(),
             me,
             answers: VecDeque::new(),
             unsent: VecDeque::new(),
         }
     }
 
-    /// Sends a lane's sub-batch to its leader, or gives it to the coordinator. Returns it if a range on this node must execute it.
+    /// Sends a sub-batch to its leader, or gives it to the coordinator. Returns it if a range on this node must execute it.
     #[inline]
     pub fn send(&mut self, now: Time, lane: SessionLane) -> Option<(RangeId, Request)> {
         match self.sender.route(now, lane)? {
             (Target::Range(range), request) => Some((range, request)),
             (Target::Coordinator, request) => {
-                self.evaluations.pass_stamp(self.sender.stamp());
+                self.evaluations.advance_clock(self.sender.stamp());
                 self.coordinator.handle_request(now, self.sender.ranges_mut(), request);
                 None
             }
@@ -84,12 +85,13 @@ impl Dispatcher {
         self.coordinator.handle_forwarded(now, self.sender.ranges_mut(), home, forwarded);
     }
 
-    /// Later transactions get versions above this stamp, which this node's replicas may not have reached.
-    pub fn pass_stamp(&mut self, stamp: u64) {
-        self.evaluations.pass_stamp(stamp);
+    /// Advances the hybrid logical clock, so that later transactions get versions above `stamp`, even if the local replicas lag.
+    pub fn advance_clock(&mut self, stamp: u64) {
+        self.evaluations.advance_clock(stamp);
     }
 
-    /// Begins the batches of the queued requests; false if there are none. `has_homes`: whether all nodes support forwarding to home ranges.
+    /// Begins the batches of the queued requests; false if there are none. `has_homes`: whether all nodes support
+    /// forwarding of contended requests.
     #[inline]
     pub fn begin_batches(&mut self, now: Time, has_homes: bool) -> bool {
         self.coordinator.begin_batches(now, self.sender.ranges_mut(), has_homes)
@@ -100,7 +102,7 @@ impl Dispatcher {
         self.coordinator.recover(now, self.sender.ranges_mut(), overdue, is_orphan);
     }
 
-    /// A client has closed its sending side.
+    /// Records that a client has half-closed its connection.
     pub fn note_end_of_input(&mut self, id: SessionId) {
         self.coordinator.note_end_of_input(id.first_lane().id());
     }
@@ -142,12 +144,13 @@ impl Dispatcher {
         }
     }
 
-    /// Sets whether all nodes have feature level 11, and whether this node hears from more than half of them.
+    /// Sets whether all nodes can work around unavailable ranges (feature level 11), and whether this node hears from a
+    /// majority of nodes.
     pub fn set_cluster(&mut self, has_isolation: bool, hears_majority: bool) {
         self.coordinator.set_cluster(has_isolation, hears_majority);
     }
 
-    /// Runs the retries and the steps of transactions that are due.
+    /// Runs the retries and transaction timers that are due.
     pub fn handle_timeout(&mut self, now: Time) {
         self.coordinator.handle_timeout(now, self.sender.ranges_mut());
         self.sender.handle_timeout(now);
@@ -165,7 +168,7 @@ impl Dispatcher {
             .min(self.pages.poll_timeout())
     }
 
-    /// The work of the long transactions that are being evaluated.
+    /// The commands of the long-running transactions that are executing now.
     pub fn long_work(&self) -> impl Iterator<Item = &Batch> {
         self.evaluations.long_work()
     }
@@ -181,11 +184,11 @@ impl Dispatcher {
     }
 
     /// The commands that have needed several ranges since the last call.
-    pub fn take_crossings(&mut self) -> Traffic {
-        self.coordinator.take_crossings()
+    pub fn take_cross_range_counts(&mut self) -> Traffic {
+        self.coordinator.take_cross_range_counts()
     }
 
-    /// Plants a bug for the simulator to find.
+    /// Injects a bug for the simulator to find.
     #[cfg(feature = "planted")]
     pub fn plant(&mut self, bug: dstore_wire::Planted) {
         self.sender.planted = Some(bug);

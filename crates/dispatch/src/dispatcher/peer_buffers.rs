@@ -1,4 +1,5 @@
-//! [`Links`]: coalesces one loop turn's transaction messages into one envelope for each peer.
+//! [`PeerBuffers`]: coalesces the transaction messages of one event loop iteration into one network message (an `Envelope`)
+//! for each peer.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -9,18 +10,18 @@ use prost::Message as _;
 
 use super::Output;
 
-/// An envelope is sent before it grows beyond this size. A single step may be larger.
+/// The size limit for the messages that are coalesced for one peer. A single message may be larger.
 const ENVELOPE_BYTES_MAX: usize = 64 << 10;
 
-/// The envelopes that are not sent yet.
+/// The unsent transaction messages, buffered by peer.
 #[derive(Default)]
-pub(super) struct Links {
-    /// The open envelope for each peer, and its bytes.
+pub(super) struct PeerBuffers {
+    /// The buffered messages for each peer, and their size in bytes.
     envelopes: BTreeMap<NodeId, (Envelope, usize)>,
 }
 
-impl Links {
-    /// The envelope for a peer. If `bytes` more would not fit, all envelopes are sent first.
+impl PeerBuffers {
+    /// The message buffer for a peer. If `bytes` more would not fit, all buffers are flushed first.
     pub(super) fn envelope(
         &mut self,
         to: NodeId,
@@ -35,7 +36,7 @@ impl Links {
         envelope
     }
 
-    /// Sends all envelopes.
+    /// Sends the buffered messages to all peers.
     pub(super) fn send(&mut self, out: &mut VecDeque<impl From<Output>>) {
         while let Some((to, (envelope, _))) = self.envelopes.pop_first() {
             out.push_back(Output::Send { to, method: TRANSACT, body: envelope.encode_to_vec().into() }.into());

@@ -1,4 +1,5 @@
-//! Carries steps, answers, fetches and notices between the dispatcher and the leaders, here and on other nodes.
+//! Carries transaction messages, remote reads and cancellations between the dispatcher and the range leaders, on this
+//! node and others.
 
 use std::collections::VecDeque;
 
@@ -20,7 +21,7 @@ use crate::send::{Notice, Sent, Target};
 impl Dispatcher {
     /// Whether [`Dispatcher::flush`] has work.
     #[inline]
-    pub fn has_sent(&self) -> bool {
+    pub fn has_sender_output(&self) -> bool {
         self.sender.has_output()
     }
 
@@ -46,7 +47,8 @@ impl Dispatcher {
         Ok(())
     }
 
-    /// Passes a node's notice about its clients to a local range, and to the coordinator, which may hold their forwarded requests.
+    /// Passes a node's notice that clients have left or were unblocked to a local range, and to the coordinator, which
+    /// may hold their forwarded requests.
     pub fn handle_notice(
         &mut self,
         now: Now,
@@ -70,18 +72,18 @@ impl Dispatcher {
         match notice {
             Notice::Leave(origin) => {
                 coordinator.leave(now, cache, *origin);
-                coordinator.dismiss(now, cache, *origin);
+                coordinator.cancel_forwarded(now, cache, *origin);
             }
             Notice::Unblock { lane, with_error } => coordinator.unblock(now, cache, (from, *lane), *with_error),
             Notice::Forget(forget) => {
                 for &lane in &forget.connections {
-                    coordinator.dismiss(now, cache, Origin::from_numbers(from.0, forget.incarnation, lane));
+                    coordinator.cancel_forwarded(now, cache, Origin::from_numbers(from.0, forget.incarnation, lane));
                 }
             }
         }
     }
 
-    /// Handles an envelope of steps, answers and fetches from another node's dispatcher.
+    /// Handles a bundle of transaction messages and remote reads from another node's dispatcher.
     pub fn handle_envelope(
         &mut self,
         now: Now,
@@ -114,7 +116,8 @@ impl Dispatcher {
         Ok(())
     }
 
-    /// A job has ended. [`Dispatcher::poll`] must have run since the last input: the coordinator may have cancelled the job.
+    /// Handles the result of a background job. [`Dispatcher::poll`] must have run since the last input: the coordinator
+    /// may have cancelled the job.
     pub fn handle_job(&mut self, now: Now, done: JobDone, ranges: &mut impl LocalRanges) -> Result<(), NodeError> {
         match done.0? {
             JobResult::Page(page) => {
@@ -147,7 +150,7 @@ impl Dispatcher {
             && !evaluation.woken.is_empty()
         {
             let mut forwarded_requests = evaluation.woken.iter().filter_map(|woken| woken.transaction);
-            let home = self.coordinator.evaluating_queue(name);
+            let home = self.coordinator.queue_range_of_batch(name);
             let home =
                 home.filter(|home| forwarded_requests.all(|name| self.coordinator.waiter(*home, name).is_some()));
             if !home
@@ -165,17 +168,18 @@ impl Dispatcher {
         if to == self.me.node {
             return self.answers.push_back(answer);
         }
-        let envelope = self.links.envelope(to, answer.encoded_len(), out);
+        let envelope = self.peer_buffers.envelope(to, answer.encoded_len(), out);
         envelope.stamp = envelope.stamp.max(self.sender.stamp());
         envelope.answers.push(answer);
     }
 
-    /// Gives the coordinator the buffered answers, and retries waiting fetches. Call it after the ranges have ended their turn.
+    /// Gives the coordinator the leaders' buffered answers, and retries waiting remote reads. Call it after the ranges
+    /// have applied this iteration's entries.
     #[inline]
     pub fn take_answers(&mut self, now: Time) {
         self.pages.wake(now);
         if !self.answers.is_empty() {
-            self.take_answers_behind(now, 0);
+            self.take_answers_after(now, 0);
         }
     }
 
@@ -185,13 +189,14 @@ impl Dispatcher {
     }
 
     /// Gives the coordinator all buffered answers but the first `count`. Used for answers that were just produced on this node.
-    pub fn take_answers_behind(&mut self, now: Time, count: usize) {
+    pub fn take_answers_after(&mut self, now: Time, count: usize) {
         for answer in self.answers.drain(count..) {
             self.coordinator.handle_answer(now, self.sender.ranges_mut(), answer);
         }
     }
 
-    /// Renews the commit tickets of forwarded blocking commands, and ends the commands whose ticket is invalid. Called once a second.
+    /// Renews the leaders' permissions to commit forwarded blocking commands, and ends the commands that have lost
+    /// theirs. Called once a second.
     pub fn renew_tickets(&mut self, now: Now, ranges: &mut impl LocalRanges) {
         let is_valid = |home, forwarded: &_| ranges.replica(home).is_some_and(|home| home.renew_ticket(now, forwarded));
         self.coordinator.check_tickets(now.mono, self.sender.ranges_mut(), is_valid);
@@ -216,14 +221,14 @@ impl Dispatcher {
     ) -> Result<Option<Event>, NodeError> {
         loop {
             while let Some(output) = self.coordinator.poll_output() {
-                if let event @ Some(_) = self.carry_out(now, output, ranges, out)? {
+                if let event @ Some(_) = self.execute_output(now, output, ranges, out)? {
                     return Ok(event);
                 }
             }
             if let Some(subject) = self.pacers.poll_admitted() {
                 let earlier = self.answer_count();
                 self.handle_answer(subject.id.node, Answer::new(subject, Verdict::YES), out);
-                self.take_answers_behind(now.mono, earlier);
+                self.take_answers_after(now.mono, earlier);
                 continue;
             }
             let spawn = |job| out.push_back(Output::Job(job).into());
@@ -238,7 +243,7 @@ impl Dispatcher {
         }
     }
 
-    fn carry_out(
+    fn execute_output(
         &mut self,
         now: Now,
         output: FromCoordinator,
@@ -249,7 +254,8 @@ impl Dispatcher {
             FromCoordinator::Outcome(outcome) => return Ok(Some(Event::Outcome(outcome))),
             FromCoordinator::Tell(told) => return Ok(Some(Event::Told(told))),
             FromCoordinator::Step(_, step) if ranges.is_merged(step.subject.range) => {
-                // The range may have forgotten the transactions of a node that has left.
+                // Only a cluster member may infer the answer: the range may have deleted the transaction records of a
+                // removed node.
                 if ranges.is_member() {
                     self.coordinator.handle_answer(now.mono, self.sender.ranges_mut(), step.answer_of_gone_range());
                 }
@@ -257,12 +263,14 @@ impl Dispatcher {
             FromCoordinator::Step(to, step) if to == self.me.node => {
                 let (range, is_lock) = (step.subject.range, matches!(step.action, Some(Action::Lock(_))));
                 take_step(now, to, step, ranges)?;
-                // If the lock is granted in this turn, the batch's Prepare shares a log entry with the previous batch's Finish.
+                // If the lock is granted at once, this batch's Prepare shares a log entry with the previous batch's commit.
                 return Ok(is_lock.then_some(Event::Asked(range)));
             }
-            FromCoordinator::Step(to, step) => self.links.envelope(to, step.encoded_len(), out).steps.push(step),
+            FromCoordinator::Step(to, step) => self.peer_buffers.envelope(to, step.encoded_len(), out).steps.push(step),
             FromCoordinator::Pause(to, pause) if to == self.me.node => self.pacers.handle_pause(now.mono, pause),
-            FromCoordinator::Pause(to, pause) => self.links.envelope(to, pause.encoded_len(), out).pauses.push(pause),
+            FromCoordinator::Pause(to, pause) => {
+                self.peer_buffers.envelope(to, pause.encoded_len(), out).pauses.push(pause)
+            }
             FromCoordinator::Return(range, woken) => match ranges.replica(range) {
                 Some(home) => home.take_back(now, woken)?,
                 None => return Ok(Some(Event::Outcome(woken.request.outcome(Err(Refused::NotLeader))))),
@@ -290,10 +298,10 @@ impl Dispatcher {
                     self.pages.wake(now.mono);
                 }
                 EvaluationOutput::Fetch(to, fetch) => {
-                    self.links.envelope(to, fetch.encoded_len(), out).fetches.push(*fetch)
+                    self.peer_buffers.envelope(to, fetch.encoded_len(), out).fetches.push(*fetch)
                 }
                 EvaluationOutput::Pin(to, pin) if to == self.me.node => self.pages.handle_pin(now.mono, pin),
-                EvaluationOutput::Pin(to, pin) => self.links.envelope(to, pin.encoded_len(), out).pins.push(pin),
+                EvaluationOutput::Pin(to, pin) => self.peer_buffers.envelope(to, pin.encoded_len(), out).pins.push(pin),
                 EvaluationOutput::Job(job) => out.push_back(Output::Job(job).into()),
             }
         }
@@ -320,19 +328,19 @@ impl Dispatcher {
         if page.subject.id.node == self.me.node {
             return self.evaluations.handle_page(self.me.node, &page);
         }
-        let envelope = self.links.envelope(page.subject.id.node, page.encoded_len(), out);
+        let envelope = self.peer_buffers.envelope(page.subject.id.node, page.encoded_len(), out);
         envelope.stamp = envelope.stamp.max(page.state.map_or(0, |state| state.stamp));
         envelope.pages.push(page);
     }
 
-    /// Sends each peer the envelope that was filled during this loop turn.
+    /// Sends each peer the messages that were buffered during this event loop iteration.
     pub fn end_turn(&mut self, out: &mut VecDeque<impl From<Output>>) {
-        self.links.send(out);
+        self.peer_buffers.send(out);
     }
 }
 
 fn take_step(now: Now, from: NodeId, step: Step, ranges: &mut impl LocalRanges) -> Result<(), NodeError> {
-    // Requests that wait in the sender do not count as congestion: they may wait for this step.
+    // Requests that are queued in the sender do not count as overload: they may be waiting for this very message.
     let is_congested = ranges.lags();
     ranges.replica(step.subject.range).map_or(Ok(()), |replica| replica.handle_step(now, from, step, is_congested))
 }

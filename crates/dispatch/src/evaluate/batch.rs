@@ -1,7 +1,8 @@
 //! The evaluation of a batch: the requests (*members*) of several clients, each evaluated over the changes of the earlier ones.
 //!
-//! A batch is not a MULTI. Each item has its own limits. A member that exceeds one, or does something that batches do not support, such as a key
-//! scan, *leaves*: the evaluation is dropped and repeated without it. One pass finds all such members, or all records that the members miss.
+//! Unlike in a MULTI, each command of a batch has its own limits. If a request exceeds one, or does something that
+//! batches do not support, such as a key scan, the batch is evaluated again without it. One pass finds all such
+//! requests, or all remote records that must be fetched.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::ControlFlow;
@@ -20,40 +21,40 @@ use dstore_transaction::messages::{Assumptions, Part};
 use dstore_transaction::{Locks, Member, Waiter, awaited_keys};
 use dstore_wire::{Command, Done, Item, Origin, Outgoing, Tracks, Work, planted};
 
-use super::data::AllData;
-use super::wakeup_keys::Filled;
+use super::data::ClusterView;
 use super::metadata::{MetadataUse, needs_metadata_version};
-use super::sources::{HAVE_ALL_KEYS, Sources, forwarded_of};
+use super::sources::{SOURCES_COVER_ALL_KEYS, Sources, forwarded_request_record};
+use super::wakeup_keys::WakeupKeys;
 use crate::evaluation::{Evaluated, Evaluation, MemberResult, Members, Regroup};
 
-/// A batch takes no further member once its changes and replies have this size.
+/// A batch takes no further request once its changes and replies have this size.
 const BYTES_MAX: usize = 512 << 10;
 
-/// A member whose changes and replies exceed this size must run outside the batch.
+/// A request whose changes and replies exceed this size must run outside the batch.
 const MEMBER_BYTES_MAX: usize = 2 << 20;
 
-/// Why a member has no result.
-enum Exclusion {
-    /// The member cannot run in a batch.
-    Leaves,
-    /// The member uses a key from which a blocked client must be served first. It can run in the next batch.
+/// Why a request was excluded from its batch.
+enum ExclusionReason {
+    /// The request cannot run in a batch.
+    Unbatchable,
+    /// The request uses a key from which a blocked client must be served first. It can run in the next batch.
     Waits,
 }
 
-/// The result of an item that is not part of the batch yet.
+/// The result of a command or MULTI block, before it is merged into the batch's changes.
 struct ItemResult {
     done: Done,
     outcome: Outcome,
     script_calls: Option<Box<ScriptCalls>>,
 }
 
-/// The state of one pass over a batch's members.
+/// The state of one execution pass over the requests of a batch.
 struct BatchPass<'a, 'b> {
     sources: &'a Sources,
-    data: &'b AllData<'a>,
+    data: &'b ClusterView<'a>,
     cursors: &'b mut Cursors,
     block: Block<'b>,
-    filled: Filled<'a>,
+    filled: WakeupKeys<'a>,
     versions: u64,
     spent: u64,
     reply_bytes: usize,
@@ -62,7 +63,7 @@ struct BatchPass<'a, 'b> {
     woken: Vec<(Waiter, MemberResult)>,
     /// The blocking commands that have found no data so far, each with its position in `results`.
     blocked: Vec<(usize, Member)>,
-    /// The results of the members so far.
+    /// The results of the requests so far.
     results: Vec<MemberResult>,
     /// The keys that some item has deleted.
     deleted: Vec<Bytes>,
@@ -71,11 +72,11 @@ struct BatchPass<'a, 'b> {
 }
 
 impl Sources {
-    /// Evaluates the first members of a batch, as many as its budget allows. Adds their cost to `meter`.
+    /// Evaluates the first requests of a batch, as many as its budget allows. Adds their cost to `meter`.
     pub(super) fn evaluate_batch<'a>(
         &'a self,
         members: &Members,
-        data: &AllData<'a>,
+        data: &ClusterView<'a>,
         cursors: &mut Cursors,
         meter: &Meter<'_>,
     ) -> Result<Evaluated, ViewError> {
@@ -92,7 +93,7 @@ impl Sources {
         let BatchPass { block, filled, messages, forwarded_requests, woken, deleted, writers, .. } = pass;
         let Outcome { mut changes, versions_used, needs_time, .. } = block.into_outcome(Reply::Null);
         if !planted!(self, HidePassingKeys) {
-            add_passing_keys(&mut changes, deleted);
+            add_transient_keys(&mut changes, deleted);
         }
         let (read, (woken, of_woken)): (_, (Vec<_>, Vec<_>)) = (view.finish(), woken.into_iter().unzip());
         let assumptions = Assumptions {
@@ -103,11 +104,11 @@ impl Sources {
             is_batch: true,
             ..self.assumptions().clone()
         };
-        let mut shares = self.share(read.keys(), changes).expect(HAVE_ALL_KEYS);
-        self.share_named_key(members.all.iter().flat_map(|member| member.request.batch.commands()), &mut shares);
-        self.share_notes(&mut shares, members.home, filled, writers.unwrap_or_default());
+        let mut shares = self.share(read.keys(), changes).expect(SOURCES_COVER_ALL_KEYS);
+        self.add_declared_key(members.all.iter().flat_map(|member| member.request.batch.commands()), &mut shares);
+        self.annotate_parts(&mut shares, members.home, filled, writers.unwrap_or_default());
         if !forwarded_requests.is_empty() {
-            let Some(home) = members.home.and_then(|home| self.place_of(home)) else {
+            let Some(home) = members.home.and_then(|home| self.position_of(home)) else {
                 return Ok(Evaluated::Unavailable);
             };
             shares[home].1.forwarded_requests = forwarded_requests;
@@ -117,27 +118,28 @@ impl Sources {
         Ok(self.with_parts(evaluation, shares, &assumptions, metadata.extent(), data))
     }
 
-    /// Adds to each range's part the keys that concern blocked clients, and the keys that only one NOLOOP client has written.
-    fn share_notes(
+    /// Adds two key lists to each range's Prepare: the keys that blocked clients may wait for, and the keys written by
+    /// a single client with NOLOOP tracking.
+    fn annotate_parts(
         &self,
         shares: &mut [(Locks, Part)],
         home: Option<RangeId>,
-        filled: Filled<'_>,
+        filled: WakeupKeys<'_>,
         writers: BTreeMap<Bytes, Option<Origin>>,
     ) {
         let (reused, served) = filled.into_keys();
         for key in reused {
-            shares[self.owner(&key).expect(HAVE_ALL_KEYS)].1.reused.push(key);
+            shares[self.owner(&key).expect(SOURCES_COVER_ALL_KEYS)].1.reused.push(key);
         }
-        // The home range needs no list of served keys: the evaluation has seen its whole wait queue.
-        for (at, key) in served.into_iter().map(|key| (self.owner(&key).expect(HAVE_ALL_KEYS), key)) {
+        // The range that queued the batch needs no such list: the evaluation has seen all its blocked clients.
+        for (at, key) in served.into_iter().map(|key| (self.owner(&key).expect(SOURCES_COVER_ALL_KEYS), key)) {
             if self.all[at].range() != home {
                 shares[at].1.served.push(key);
                 shares[at].1.home = home.map(|home| home.0);
             }
         }
         for (key, origin) in writers.into_iter().filter_map(|(key, origin)| Some((key, origin?))) {
-            shares[self.owner(&key).expect(HAVE_ALL_KEYS)].1.writers.push(Writer { origin, key });
+            shares[self.owner(&key).expect(SOURCES_COVER_ALL_KEYS)].1.writers.push(Writer { origin, key });
         }
     }
 }
@@ -146,7 +148,7 @@ impl<'a, 'b> BatchPass<'a, 'b> {
     fn new(
         sources: &'a Sources,
         members: &Members,
-        data: &'b AllData<'a>,
+        data: &'b ClusterView<'a>,
         cursors: &'b mut Cursors,
         block: Block<'b>,
     ) -> BatchPass<'a, 'b> {
@@ -155,7 +157,7 @@ impl<'a, 'b> BatchPass<'a, 'b> {
         let mut items = clients.flat_map(|member| &member.request.batch.items);
         let writers = items.any(|item| item.tracks == Tracks::WritesOfOthers).then(BTreeMap::new);
         let (versions, spent, reply_bytes, messages, forwarded_requests, woken, deleted) = Default::default();
-        let filled = Filled::new(&sources.waiters);
+        let filled = WakeupKeys::new(&sources.waiters);
         BatchPass {
             sources,
             data,
@@ -179,7 +181,7 @@ impl<'a, 'b> BatchPass<'a, 'b> {
         self.block.bytes_len() + self.reply_bytes
     }
 
-    /// Runs members until the budget is spent. Breaks if the evaluation must be repeated with fewer.
+    /// Runs requests until the budget is spent. Breaks if the evaluation must be repeated with fewer.
     fn members(
         &mut self,
         members: &[Member],
@@ -193,11 +195,11 @@ impl<'a, 'b> BatchPass<'a, 'b> {
                     self.blocked.extend(result.blocks.then(|| (self.results.len(), member.clone())));
                     self.results.push(result);
                 }
-                Err(Exclusion::Leaves) => leaving.push(at),
-                Err(Exclusion::Waits) if leaving.is_empty() => {
+                Err(ExclusionReason::Unbatchable) => leaving.push(at),
+                Err(ExclusionReason::Waits) if leaving.is_empty() => {
                     return Ok(ControlFlow::Break(Evaluated::Regroup(Regroup::Fewer(at))));
                 }
-                Err(Exclusion::Waits) => break,
+                Err(ExclusionReason::Waits) => break,
             }
             if planted!(self.sources, ShareErrors)
                 && let [.., before, last] = &mut self.results[..]
@@ -213,19 +215,19 @@ impl<'a, 'b> BatchPass<'a, 'b> {
         Ok(if leaving.is_empty() {
             ControlFlow::Continue(std::mem::take(&mut self.results))
         } else {
-            ControlFlow::Break(Evaluated::Regroup(Regroup::Leaving(leaving)))
+            ControlFlow::Break(Evaluated::Regroup(Regroup::Excluded(leaving)))
         })
     }
 
-    fn member(&mut self, member: &Member) -> Result<Result<MemberResult, Exclusion>, ViewError> {
+    fn member(&mut self, member: &Member) -> Result<Result<MemberResult, ExclusionReason>, ViewError> {
         let (items, (spent, bytes)) = (&member.request.batch.items, (self.spent, self.bytes()));
         let (mut result, mut has_changed) =
             (MemberResult { done: Vec::with_capacity(items.len()), ..MemberResult::default() }, false);
-        let was_due = self.filled.has_due();
+        let was_due = self.filled.has_unserved();
         for item in items {
             let item_result = self.evaluate(item)?;
-            if self.filled.take_passed() {
-                return Ok(Err(if was_due { Exclusion::Waits } else { Exclusion::Leaves }));
+            if self.filled.take_overtook_waiter() {
+                return Ok(Err(if was_due { ExclusionReason::Waits } else { ExclusionReason::Unbatchable }));
             }
             match item_result {
                 Some(ItemResult { done, .. }) if Found::of(&item.work, &done, item.has_waited).is_some() => {
@@ -233,16 +235,16 @@ impl<'a, 'b> BatchPass<'a, 'b> {
                     result.blocks = true;
                 }
                 Some(item_result) => has_changed |= self.add(member, item_result, &mut result),
-                // This pass will be discarded. Go on, to collect the missing records of later items too.
+                // This execution pass will be discarded. Go on, to collect the missing records of later items too.
                 None if self.data.has_misses() => result.done.push(Done::Block(None)),
-                None => return Ok(Err(Exclusion::Leaves)),
+                None => return Ok(Err(ExclusionReason::Unbatchable)),
             }
             self.wake()?;
             while self.serve_blocked_member()? {
                 self.wake()?;
             }
             if self.spent - spent > self.sources.limits().read_bytes_max || self.bytes() > bytes + MEMBER_BYTES_MAX {
-                return Ok(Err(Exclusion::Leaves));
+                return Ok(Err(ExclusionReason::Unbatchable));
             }
         }
         if has_changed {
@@ -261,15 +263,15 @@ impl<'a, 'b> BatchPass<'a, 'b> {
         let mut evaluator = Evaluator::new(stamp.ms(), &sources.settings, self.cursors, &meter);
         evaluator.finds_misses = true;
         let mode = Mode::Write { stamp, ordinal: self.versions };
-        let divided = planted!(sources, DivideCondition).then(|| by_pairs(&item.work));
+        let divided = planted!(sources, DivideCondition).then(|| split_into_pairs(&item.work));
         let outcome = evaluator.unchecked(divided.as_ref().unwrap_or(&item.work), &self.filled.over(&self.block), mode);
         self.spent += meter.spent();
-        let is_lacking = self.data.take_lacking();
+        let is_lacking = self.data.take_unreachable();
         let mut outcome = match outcome {
             Err(ViewError::TooMuch | ViewError::NotHere | ViewError::Locked) => return Ok(None),
             outcome => outcome?,
         };
-        // EVAL stores a script that is new.
+        // A batch may write user keys, and the new scripts that EVAL stores, but no other metadata.
         let is_plain = |change: &Change| match change {
             Change::Key { key, .. } | Change::Sub { key, .. } => {
                 key::is_users(key) || (is_of_script(key) && !needs_metadata_version(change))
@@ -289,7 +291,7 @@ impl<'a, 'b> BatchPass<'a, 'b> {
         Ok(Some(ItemResult { done, outcome, script_calls }))
     }
 
-    /// Makes the next item of a member part of the batch. True if it changes something, or sends a message.
+    /// Merges a command's changes into the batch, and its reply into `result`. True if it has written or published anything.
     fn add(&mut self, member: &Member, item_result: ItemResult, result: &mut MemberResult) -> bool {
         let (ItemResult { done, mut outcome, script_calls }, at) = (item_result, result.done.len());
         let (request, first_message) = (&member.request, self.messages.len());
@@ -322,25 +324,25 @@ impl<'a, 'b> BatchPass<'a, 'b> {
     }
 
     fn add_forwarded(&mut self, member: &Member, done: &[Done]) {
-        if let Some(forwarded) = forwarded_of(member, done) {
+        if let Some(forwarded) = forwarded_request_record(member, done) {
             self.reply_bytes += forwarded.record.as_ref().map_or(0, Bytes::len);
             self.forwarded_requests.push(forwarded);
         }
     }
 
-    /// Serves the clients that are blocked at the home range on keys that the last item has written, as their leader would.
+    /// Serves the known clients that are blocked on keys which the last command has written, as the range's leader would.
     fn wake(&mut self) -> Result<(), ViewError> {
         let mut ready = VecDeque::from(self.filled.take_ready());
         while let Some(key) = ready.pop_front() {
             if !self.serve(&key)? {
-                self.filled.set_due(key);
+                self.filled.mark_unserved(key);
             }
             ready.extend(self.filled.take_ready());
         }
         Ok(())
     }
 
-    /// Serves the first blocking member that found no data earlier in this batch and finds some now. False if there is none.
+    /// Serves the first blocking request that found no data earlier in this batch and finds some now. False if there is none.
     fn serve_blocked_member(&mut self) -> Result<bool, ViewError> {
         for at in 0..self.blocked.len() {
             let batch = self.blocked[at].1.request.batch.clone();
@@ -360,8 +362,8 @@ impl<'a, 'b> BatchPass<'a, 'b> {
     fn evaluate_blocked(&mut self, item: &Item) -> Result<Option<ItemResult>, ViewError> {
         let has_room = self.bytes() < BYTES_MAX && self.spent < self.sources.limits().read_bytes_max;
         let item_result = if has_room { self.evaluate(item)? } else { None };
-        let has_passed = self.filled.take_passed();
-        Ok(item_result.filter(|it| !has_passed && !matches!(it.done, Done::Reply(Reply::Error(_)))))
+        let overtook_waiter = self.filled.take_overtook_waiter();
+        Ok(item_result.filter(|it| !overtook_waiter && !matches!(it.done, Done::Reply(Reply::Error(_)))))
     }
 
     fn add_served(&mut self, member: &Member, item_result: ItemResult) -> MemberResult {
@@ -395,8 +397,8 @@ impl<'a, 'b> BatchPass<'a, 'b> {
     }
 }
 
-/// For a planted bug: one command for each key and its value.
-fn by_pairs(work: &Work) -> Work {
+/// For fault injection: splits a command such as MSET into one command for each key and value.
+fn split_into_pairs(work: &Work) -> Work {
     let whole = &work.commands()[0];
     let pairs =
         whole.args[1..].chunks(2).map(|pair| Command { args: [&whole.args[..1], pair].concat(), ..whole.clone() });
@@ -404,7 +406,7 @@ fn by_pairs(work: &Work) -> Work {
 }
 
 /// Adds a change for each key that one item has created and a later one has deleted. WATCH, feeds and caches must notice that.
-fn add_passing_keys(changes: &mut Changes, deleted: Vec<Bytes>) {
+fn add_transient_keys(changes: &mut Changes, deleted: Vec<Bytes>) {
     for key in deleted {
         let place = changes.binary_search_by(|change| match change {
             Change::Key { key: other, .. } | Change::Sub { key: other, .. } => other.cmp(&key),

@@ -1,7 +1,9 @@
-//! [`AllData`]: one view over the records of all ranges. It collects the *misses*: the remote records that are not fetched yet.
+//! [`ClusterView`]: one view over the records of all ranges. It collects the *misses*: the remote records that were read
+//! but are not fetched yet.
 //!
-//! A missing record is guessed to be absent, so that one pass finds many misses. A scan of user keys fails with [`ViewError::NotHere`] instead. After
-//! the first miss, the result of the pass is discarded, even if it is an error.
+//! A missing record is guessed to be absent, so that one execution pass finds many misses. A scan of user keys fails
+//! with [`ViewError::NotHere`] instead. After the first miss, the result of the execution pass is discarded, even if it
+//! is an error.
 //!
 //! A command that [needs](Need) no values fetches [`Stub`]s (a header and the value's length). For any other command, a stub counts as a miss.
 
@@ -18,21 +20,22 @@ use dstore_transaction::messages::fetch::{SHARD_REQUEST_PREFIX, Scan, Stub};
 use prost::Message as _;
 
 use super::job::Pass;
-use super::remote::fetched_records::{Excerpt, Gap};
+use super::remote::fetched_records::{FetchedRecords, UnfetchedSpan};
 use super::source::{Location, Source};
-use super::sources::{HAVE_ALL_KEYS, Sources};
+use super::sources::{SOURCES_COVER_ALL_KEYS, Sources};
 use crate::evaluate::misses::Misses;
 use crate::evaluation::Evaluated;
 
-/// The view that one pass reads: local replicas and fetched records.
-pub(super) struct AllData<'a> {
+/// A view of the whole key space for one execution pass, made of local replicas and records fetched from other nodes.
+pub(super) struct ClusterView<'a> {
     /// The node's engine, in the state that `sources` describe.
     local: &'a dyn View,
     sources: &'a Sources,
     misses: RefCell<Misses>,
-    /// The source of the first miss, if it cannot be fetched. Later misses may come from wrong guesses.
+    /// The unreachable range that caused the first miss, if any. Later misses may only follow from treating unfetched
+    /// records as absent.
     lacking: Cell<Option<&'a Source>>,
-    /// The bytes of the misses when [`AllData::is_worth_more`] last looked.
+    /// The size of `misses` at the last call of [`ClusterView::should_continue`].
     seen: Cell<u64>,
     /// Whether the current command needs values, their lengths, or only record headers.
     need: Cell<Need>,
@@ -45,14 +48,14 @@ pub(super) struct AllData<'a> {
 }
 
 /// A view of one range's records, including its range-local ones.
-pub(super) struct SourceData<'b, 'a> {
-    all: &'b AllData<'a>,
+pub(super) struct SourceView<'b, 'a> {
+    all: &'b ClusterView<'a>,
     source: &'a Source,
 }
 
-impl<'a> AllData<'a> {
-    pub(super) fn new(local: &'a dyn View, sources: &'a Sources) -> AllData<'a> {
-        AllData {
+impl<'a> ClusterView<'a> {
+    pub(super) fn new(local: &'a dyn View, sources: &'a Sources) -> ClusterView<'a> {
+        ClusterView {
             local,
             sources,
             misses: RefCell::default(),
@@ -65,8 +68,8 @@ impl<'a> AllData<'a> {
         }
     }
 
-    pub(super) fn with_memory(self, memory: Option<&'a WorkMemory>) -> AllData<'a> {
-        AllData { memory, ..self }
+    pub(super) fn with_memory(self, memory: Option<&'a WorkMemory>) -> ClusterView<'a> {
+        ClusterView { memory, ..self }
     }
 
     pub(super) fn memory(&self) -> Option<&'a WorkMemory> {
@@ -77,8 +80,9 @@ impl<'a> AllData<'a> {
         self.need.get() != Need::Values
     }
 
-    /// Builds a placeholder record from a stub, which the current command cannot tell from the real one. None if the command needs the value.
-    fn in_place_of(&self, Stub { head, value_bytes }: Stub<'_>) -> Option<Bytes> {
+    /// Builds a record with a dummy value from a fetched header and value length. None if the current command needs the
+    /// real value.
+    fn placeholder_for(&self, Stub { head, value_bytes }: Stub<'_>) -> Option<Bytes> {
         let mut record = head.to_vec();
         match self.need.get() {
             Need::Heads => {}
@@ -89,36 +93,40 @@ impl<'a> AllData<'a> {
         Some(record.into())
     }
 
-    pub(super) fn of(&self, source: &'a Source) -> SourceData<'_, 'a> {
-        SourceData { all: self, source }
+    pub(super) fn of(&self, source: &'a Source) -> SourceView<'_, 'a> {
+        SourceView { all: self, source }
     }
 
-    /// Notes a miss unless the applied state of a source is known. Returns the source's range; if the range is unknown, the pass fails.
-    pub(super) fn need_state(&self, source: &'a Source) -> Option<RangeId> {
+    /// Requests a fetch of a range's applied state, unless it is known. Returns the range's id; if that is unknown,
+    /// execution fails.
+    pub(super) fn require_applied_state(&self, source: &'a Source) -> Option<RangeId> {
         if !matches!(source.location(), Location::Local(..) | Location::Fetched(_)) {
             _ = self.miss(source, |_, _| ());
         }
         source.range()
     }
 
-    /// Whether the pass has missed records that can be fetched.
+    /// Whether this execution pass has read remote records that must be fetched first.
     pub(super) fn has_misses(&self) -> bool {
         !self.misses.borrow().is_empty()
     }
 
-    /// Whether the pass has needed an unreachable range since the last call. If so, the caller must discard its results since that call.
-    pub(super) fn take_lacking(&self) -> bool {
+    /// Whether the execution pass has needed an unreachable range since the last call. If so, the caller must discard
+    /// its results since that call.
+    pub(super) fn take_unreachable(&self) -> bool {
         self.lacking.take().is_some()
     }
 
-    /// Whether a long pass should go on. False if it has misses, but no new one since the last call: a record guessed absent may make a script loop.
-    pub(super) fn is_worth_more(&self) -> bool {
+    /// Whether a long execution pass should go on. False if it lacks remote records but has found no further ones since
+    /// the last call: a record that is treated as absent may make a script loop.
+    pub(super) fn should_continue(&self) -> bool {
         let bytes = self.misses.borrow().bytes();
         self.seen.replace(bytes) < bytes || bytes == 0
     }
 
-    /// Classifies the outcome of the pass: a result, missing records, or an exceeded limit. `spent` is its metered cost.
-    pub(super) fn judge(&self, evaluated: Result<Evaluated, ViewError>, spent: u64) -> Result<Pass, ViewError> {
+    /// Classifies the outcome of the execution pass: a result, missing records, or an exceeded limit. `spent` is its
+    /// metered cost.
+    pub(super) fn classify_pass(&self, evaluated: Result<Evaluated, ViewError>, spent: u64) -> Result<Pass, ViewError> {
         let misses = self.misses.take();
         let has_fetched = || self.sources.all.iter().any(|source| matches!(source.location(), Location::Fetched(_)));
         Ok(match (evaluated, self.lacking.get()) {
@@ -139,7 +147,7 @@ impl<'a> AllData<'a> {
         })
     }
 
-    /// Notes a miss. Fails if the pass should not go on.
+    /// Records that a remote record must be fetched. Fails if execution should stop here.
     fn miss(&self, source: &'a Source, note: impl FnOnce(&mut Misses, RangeId)) -> Result<(), ViewError> {
         let mut misses = self.misses.borrow_mut();
         match source.range().filter(|_| !matches!(source.location(), Location::Unreachable)) {
@@ -154,21 +162,21 @@ impl<'a> AllData<'a> {
         Err(ViewError::NotHere)
     }
 
-    /// Whether a record belongs to a value generation that this evaluation creates. No range has such a record, and its key may differ in the next
-    /// pass.
+    /// Whether a record belongs to a large value that this transaction is creating. Fetching it is useless: no range
+    /// has it, and its key may differ in the next pass.
     fn is_new(&self, data_key: &[u8]) -> bool {
         let generation = key::head(data_key).ok().and_then(|head| Generation::decode(&data_key[head.len()..]));
         generation.is_some_and(|(generation, _)| generation.number >= self.sources.assumptions().stamp)
     }
 
-    /// The sources that overlap `span`, which must not be empty.
+    /// The data sources of the ranges that overlap `span`, which must not be empty.
     fn within(&self, span: &Range<&[u8]>) -> &'a [Source] {
         let all = &self.sources.all[self.sources.all.partition_point(|source| source.span().end <= span.start)..];
         &all[..all.partition_point(|source| source.span().start < span.end)]
     }
 }
 
-impl View for AllData<'_> {
+impl View for ClusterView<'_> {
     fn announce(&self, need: Need) {
         self.need.set(need);
     }
@@ -207,13 +215,13 @@ impl View for AllData<'_> {
         while flow.is_continue()
             && let Some((data, part)) = parts.next()
         {
-            let is_known = data.scan_known(part, direction, &mut |key, value| {
+            let is_known = data.scan_available(part, direction, &mut |key, value| {
                 flow = visit(key, value);
                 flow
             })?;
             if !is_known {
                 for (data, part) in parts.filter(|(data, _)| !data.source.is_local()).take(self.sources.ranges_ahead) {
-                    data.scan_known(part, direction, &mut |_, _| ControlFlow::Break(()))?;
+                    data.scan_available(part, direction, &mut |_, _| ControlFlow::Break(()))?;
                 }
                 return Err(ViewError::NotHere);
             }
@@ -228,22 +236,23 @@ impl View for AllData<'_> {
     }
 }
 
-impl RemoteRanges for AllData<'_> {
+impl RemoteRanges for ClusterView<'_> {
     fn spans(&self, span: Range<&[u8]>) -> Vec<Range<Bytes>> {
         self.within(&span).iter().filter(|source| !source.is_local()).map(|source| source.span().clone()).collect()
     }
 
-    /// Looks up the answer to a shard request. All passes must make the same request, but their time advances unless the sources are
-    /// frozen. So the request first assumes that nothing has expired. If that is wrong, the evaluation restarts as a long one, with a fixed time.
+    /// Looks up the fetched result of a search on a remote range. The request is the lookup key, so it must not contain
+    /// a time that changes between passes. It therefore first assumes that nothing has expired. If that is wrong, the
+    /// evaluation restarts on a snapshot, with a fixed time.
     fn ask(&self, start: &[u8], shard_request: ShardRequest) -> Result<Option<ShardResponse>, ViewError> {
-        let source = &self.sources.all[self.sources.owner(start).expect(HAVE_ALL_KEYS)];
+        let source = &self.sources.all[self.sources.owner(start).expect(SOURCES_COVER_ALL_KEYS)];
         let now_ms = Stamp::from_u64(self.sources.assumptions().stamp).ms();
         let shard_request = ShardRequest { time_ms: if self.sources.are_frozen { now_ms } else { 0 }, ..shard_request };
         let stored = self.of(source).get(&[&SHARD_REQUEST_PREFIX[..], &shard_request.encode_to_vec()].concat())?;
         if stored.is_none() && self.has_misses() {
             return Ok(None);
         }
-        // An answer that cannot be read counts as declined.
+        // Treat an undecodable response as if the leader had declined the request.
         let answer = stored.and_then(|stored| ShardResponse::decode(stored).ok()).unwrap_or_default();
         if answer.first_deadline_ms.is_some_and(|deadline_ms| deadline_ms <= now_ms) {
             return Err(ViewError::TooMuch);
@@ -253,7 +262,7 @@ impl RemoteRanges for AllData<'_> {
     }
 
     fn has_misses(&self) -> bool {
-        AllData::has_misses(self)
+        ClusterView::has_misses(self)
     }
 
     fn missed_bytes(&self) -> u64 {
@@ -261,26 +270,27 @@ impl RemoteRanges for AllData<'_> {
     }
 }
 
-impl SourceData<'_, '_> {
-    /// The source's range. Fails the pass if that is unknown.
+impl SourceView<'_, '_> {
+    /// The id of the range that this view reads. Fails with `NotHere` if it is unknown.
     pub(super) fn range(&self) -> Result<RangeId, ViewError> {
-        self.source.range().or_else(|| self.all.need_state(self.source)).ok_or(ViewError::NotHere)
+        self.source.range().or_else(|| self.all.require_applied_state(self.source)).ok_or(ViewError::NotHere)
     }
 
-    /// See [`Excerpt::scan`]. The visitor gets no stubs.
+    /// Scans the records fetched from a remote range. Records that were fetched without their values are replaced by
+    /// placeholders.
     fn scan_fetched(
         &self,
-        excerpt: &Excerpt,
+        excerpt: &FetchedRecords,
         span: Range<&[u8]>,
         direction: Direction,
         visit: &mut Visitor<'_>,
-    ) -> Result<Option<Gap>, ViewError> {
+    ) -> Result<Option<UnfetchedSpan>, ViewError> {
         let mut result = Ok(());
         let gap = excerpt.scan(span, direction, &mut |key, record| {
             let Some(stub) = Stub::decode(key, record) else { return visit(key, record) };
-            match self.all.in_place_of(stub).map_or_else(|| self.get(key), |record| Ok(Some(record))) {
+            match self.all.placeholder_for(stub).map_or_else(|| self.get(key), |record| Ok(Some(record))) {
                 Ok(Some(record)) => visit(key, &record),
-                // The value is noted as a miss. The head stands in, so that a scan with a limit asks for no more than it needs.
+                // The value will be fetched. Visit its header meanwhile, so that a scan with a limit stops at the right record.
                 Ok(None) => visit(key, stub.head),
                 Err(error) => {
                     result = Err(error);
@@ -291,8 +301,13 @@ impl SourceData<'_, '_> {
         result.map(|()| gap)
     }
 
-    /// Scans as far as the records are available. If the visitor wants more, notes a miss and returns false.
-    fn scan_known(&self, span: Range<&[u8]>, direction: Direction, visit: &mut Visitor<'_>) -> Result<bool, ViewError> {
+    /// Scans the records that are local or already fetched. If the visitor wants more, requests the rest and returns false.
+    fn scan_available(
+        &self,
+        span: Range<&[u8]>,
+        direction: Direction,
+        visit: &mut Visitor<'_>,
+    ) -> Result<bool, ViewError> {
         let is_backward = direction == Direction::Backward;
         let is_of_one_key = || key::head(span.start).is_ok_and(|head| span.end.starts_with(head));
         let gap = match self.source.location() {
@@ -301,23 +316,23 @@ impl SourceData<'_, '_> {
             }
             _ if span.is_empty() || (is_of_one_key() && self.all.is_new(span.start)) => return Ok(true),
             Location::Fetched(excerpt) => self.scan_fetched(excerpt, span.clone(), direction, visit)?,
-            Location::Unfetched | Location::Unreachable => Some(Gap::new(span.clone(), false)),
+            Location::Unfetched | Location::Unreachable => Some(UnfetchedSpan::new(span.clone(), false)),
         };
-        let Some(Gap { span: Range { start, end }, continues }) = gap else { return Ok(true) };
+        let Some(UnfetchedSpan { span: Range { start, end }, continues }) = gap else { return Ok(true) };
         let scan =
             Scan { start, end, is_backward, leaps: !is_of_one_key(), bytes: 0, takes_stubs: self.all.takes_stubs() };
         self.all.miss(self.source, |misses, range| misses.add_scan(range, scan, continues)).map(|()| false)
     }
 }
 
-impl View for SourceData<'_, '_> {
+impl View for SourceView<'_, '_> {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ViewError> {
         let known = match self.source.location() {
             Location::Local(..) => return self.source.decided().over(self.all.local).get(key),
             Location::Fetched(excerpt) => {
                 let known = excerpt.get(key)?;
                 match known.as_ref().and_then(|record| Stub::decode(key, record.as_ref()?)) {
-                    Some(stub) => self.all.in_place_of(stub).map(Some),
+                    Some(stub) => self.all.placeholder_for(stub).map(Some),
                     None => known,
                 }
             }
@@ -329,9 +344,9 @@ impl View for SourceData<'_, '_> {
         Ok(known.flatten())
     }
 
-    /// Guesses that a feed has no further records, so that all ranges are asked in one round.
+    /// Treats the unfetched rest of a change feed as empty, so that one pass finds what to fetch from all ranges.
     fn scan(&self, span: Range<&[u8]>, direction: Direction, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
-        self.scan_known(span, direction, visit).map(drop)
+        self.scan_available(span, direction, visit).map(drop)
     }
 
     fn key_count(&self, db: u8) -> Result<u64, ViewError> {

@@ -12,37 +12,37 @@ use dstore_storage::layout::feed::{self, Feed};
 use dstore_storage::layout::tag;
 use dstore_wire::Work;
 
-use super::data::{AllData, SourceData};
+use super::data::{ClusterView, SourceView};
 use super::source::{Location, Source};
 use super::sources::Sources;
 use crate::evaluation::FeedRead;
 
-/// The merge reads ahead in each range until it has this many changes, or `AHEAD_BYTES_MAX` bytes.
-const AHEAD_MAX: usize = 64;
-const AHEAD_BYTES_MAX: usize = 16 << 10;
+/// The merge reads ahead in each range until it has this many changes, or `READ_AHEAD_BYTES_MAX` bytes.
+const READ_AHEAD_CHANGES_MAX: usize = 64;
+const READ_AHEAD_BYTES_MAX: usize = 16 << 10;
 
 /// A view that merges the change feeds of all ranges by version, and passes other reads through.
 pub(super) struct MergedFeeds<'b, 'a> {
-    data: &'b AllData<'a>,
+    data: &'b ClusterView<'a>,
     sources: &'a [Source],
     /// The FROM version of a standalone `KV.WATCH`. Such a read is not validated, so it sees changes only up to `complete_to`.
     cursor: Option<u64>,
-    /// The data prefixes that were looked up. The position of one is the id of its merged feed.
+    /// The key prefixes whose feeds were looked up. A prefix's position is the id of its merged feed.
     prefixes: RefCell<Vec<Bytes>>,
     #[cfg(feature = "planted")]
     planted: Option<dstore_wire::Planted>,
 }
 
-/// The changes of one range during a merge.
-struct Input<'b, 'a> {
-    data: SourceData<'b, 'a>,
+/// A read-ahead cursor over one range's change feed, as an input of the merge.
+struct FeedCursor<'b, 'a> {
+    data: SourceView<'b, 'a>,
     range: RangeId,
     id: u64,
     ahead: VecDeque<(u64, Bytes)>,
     unread: Range<u64>,
 }
 
-impl Input<'_, '_> {
+impl FeedCursor<'_, '_> {
     /// The version of the next change.
     fn peek(&mut self) -> Result<Option<u64>, ViewError> {
         if self.ahead.is_empty() {
@@ -52,7 +52,7 @@ impl Input<'_, '_> {
                 versions.clone(),
                 &mut |key, record| {
                     let Some(version) = feed::version_of(key) else { return ControlFlow::Continue(()) };
-                    let is_full = self.ahead.len() >= AHEAD_MAX || bytes >= AHEAD_BYTES_MAX;
+                    let is_full = self.ahead.len() >= READ_AHEAD_CHANGES_MAX || bytes >= READ_AHEAD_BYTES_MAX;
                     // Never stop between equal versions, which one range can have after a range merge.
                     if is_full && self.ahead.back().is_some_and(|(last, _)| *last < version) {
                         self.unread = version..versions.end;
@@ -69,7 +69,7 @@ impl Input<'_, '_> {
 }
 
 impl<'b, 'a> MergedFeeds<'b, 'a> {
-    pub(super) fn new(data: &'b AllData<'a>, sources: &'a Sources, work: &Work) -> Self {
+    pub(super) fn new(data: &'b ClusterView<'a>, sources: &'a Sources, work: &Work) -> Self {
         let cursor = crate::evaluation::feed_cursor(work);
         MergedFeeds {
             data,
@@ -82,40 +82,40 @@ impl<'b, 'a> MergedFeeds<'b, 'a> {
     }
 
     /// The prefix and the range states that a standalone `KV.WATCH ... FROM` has read; none for other work.
-    pub(super) fn followed(&self) -> Option<FeedRead> {
+    pub(super) fn feed_read(&self) -> Option<FeedRead> {
         let (cursor, prefix) = (self.cursor?, self.prefixes.borrow().first()?.clone());
         let ranges = self
-            .covered(&prefix)
+            .sources_of_prefix(&prefix)
             .filter_map(|source| Some((source.range()?, source.state_for(Some(&prefix)))))
             .collect();
         Some(FeedRead { complete_to: self.complete_to(&prefix), prefix, cursor, ranges })
     }
 
-    /// The data keys of all prefixes that were looked up. They count as read.
+    /// The encoded keys of all prefixes that were looked up. They count as read.
     pub(super) fn spans(&self) -> Vec<Range<Bytes>> {
         self.prefixes.borrow().iter().map(span_of).collect()
     }
 
-    fn covered(&self, prefix: &Bytes) -> impl Iterator<Item = &'a Source> {
+    fn sources_of_prefix(&self, prefix: &Bytes) -> impl Iterator<Item = &'a Source> {
         self.sources.iter().filter(|source| covers(prefix, source.span()))
     }
 
-    /// No change up to this version is missing in the sources, or can still appear.
+    /// The resolved version of a prefix: all its changes up to this version are readable, and no further one can appear.
     fn complete_to(&self, prefix: &Bytes) -> u64 {
-        let each = self.covered(prefix).map(|source| source.state_for(Some(prefix)).complete_to);
+        let each = self.sources_of_prefix(prefix).map(|source| source.state_for(Some(prefix)).complete_to);
         if dstore_wire::planted!(self, CursorPassesSlowRange) { each.max() } else { each.min() }.unwrap_or(0)
     }
 
-    /// The feed of a prefix in each of its ranges; none if one of them lacks it.
-    fn shares(&self, prefix: &Bytes) -> Result<Option<Vec<(&'a Source, Feed)>>, ViewError> {
-        // Look up the feed in every range, so that one round fetches all missing records.
+    /// The change feed of a prefix in each of its ranges; none if one of them lacks it.
+    fn range_feeds(&self, prefix: &Bytes) -> Result<Option<Vec<(&'a Source, Feed)>>, ViewError> {
+        // Look up the change feed in every range, so that one round fetches all missing records.
         let share = |source: &'a Source| {
             Ok(self.feed(source, self.data.of(source).range()?, prefix)?.map(|feed| (source, feed)))
         };
-        Ok(self.covered(prefix).map(share).collect::<Result<Vec<_>, ViewError>>()?.into_iter().collect())
+        Ok(self.sources_of_prefix(prefix).map(share).collect::<Result<Vec<_>, ViewError>>()?.into_iter().collect())
     }
 
-    /// The feed that a source stores under the id of a range.
+    /// Reads the change feed of `prefix` that is stored under the id `range`.
     fn feed(&self, source: &'a Source, range: RangeId, prefix: &[u8]) -> Result<Option<Feed>, ViewError> {
         LocalFeeds { view: &self.data.of(source), range }.feed(prefix)
     }
@@ -135,10 +135,10 @@ impl<'b, 'a> MergedFeeds<'b, 'a> {
     }
 
     fn scan_changes(&self, id: u64, first: u64, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
-        // A feed that this work has created has no changes yet.
+        // A change feed that this work has created has no changes yet.
         let Some(prefix) = self.prefixes.borrow().get(id as usize).cloned() else { return Ok(()) };
         let end = if self.cursor.is_some() { self.complete_to(&prefix) + 1 } else { u64::MAX };
-        let input = |source, range, Feed { id, .. }| Input {
+        let input = |source, range, Feed { id, .. }| FeedCursor {
             data: self.data.of(source),
             range,
             id,
@@ -146,10 +146,10 @@ impl<'b, 'a> MergedFeeds<'b, 'a> {
             unread: first..end,
         };
         let mut inputs = Vec::new();
-        for (source, feed) in self.shares(&prefix)?.into_iter().flatten() {
+        for (source, feed) in self.range_feeds(&prefix)?.into_iter().flatten() {
             inputs.push(input(source, self.data.of(source).range()?, feed));
         }
-        for source in self.covered(&prefix) {
+        for source in self.sources_of_prefix(&prefix) {
             if let Some(range) = source.state().inherited.map(RangeId) {
                 inputs.extend(self.feed(source, range, &prefix)?.map(|feed| input(source, range, feed)));
             }
@@ -163,7 +163,7 @@ impl<'b, 'a> MergedFeeds<'b, 'a> {
             for input in &mut inputs {
                 equal.extend(std::iter::from_fn(|| input.ahead.pop_front_if(|(at, _)| *at == version)));
             }
-            // Every range has the same record of a flush, and a parent keeps the changes that its child has copied.
+            // Remove duplicates: every range records the same FLUSHDB, and after a split both ranges have the earlier changes.
             equal.sort_unstable();
             equal.dedup();
             let mut numbered = equal.iter().zip((0..equal.len() as u32).rev());
@@ -185,7 +185,8 @@ impl View for MergedFeeds<'_, '_> {
             return self.data.get(key);
         }
         let (prefix, mut prefixes) = (Bytes::copy_from_slice(feed::prefix_of(key)), self.prefixes.borrow_mut());
-        let (shares, all) = (self.shares(&prefix)?, Feed { id: prefixes.len() as u64, from: 0, asked_ms: u64::MAX });
+        let (shares, all) =
+            (self.range_feeds(&prefix)?, Feed { id: prefixes.len() as u64, from: 0, asked_ms: u64::MAX });
         prefixes.push(prefix);
         let join = |all: Feed, (_, one): (_, Feed)| Feed {
             from: all.from.max(one.from),
@@ -203,7 +204,7 @@ impl View for MergedFeeds<'_, '_> {
         self.data.remote()
     }
 
-    /// KV.WATCH scans forward: all feeds, or the changes of one from some version on.
+    /// KV.WATCH scans forward: all change feeds, or the changes of one from some version on.
     fn scan(&self, span: Range<&[u8]>, direction: Direction, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
         if span.start.first() != Some(&tag::FEED) {
             return self.data.scan(span, direction, visit);
@@ -219,8 +220,8 @@ impl View for MergedFeeds<'_, '_> {
     }
 }
 
-/// The data prefix whose feed a change begins or prolongs.
-pub(super) fn kept_by(change: &Change) -> Option<Bytes> {
+/// The watched key prefix, if this change creates or renews a change feed.
+pub(super) fn feed_prefix_of(change: &Change) -> Option<Bytes> {
     let Change::Sub { key, .. } = change else { return None };
     (key.first() == Some(&tag::FEED)).then(|| key.slice_ref(feed::prefix_of(key)))
 }

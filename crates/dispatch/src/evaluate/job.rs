@@ -14,30 +14,30 @@ pub struct JobDone(pub(crate) Result<JobResult, NodeError>);
 
 #[derive(Debug)]
 pub(crate) enum JobResult {
-    /// The job with this token has evaluated work, and has created these cursors.
+    /// An execution pass has finished, with its result and the scan cursors that it created.
     Pass { token: u64, result: Box<(Pass, Cursors)>, is_long: bool },
-    /// The answer to a fetch.
+    /// The response to another node's remote read.
     Page(Box<Page>),
-    /// The records that were fetched under this id were written to a scratch file, or that has failed.
+    /// The records that were fetched under this id were written to a temporary file, or that has failed.
     Spilled(Id),
-    /// A staged portion of this transaction was read from a scratch file.
+    /// A chunk of this transaction's large values was read from a temporary file.
     Loaded(TransactionName),
     /// Memory or a file was freed.
     Freed,
 }
 
-/// The result of one pass. An evaluation takes another pass when it lacks records or exceeds a limit.
+/// The result of executing a transaction's commands once. They run again if they lacked remote records or exceeded a limit.
 #[derive(Debug)]
 pub(crate) enum Pass {
     Evaluated(Evaluated),
     /// The work exceeds its limit, waits for memory, or is no longer needed.
     TooMuch,
-    /// The work needs these records of remote ranges. The number is the metered cost of the pass.
+    /// The work needs these records of remote ranges. The number is the metered cost of the execution pass.
     Missed(Misses, u64),
 }
 
 impl JobDone {
-    /// Whether a command was evaluated that is too long for the loop.
+    /// Whether a command was evaluated that is too long for the event loop.
     pub fn is_of_long_command(&self) -> bool {
         matches!(self.0, Ok(JobResult::Pass { is_long: true, .. }))
     }

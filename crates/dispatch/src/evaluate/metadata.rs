@@ -1,7 +1,8 @@
 //! The locks for an evaluation's use of the metadata: users, settings and *code*, which means scripts, functions and indexes.
 //!
-//! A metadata change has a part in every range. That part needs all keys of its range at Prepare, so that no older transaction is under way.
-//! Afterwards it locks only the keys that it uses itself, and the code that it removes. So a change that is left in doubt stops no other work.
+//! A metadata change involves every range. At Prepare it needs a lock on all keys, so that no older transaction is
+//! under way. Afterwards it locks only the keys that it uses, and the scripts, functions and indexes that it removes.
+//! So a change that is left in doubt stops no other work.
 
 use std::cell::Cell;
 use std::ops::Range;
@@ -18,7 +19,7 @@ use dstore_transaction::{KeySet, Locks};
 
 /// How much of the metadata range an evaluation locks. Its other metadata reads are validated by the metadata version, which any range can check.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Extent {
+pub(super) enum MetadataLockScope {
     Nothing,
     /// Only the scripts. New scripts do not raise the metadata version, so they can be stored while a change of users, settings or indexes is in
     /// doubt.
@@ -26,29 +27,31 @@ pub(super) enum Extent {
     All,
 }
 
-impl Extent {
-    /// The lock extent that is needed to validate that a record is absent.
-    fn of_missing(key: &[u8]) -> Extent {
+impl MetadataLockScope {
+    /// The metadata lock that is needed to validate that a record is absent.
+    fn for_absent_record(key: &[u8]) -> MetadataLockScope {
         match (is_of_code(key), is_of_script(key)) {
-            (false, _) => Extent::Nothing,
-            (true, true) => Extent::Scripts,
-            (true, false) => Extent::All,
+            (false, _) => MetadataLockScope::Nothing,
+            (true, true) => MetadataLockScope::Scripts,
+            (true, false) => MetadataLockScope::All,
         }
     }
 
-    /// The locks of a part in the metadata range that leaves the metadata version unchanged. Its changes can only be new scripts.
+    /// The locks in the metadata range for a transaction that leaves the metadata version unchanged. It can only write
+    /// new scripts.
     pub(super) fn locks(self, part: &Part) -> Locks {
         let writes = if part.changes.is_empty() { KeySet::default() } else { KeySet::scripts() };
         let reads = match self {
-            Extent::Nothing => writes.clone(),
-            Extent::Scripts => KeySet::scripts(),
-            Extent::All => metadata_span().into(),
+            MetadataLockScope::Nothing => writes.clone(),
+            MetadataLockScope::Scripts => KeySet::scripts(),
+            MetadataLockScope::All => metadata_span().into(),
         };
         Locks { reads, writes }
     }
 }
 
-/// Adds the locks of a metadata change to a range's part. `removed`: the scripts, functions and indexes that the change removes or replaces.
+/// Adds the locks of a metadata change to one range's Prepare. `removed`: the scripts, functions and indexes that the
+/// change removes or replaces.
 pub(super) fn lock_for_change((locks, part): &mut (Locks, Part), removed: &KeySet) {
     locks.writes.join(removed);
     locks.writes.join(&KeySet::metadata_version());
@@ -91,17 +94,17 @@ pub(super) fn removed_code(changes: &[Change], view: &dyn View) -> Result<KeySet
 /// A view that derives from an evaluation's reads how much of the metadata range it must lock.
 pub(super) struct MetadataUse<'a> {
     data: &'a dyn View,
-    /// Covers the reads that the metadata version cannot validate: scans and absent records.
-    extent: Cell<Extent>,
+    /// The lock needed for the reads that the metadata version cannot validate: scans and absent records.
+    extent: Cell<MetadataLockScope>,
 }
 
 impl<'a> MetadataUse<'a> {
     pub(super) fn new(data: &'a dyn View) -> MetadataUse<'a> {
-        MetadataUse { data, extent: Cell::new(Extent::Nothing) }
+        MetadataUse { data, extent: Cell::new(MetadataLockScope::Nothing) }
     }
 
     /// How much of the metadata range the evaluation must lock.
-    pub(super) fn extent(&self) -> Extent {
+    pub(super) fn extent(&self) -> MetadataLockScope {
         self.extent.get()
     }
 }
@@ -114,7 +117,7 @@ impl View for MetadataUse<'_> {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ViewError> {
         let found = self.data.get(key)?;
         if found.is_none() {
-            self.extent.update(|extent| extent.max(Extent::of_missing(key)));
+            self.extent.update(|extent| extent.max(MetadataLockScope::for_absent_record(key)));
         }
         Ok(found)
     }
@@ -128,7 +131,7 @@ impl View for MetadataUse<'_> {
     }
 
     fn scan(&self, span: Range<&[u8]>, direction: Direction, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
-        self.extent.update(|extent| extent.max(Extent::of_missing(span.start)));
+        self.extent.update(|extent| extent.max(MetadataLockScope::for_absent_record(span.start)));
         self.data.scan(span, direction, visit)
     }
 

@@ -1,4 +1,4 @@
-//! [`Misses`]: the remote records that one pass of an evaluation lacked, and the read-ahead for fetching them.
+//! [`Misses`]: the remote records that one execution pass of an evaluation lacked, and the read-ahead for fetching them.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -11,35 +11,36 @@ use dstore_transaction::messages::fetch::Scan;
 /// The memory overhead of a fetched record, besides its key and value.
 const RECORD_BYTES: u64 = 96;
 
-/// A pass stops when its list of misses takes this much memory.
+/// Execution stops when the list of records to fetch takes this much memory.
 const BYTES_MAX: u64 = 4 << 20;
 
 /// The minimum read-ahead of a scan: about twenty small records.
-const AHEAD_BYTES_MIN: u64 = 2 << 10;
+const READ_AHEAD_BYTES_MIN: u64 = 2 << 10;
 
 /// The memory of a fetched record.
 pub(crate) fn record_bytes(key: &[u8], value: &[u8]) -> u64 {
     RECORD_BYTES + (key.len() + value.len()) as u64
 }
 
-/// The misses in one range. Without keys and scans, the evaluation needs only the range's applied state.
+/// The keys and scans to fetch from one range. If there are none, only the range's applied state is fetched.
 #[derive(Debug, Default)]
-pub(crate) struct Wanted {
+pub(crate) struct RangeMisses {
     pub(crate) span: Range<Bytes>,
-    /// The missed keys, each with whether a stub is enough.
+    /// The keys to fetch, each with whether its header and value length are enough.
     pub(crate) keys: BTreeMap<Bytes, bool>,
-    /// The missed scans, each with whether it continues an earlier one.
+    /// The scans to fetch, each with whether it continues an earlier one.
     pub(crate) scans: Vec<(Scan, bool)>,
 }
 
-/// The keys and scans to fetch before the next pass, by range.
+/// The keys and scans to fetch before the next execution pass, by range.
 #[derive(Debug, Default)]
 pub(crate) struct Misses {
-    ranges: BTreeMap<RangeId, Wanted>,
+    ranges: BTreeMap<RangeId, RangeMisses>,
     bytes: u64,
-    /// The position of the last miss, which has probably stopped the pass. None if it was a scan over several keys.
+    /// The range and key of the last unfetched record that was read, which has probably stopped execution. None if it
+    /// was a scan over several keys.
     last: Option<(RangeId, Bytes)>,
-    /// Whether a stub was enough for the last miss.
+    /// Whether the read in `last` needed only the header and the value's length.
     last_takes_stub: bool,
 }
 
@@ -48,7 +49,7 @@ impl Misses {
         self.ranges.is_empty()
     }
 
-    /// The memory of the misses. It grows with each new one.
+    /// The memory used by the keys and scans to fetch.
     pub(crate) fn bytes(&self) -> u64 {
         self.bytes
     }
@@ -59,7 +60,7 @@ impl Misses {
 
     /// Notes that the evaluation needs a range and assumes this span. Must precede `add_key` and `add_scan` for that range.
     pub(crate) fn add_range(&mut self, range: RangeId, span: &Range<Bytes>) {
-        self.ranges.entry(range).or_insert_with(|| Wanted { span: span.clone(), ..Wanted::default() });
+        self.ranges.entry(range).or_insert_with(|| RangeMisses { span: span.clone(), ..RangeMisses::default() });
     }
 
     pub(crate) fn add_key(&mut self, range: RangeId, key: &[u8], takes_stub: bool) {
@@ -74,7 +75,7 @@ impl Misses {
     }
 
     pub(crate) fn add_scan(&mut self, range: RangeId, scan: Scan, continues: bool) {
-        if let Some(Wanted { scans, .. }) = self.ranges.get_mut(&range)
+        if let Some(RangeMisses { scans, .. }) = self.ranges.get_mut(&range)
             && scans.last().is_none_or(|(last, _)| *last != scan)
         {
             self.bytes += record_bytes(&scan.start, &scan.end);
@@ -85,23 +86,24 @@ impl Misses {
         }
     }
 
-    /// Sets each scan's read-ahead. Scans that continue an earlier one share `far` bytes, and the others `near`. With `widens`, the last miss also
-    /// fetches its neighbours: scripts find their keys one by one, and sorted sets their pages.
-    pub(crate) fn read_ahead(mut self, near: u64, far: u64, widens: bool) -> BTreeMap<RangeId, Wanted> {
+    /// Sets each scan's read-ahead. Scans that continue an earlier one share `far` bytes, and the others `near`. With
+    /// `widens`, also prefetches the neighbours of the last missed key, because scripts and sorted sets discover their
+    /// records one at a time.
+    pub(crate) fn read_ahead(mut self, near: u64, far: u64, widens: bool) -> BTreeMap<RangeId, RangeMisses> {
         if let Some((range, at)) = self.last.filter(|_| widens) {
-            self.ranges.entry(range).and_modify(|wanted| wanted.widen(at, self.last_takes_stub));
+            self.ranges.entry(range).and_modify(|wanted| wanted.prefetch_neighbours(at, self.last_takes_stub));
         }
         let count = |kind| self.ranges.values().flat_map(|wanted| &wanted.scans).filter(|scan| scan.1 == kind).count();
         let (near, far) = (near / count(false).max(1) as u64, far / count(true).max(1) as u64);
         for (scan, continues) in self.ranges.values_mut().flat_map(|wanted| &mut wanted.scans) {
-            scan.bytes = if *continues { far } else { near }.max(AHEAD_BYTES_MIN);
+            scan.bytes = if *continues { far } else { near }.max(READ_AHEAD_BYTES_MIN);
         }
         self.ranges
     }
 }
 
-impl Wanted {
-    fn widen(&mut self, at: Bytes, takes_stubs: bool) {
+impl RangeMisses {
+    fn prefetch_neighbours(&mut self, at: Bytes, takes_stubs: bool) {
         if self.span.contains(&at) {
             let (Range { start, end }, leaps) = (self.span.clone(), key::is_head(&at) == Ok(true));
             self.scans.push((Scan { start: at.clone(), end, is_backward: false, leaps, bytes: 0, takes_stubs }, false));

@@ -1,4 +1,4 @@
-//! [`Evaluations`]: evaluates the work of this node's transactions over all ranges, on the loop or on another thread.
+//! [`Evaluations`]: evaluates the work of this node's transactions over all ranges, on the event loop or on another thread.
 //!
 //! ```text
 //!  on the loop ── not in memory ──> cold: another thread, with the loop's limit
@@ -10,7 +10,6 @@
 mod batch;
 mod data;
 mod feeds;
-mod wakeup_keys;
 pub(crate) mod job;
 mod metadata;
 mod misses;
@@ -21,6 +20,7 @@ mod source;
 mod sources;
 mod staging;
 mod waiters;
+mod wakeup_keys;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -36,11 +36,11 @@ use dstore_transaction::messages::{Id, TransactionName};
 use dstore_wire::waits::Cause;
 use dstore_wire::{Batch, CLAIM_INTERVAL, Claim, Done, NodeLimits, Now};
 
-use self::data::AllData;
+use self::data::ClusterView;
 use self::job::{JobDone, JobResult, Pass, job};
+pub(crate) use self::remote::fetch_server::{FetchServer, PageOutput};
 pub(crate) use self::remote::fetches::EvaluationOutput;
-use self::remote::fetches::{Fetches, RoundEnd};
-pub(crate) use self::remote::fetch_server::{PageOutput, Pages};
+use self::remote::fetches::{FetchRoundOutcome, Fetches};
 use self::shared_snapshots::FrozenSnapshots;
 use self::sources::Sources;
 use crate::cache::RangeCache;
@@ -48,40 +48,40 @@ use crate::commit::Coordinator;
 use crate::evaluation::{Evaluated, Evaluation, EvaluationRequest, Regroup, SnapshotUse};
 
 /// The most concurrent long evaluations. Fewer than there are reader threads, so that other reads still get through.
-const LONG_MAX: usize = 3;
+const LONG_EVALUATIONS_MAX: usize = 3;
 
 /// A snapshot of the node's storage engine.
-type FrozenEngine = Arc<dyn Reader + Send + Sync>;
+type EngineSnapshot = Arc<dyn Reader + Send + Sync>;
 
-/// An evaluation request, with the state that lasts across its passes.
+/// An evaluation request, with the state that lasts across its execution passes.
 struct Task {
     request: EvaluationRequest,
-    /// Each pass gets a copy of these cursors, and so draws the same random numbers.
+    /// The scan cursors at the start. Each execution pass gets a copy, so that all passes draw the same random numbers.
     cursors: Option<Box<Cursors>>,
-    long: Option<Box<Long>>,
+    long: Option<Box<LongEvaluation>>,
     has_begun: bool,
-    /// When the current pass or round of fetches began.
+    /// When the current execution pass or round of fetches began.
     since: Time,
-    /// The node that sent the latest page for this task.
+    /// The node that has answered this task's latest remote read.
     sender: Option<NodeId>,
 }
 
 /// The extra state of a long evaluation: one that exceeds the event loop's limits.
-struct Long {
+struct LongEvaluation {
     /// The memory for the evaluation's reply, changes and messages.
     claim: Claim,
     /// The snapshot of the local data that all passes read.
-    frozen: Option<(Sources, FrozenEngine)>,
+    frozen: Option<(Sources, EngineSnapshot)>,
     _slot: Arc<()>,
 }
 
-/// The result of starting a pass on the event loop.
-enum Begun {
+/// The result of starting an execution pass on the event loop.
+enum PassStart {
     Ended(Pass),
     /// The pass must run on another thread. `is_first` if the snapshot of a long evaluation was taken just now.
     Elsewhere {
         sources: Box<Sources>,
-        data: FrozenEngine,
+        data: EngineSnapshot,
         is_first: bool,
     },
 }
@@ -90,22 +90,22 @@ enum Begun {
 pub(crate) struct Evaluations {
     pool: NodePool,
     cursors: Cursors,
-    /// The runnable tasks. They wait while the work budget of this loop turn is spent.
+    /// The runnable tasks. They wait while the work budget of this event loop iteration is spent.
     new: VecDeque<Task>,
     /// The requests that wait until eviction has caught up with the writes.
     throttled: VecDeque<EvaluationRequest>,
     /// The long requests that wait for a thread, or for memory.
     long: VecDeque<(EvaluationRequest, Claim)>,
-    /// The tasks that wait for pages.
+    /// The tasks that wait for records from other nodes.
     fetching: BTreeMap<TransactionName, Task>,
     fetches: Fetches,
     shared_snapshots: FrozenSnapshots,
     /// The tasks that are on other threads.
     jobs: BTreeMap<u64, (Task, CancelOnDrop)>,
-    /// A semaphore by reference count: each long evaluation holds a clone, and so does each evaluation whose portions are being staged.
+    /// A semaphore by reference count: each long evaluation holds a clone, also while its large values are being replicated.
     slots: Arc<()>,
     last_token: u64,
-    /// An exclusive lower bound for the stamps of new evaluations.
+    /// An exclusive lower bound for the timestamps of new evaluations.
     passed: u64,
 }
 
@@ -114,12 +114,13 @@ impl Task {
         Task { request, cursors: None, long: None, has_begun: false, since: Time::default(), sender: None }
     }
 
-    /// Records the duration of a round of fetches on the requests' stopwatches.
+    /// Adds the duration of a round of remote reads to the requests' latency breakdowns.
     fn note_fetched(&self, now: Time) {
         self.request.batches().for_each(|batch| batch.stopwatch.note(self.since..now, Cause::Peer, self.sender));
     }
 
-    /// Records a pass on another thread as a wait for the disk, unless it ran there because it is long or reads a shared snapshot.
+    /// Records the time on a background thread as disk latency, unless the task ran there because it is long or reads a
+    /// shared snapshot.
     fn note_pass(&mut self, now: Time) {
         let since = std::mem::replace(&mut self.since, now);
         if self.long.is_none() && self.request.snapshot.is_none() {
@@ -127,7 +128,7 @@ impl Task {
         }
     }
 
-    /// A copy of the cursors, for a pass whose result may be discarded.
+    /// A copy of the cursors, for an execution pass whose result may be discarded.
     fn cursors(&mut self, all: &mut Cursors) -> Cursors {
         let named =
             Vec::from_iter(self.request.batches().flat_map(|batch| &batch.items).flat_map(|item| item.work.cursors()));
@@ -136,7 +137,7 @@ impl Task {
 }
 
 impl Evaluations {
-    /// Creates the state for a start of a node. The seed must differ at every start.
+    /// Creates a node's evaluator. The seed must differ at every start.
     pub(crate) fn new(last_id: Id, limits: &NodeLimits, pool: NodePool, seed: u64) -> Evaluations {
         let (new, throttled, long, fetching, shared_snapshots, jobs, slots, last_token, passed) = Default::default();
         let fetches = Fetches::new(last_id, limits, pool.replies.clone(), pool.scratch.clone());
@@ -157,8 +158,8 @@ impl Evaluations {
         }
     }
 
-    /// Later evaluations get versions above this stamp, which this node's replicas may not have reached.
-    pub(crate) fn pass_stamp(&mut self, stamp: u64) {
+    /// Advances the hybrid logical clock, so that later evaluations get versions above `stamp`, even if the local replicas lag.
+    pub(crate) fn advance_clock(&mut self, stamp: u64) {
         if stamp < STAMP_MAX {
             self.passed = self.passed.max(stamp);
         }
@@ -177,7 +178,7 @@ impl Evaluations {
         }
     }
 
-    /// Drops the request of a transaction. Its thread stops.
+    /// Cancels a transaction's evaluation, including its background job.
     pub(crate) fn cancel(&mut self, now: Time, name: TransactionName) {
         self.new.retain(|task| task.request.name != name);
         self.throttled.retain(|request| request.name != name);
@@ -206,7 +207,7 @@ impl Evaluations {
         self.fetches.handle_page(from, page);
     }
 
-    /// Whether no request waits for the loop.
+    /// Whether no request waits for the event loop.
     #[inline]
     pub(crate) fn is_idle(&self) -> bool {
         self.new.is_empty()
@@ -250,25 +251,25 @@ impl Evaluations {
         }) {
             self.new.push_back(Task::new(request));
         }
-        self.shared_snapshots.tidy(&mut self.fetches);
+        self.shared_snapshots.drop_unused(&mut self.fetches);
         self.fetches.maybe_tick(now.mono, cache);
         loop {
             let (task, pass) = if let Some((name, round)) = self.fetches.poll_round() {
                 let task = self.fetching.remove(&name).expect("its round ends with it");
                 task.note_fetched(now.mono);
                 match round {
-                    RoundEnd::Done => {
+                    FetchRoundOutcome::Done => {
                         self.new.push_back(task);
                         continue;
                     }
-                    RoundEnd::TooMuch if task.long.is_none() => (task, Pass::TooMuch),
-                    RoundEnd::TooMuch => (task, Pass::Evaluated(sources::refusal(FETCHES_TOO_MUCH))),
+                    FetchRoundOutcome::TooMuch if task.long.is_none() => (task, Pass::TooMuch),
+                    FetchRoundOutcome::TooMuch => (task, Pass::Evaluated(sources::refusal(FETCHES_TOO_MUCH))),
                 }
             } else if let Some(mut task) = self.next() {
                 task.since = now.mono;
                 match self.run_pass(now, &mut task, ranges.clone(), cache, coordinator)? {
-                    Begun::Ended(pass) => (task, pass),
-                    Begun::Elsewhere { sources, data, is_first } => {
+                    PassStart::Ended(pass) => (task, pass),
+                    PassStart::Elsewhere { sources, data, is_first } => {
                         let news = (task.request.name, Evaluated::Frozen(sources.assumptions().clone()));
                         spawn(self.job(task, *sources, data));
                         if is_first {
@@ -291,15 +292,18 @@ impl Evaluations {
     fn next(&mut self) -> Option<Task> {
         if let task @ Some(_) = self.new.pop_front_if(|_| !self.pool.turn.is_spent()) {
             return task;
-        } else if self.long.is_empty() || Arc::strong_count(&self.slots) > LONG_MAX {
+        } else if self.long.is_empty() || Arc::strong_count(&self.slots) > LONG_EVALUATIONS_MAX {
             return None;
         }
         let at = self.long.iter().position(|(_, claim)| claim.try_grant())?;
         let (request, claim) = self.long.remove(at)?;
-        Some(Task { long: Some(Long { claim, frozen: None, _slot: self.slots.clone() }.into()), ..Task::new(request) })
+        Some(Task {
+            long: Some(LongEvaluation { claim, frozen: None, _slot: self.slots.clone() }.into()),
+            ..Task::new(request)
+        })
     }
 
-    /// Evaluates a task on the loop, or freezes its data for another thread.
+    /// Evaluates a task on the event loop, or takes an engine snapshot to evaluate it on another thread.
     fn run_pass<'a, E: Engine + 'a>(
         &mut self,
         now: Now,
@@ -307,44 +311,46 @@ impl Evaluations {
         ranges: impl Iterator<Item = &'a Range<E>>,
         cache: &RangeCache,
         coordinator: &Coordinator,
-    ) -> Result<Begun, NodeError> {
+    ) -> Result<PassStart, NodeError> {
         if let Some(SnapshotUse::Reads(snapshot)) = &task.request.snapshot {
             let (sources, data) =
                 self.shared_snapshots.open(snapshot, (&task.request, task.long.is_some()), &mut self.fetches);
-            return Ok(Begun::Elsewhere { sources: sources.into(), data, is_first: false });
+            return Ok(PassStart::Elsewhere { sources: sources.into(), data, is_first: false });
         } else if let Some((sources, data)) = task.long.as_ref().and_then(|long| long.frozen.clone()) {
             let sources = sources.with_fetched(&task.request, &self.fetches);
-            return Ok(Begun::Elsewhere { sources: sources.into(), data, is_first: false });
+            return Ok(PassStart::Elsewhere { sources: sources.into(), data, is_first: false });
         }
         let Some((mut bare, engine)) = Sources::of(now, ranges, cache, coordinator, &task.request, self.passed) else {
-            return Ok(Begun::Ended(Pass::Evaluated(Evaluated::Unavailable)));
+            return Ok(PassStart::Ended(Pass::Evaluated(Evaluated::Unavailable)));
         };
         #[cfg(feature = "planted")]
         self.fetches.planted.clone_from(&bare.planted);
         bare.are_frozen = task.long.is_some() || task.request.snapshot.is_some();
         if let Some(SnapshotUse::Freezes(snapshot)) = &task.request.snapshot {
-            return Ok(Begun::Ended(self.shared_snapshots.freeze(
+            return Ok(PassStart::Ended(self.shared_snapshots.freeze(
                 snapshot,
                 &task.request,
                 (bare, engine),
                 &self.fetches,
             )?));
         } else if let Some(long) = &mut task.long {
-            // The evaluation's locks may end as soon as it is frozen, so their ranges are pinned first.
+            // The locks may be released as soon as the local snapshot is taken, so first pin snapshots of the locked
+            // remote ranges.
             let sources = bare.clone().with_fetched(&task.request, &self.fetches);
-            let unasked = sources.unasked(&task.request);
-            if !unasked.is_empty() {
-                return Ok(Begun::Ended(Pass::Missed(unasked, 0)));
+            let unfetched_ranges = sources.unfetched_ranges(&task.request);
+            if !unfetched_ranges.is_empty() {
+                return Ok(PassStart::Ended(Pass::Missed(unfetched_ranges, 0)));
             }
             let data =
                 long.frozen.insert((bare, freeze_for(&task.request.batch.items[0].work, engine).into())).1.clone();
-            return Ok(Begun::Elsewhere { sources: sources.into(), data, is_first: true });
+            return Ok(PassStart::Elsewhere { sources: sources.into(), data, is_first: true });
         }
         let sources = bare.with_fetched(&task.request, &self.fetches);
         if task.request.members.is_some() && !std::mem::replace(&mut task.has_begun, true) {
-            let misses = if sources.are_local { Default::default() } else { sources.named_misses(&task.request) };
+            let misses =
+                if sources.are_local { Default::default() } else { sources.declared_key_misses(&task.request) };
             if !misses.is_empty() {
-                return Ok(Begun::Ended(Pass::Missed(misses, 0)));
+                return Ok(PassStart::Ended(Pass::Missed(misses, 0)));
             }
             preload_for(engine, task.request.batches().flat_map(Batch::commands));
         }
@@ -352,23 +358,25 @@ impl Evaluations {
         let (batch, cursors) = (&task.request.batch, twin.as_mut().unwrap_or(&mut self.cursors));
         let meter = loop_meter(sources.limits(), &batch.items[0].work);
         let local = OverlayView::of_node(engine, IoMode::NonBlocking);
-        let pass = sources.run_pass(batch, &AllData::new(&local, &sources), cursors, &meter, &|| false);
+        let pass = sources.run_pass(batch, &ClusterView::new(&local, &sources), cursors, &meter, &|| false);
         self.pool.turn.spend(meter.spent());
         if let Err(ViewError::NotInMemory) = pass {
             let data = freeze_for(&batch.items[0].work, engine).into();
-            return Ok(Begun::Elsewhere { sources: sources.into(), data, is_first: false });
+            return Ok(PassStart::Elsewhere { sources: sources.into(), data, is_first: false });
         } else if let (Ok(Pass::Evaluated(_)), Some(twin)) = (&pass, twin) {
             self.cursors.join(twin);
         }
-        Ok(Begun::Ended(pass?))
+        Ok(PassStart::Ended(pass?))
     }
 
-    /// Acts on the outcome of a pass: fetches its misses, requeues the request as long, or returns the result.
+    /// Acts on the outcome of an execution pass: fetches the missing records, requeues the request as long-running, or
+    /// returns the result.
     fn conclude(&mut self, mut task: Task, pass: Pass, cache: &RangeCache) -> Option<(TransactionName, Evaluated)> {
         let evaluated = match pass {
             Pass::Evaluated(evaluated) => Some(evaluated),
             Pass::TooMuch => {
-                // The fetched ranges are pinned before the local data is frozen, so that no later split or move fails the evaluation.
+                // The retry pins snapshots of these remote ranges before it takes the local one, so that no later split
+                // or move fails it.
                 for range in self.fetches.ranges(task.request.name) {
                     task.request.at_least.entry(range).or_default();
                 }
@@ -387,7 +395,8 @@ impl Evaluations {
         self.admit(task.request, task.long.map(|long| long.claim), evaluated)
     }
 
-    /// Returns the result if there is one and it fits the memory budget. Otherwise a single request is requeued as long, and a batch must regroup.
+    /// Returns the result if there is one and it fits the memory budget. Otherwise a single request is requeued as
+    /// long-running, and a batch is broken up.
     fn admit(
         &mut self,
         request: EvaluationRequest,
@@ -412,7 +421,7 @@ impl Evaluations {
         }
     }
 
-    /// A pass on another thread has ended. Returns its result, unless it must run again or was cancelled.
+    /// An execution pass on another thread has ended. Returns its result, unless it must run again or was cancelled.
     pub(crate) fn handle_pass(
         &mut self,
         now: Time,
@@ -434,7 +443,7 @@ impl Evaluations {
     }
 
     /// Evaluates a task on another thread.
-    fn job(&mut self, mut task: Task, sources: Sources, local: FrozenEngine) -> Job<JobDone> {
+    fn job(&mut self, mut task: Task, sources: Sources, local: EngineSnapshot) -> Job<JobDone> {
         mark!(DraftElsewhere);
         let (batch, running) = (task.request.batch.clone(), CancelOnDrop::default());
         let long = task.long.as_ref().map(|long| LongWork::new(&batch.items[0].work, long.claim.clone(), &running));
@@ -446,12 +455,12 @@ impl Evaluations {
         job(move || {
             let (work, local) = (&batch.items[0].work, OverlayView::of_node(&*local, IoMode::Blocking));
             let memory = long.as_ref().map(|long| long.memory(pool, sources.limits()));
-            let data = AllData::new(&local, &sources).with_memory(memory.as_ref());
+            let data = ClusterView::new(&local, &sources).with_memory(memory.as_ref());
             let claim = long.as_ref().map(LongWork::claim);
             let is_last_try = || claim.is_some_and(|claim| !claim.waits());
             let mut evaluate = |meter: &Meter<'_>| sources.run_pass(&batch, &data, &mut cursors, meter, &is_last_try);
             let pass = match &long {
-                Some(long) => long.metered(sources.limits(), memory.as_ref(), || data.is_worth_more(), evaluate)?,
+                Some(long) => long.metered(sources.limits(), memory.as_ref(), || data.should_continue(), evaluate)?,
                 None => evaluate(&loop_meter(sources.limits(), work))?,
             };
             let pass = match pass {
@@ -482,7 +491,7 @@ fn bytes_of(evaluated: &Evaluated) -> usize {
 fn evaluation_bytes(evaluation: &Evaluation) -> usize {
     let changes = evaluation.parts.values().flat_map(|(_, part)| &part.changes);
     let done = evaluation.done.iter().chain(evaluation.results.iter().flat_map(|result| &result.done));
-    // Publishing copies a payload.
+    // A payload counts twice, because publishing copies it.
     let messages =
         evaluation.messages.iter().map(|it| size_of_val(it) + it.message.channel.len() + 2 * it.message.payload.len());
     done.map(Done::bytes).chain(messages).chain(changes.map(prost::Message::encoded_len)).sum()

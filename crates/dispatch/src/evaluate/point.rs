@@ -1,7 +1,7 @@
-//! The evaluation of `KV.BACKUP POINT`: it counts as a read of all keys, and answers with the log positions of its sources.
+//! The evaluation of `KV.BACKUP POINT`: it counts as a read of all keys, and returns the applied log index of each range.
 //!
-//! Once the leaders have validated it, these positions are a consistent cut: no range lacks an acknowledged write, and none has a
-//! prepared part that writes.
+//! Once the leaders have validated it, these indexes form a consistent snapshot: no range lacks an acknowledged write,
+//! and none has prepared writes.
 
 use dstore_resp::Reply;
 use dstore_storage::layout::Stamp;
@@ -9,12 +9,12 @@ use dstore_transaction::messages::{Assumptions, Part};
 use dstore_transaction::{KeySet, Locks};
 use dstore_wire::Done;
 
-use super::data::AllData;
+use super::data::ClusterView;
 use super::sources::Sources;
 use crate::evaluation::{Evaluated, Evaluation};
 
 /// The reply is the time in milliseconds, and then id, first key and applied index of each range.
-pub(super) fn evaluate<'a>(sources: &'a Sources, data: &AllData<'a>) -> Evaluated {
+pub(super) fn evaluate<'a>(sources: &'a Sources, data: &ClusterView<'a>) -> Evaluated {
     let number = |number: u64| Reply::Bulk(number.to_string().into());
     // Leaders check an evaluation's wall-clock time only if it has an expiry time, so set one.
     let assumptions = Assumptions { expires_at_ms: Some(u64::MAX), ..sources.assumptions().clone() };
@@ -23,10 +23,11 @@ pub(super) fn evaluate<'a>(sources: &'a Sources, data: &AllData<'a>) -> Evaluate
     let mut by_id = Vec::from_iter(&sources.all);
     by_id.sort_by_key(|source| source.range());
     for source in by_id {
-        let Some(range) = data.need_state(source) else { continue };
+        let Some(range) = data.require_applied_state(source) else { continue };
         let (state, locks) = (source.state(), Locks::shared(source.span().clone().into()));
         evaluation.locked_ranges.extend(state.has_locks.then_some(range));
-        // A prepared metadata change locks no key of the span, but it must not straddle the backup point.
+        // Also validate the metadata version: a prepared metadata change locks no user key, but the backup must have
+        // all of it or none.
         let used_code = Some((&KeySet::metadata_version()).into());
         let part = Part {
             assumptions: assumptions.clone(),

@@ -1,4 +1,5 @@
-//! [`FrozenSnapshots`]: keeps the local data and the remote pins of each [shared snapshot](SharedSnapshot) for as long as a search uses it.
+//! [`FrozenSnapshots`]: keeps the local and remote engine snapshots behind each [`SharedSnapshot`] for as long as a
+//! search uses it.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -10,12 +11,12 @@ use dstore_storage::{Caching, Engine};
 use dstore_transaction::KeySet;
 use dstore_transaction::messages::{Assumptions, TransactionName};
 
-use super::FrozenEngine;
-use super::data::AllData;
+use super::EngineSnapshot;
+use super::data::ClusterView;
 use super::job::Pass;
-use super::metadata::Extent;
+use super::metadata::MetadataLockScope;
 use super::remote::fetches::Fetches;
-use super::sources::{HAVE_ALL_KEYS, Sources};
+use super::sources::{SOURCES_COVER_ALL_KEYS, Sources};
 use crate::evaluation::{Evaluated, EvaluationRequest, SharedSnapshot};
 
 struct FrozenSnapshot {
@@ -24,7 +25,7 @@ struct FrozenSnapshot {
     name: TransactionName,
     /// The range states of the snapshot, without fetched records.
     sources: Sources,
-    data: FrozenEngine,
+    data: EngineSnapshot,
 }
 
 /// The data of this node's shared snapshots, by their numbers.
@@ -36,12 +37,13 @@ impl FrozenSnapshots {
         self.0.is_empty()
     }
 
-    /// Whether the pins of this transaction must outlast its evaluation.
+    /// Whether this transaction has taken a shared snapshot, so that its remote snapshots must stay pinned after it ends.
     pub(super) fn need_pins_of(&self, name: TransactionName) -> bool {
         self.0.values().any(|frozen| frozen.name == name)
     }
 
-    /// Takes a shared snapshot, in a pass that counts as a read of its keys. The local data is frozen only once the remote ranges are pinned.
+    /// Takes a shared snapshot, which counts as a read of its keys. The remote ranges are pinned before the local
+    /// engine snapshot is taken.
     pub(super) fn freeze(
         &mut self,
         snapshot: &Arc<SharedSnapshot>,
@@ -51,15 +53,20 @@ impl FrozenSnapshots {
     ) -> Result<Pass, ViewError> {
         let (sources, local) =
             (bare.clone().with_fetched(request, fetches), OverlayView::of_node(engine, IoMode::NonBlocking));
-        let data = AllData::new(&local, &sources);
+        let data = ClusterView::new(&local, &sources);
         // The leaders must log the snapshot's time, because the searches may find keys expired.
         let assumptions = Assumptions { needs_time: true, ..sources.assumptions().clone() };
         // Any search or script may use the snapshot, so all scripts, functions and indexes count as read.
         let mut reads = KeySet::code();
         reads.join(&snapshot.keys);
-        let shares = sources.share(&reads, Vec::new()).expect(HAVE_ALL_KEYS);
-        let extent = if snapshot.keys.meets(&metadata_span().into()) { Extent::All } else { Extent::Nothing };
-        let pass = data.judge(Ok(sources.with_parts(Box::default(), shares, &assumptions, extent, &data)), 0)?;
+        let shares = sources.share(&reads, Vec::new()).expect(SOURCES_COVER_ALL_KEYS);
+        let extent = if snapshot.keys.meets(&metadata_span().into()) {
+            MetadataLockScope::All
+        } else {
+            MetadataLockScope::Nothing
+        };
+        let pass =
+            data.classify_pass(Ok(sources.with_parts(Box::default(), shares, &assumptions, extent, &data)), 0)?;
         if matches!(pass, Pass::Evaluated(Evaluated::Done(_))) {
             let (users, data) = (Arc::downgrade(snapshot), engine.freeze(Caching::Keep).into());
             self.0.insert(snapshot.number, FrozenSnapshot { users, name: request.name, sources: bare, data });
@@ -67,21 +74,21 @@ impl FrozenSnapshots {
         Ok(pass)
     }
 
-    /// The sources and the local data for a pass of a search.
+    /// The range states and the engine snapshot with which a search reads `snapshot`.
     pub(super) fn open(
         &self,
         snapshot: &SharedSnapshot,
         (request, is_long): (&EvaluationRequest, bool),
         fetches: &mut Fetches,
-    ) -> (Sources, FrozenEngine) {
+    ) -> (Sources, EngineSnapshot) {
         let frozen = &self.0[&snapshot.number];
         fetches.share_pins(frozen.name, request.name, is_long);
         (frozen.sources.clone().with_fetched(request, fetches), frozen.data.clone())
     }
 
-    /// Drops the snapshots that no search uses, and releases their pins.
+    /// Drops the snapshots that no search uses, also at the remote leaders.
     #[inline]
-    pub(super) fn tidy(&mut self, fetches: &mut Fetches) {
+    pub(super) fn drop_unused(&mut self, fetches: &mut Fetches) {
         for (_, frozen) in self.0.extract_if(.., |_, frozen| frozen.users.strong_count() == 0) {
             fetches.end(frozen.name);
         }

@@ -12,28 +12,28 @@ use dstore_transaction::KeySet;
 use dstore_transaction::messages::Id;
 use dstore_transaction::messages::fetch::State;
 
-use super::remote::fetched_records::Excerpt;
+use super::remote::fetched_records::FetchedRecords;
 
 /// One span of keys as an evaluation sees it: the owning range, and its local replica or fetched records.
 #[derive(Clone, Debug)]
 pub(crate) struct Source {
-    /// None if this node does not know the owner of the span at the moment.
+    /// The range that owns the span; none if this node does not know it at the moment.
     range: Option<RangeId>,
     /// The span of a remote or unknown range. Empty for a local replica, whose `Ownership` has the span.
     span: Range<Bytes>,
     location: Location,
-    /// For a local replica: the prepared parts that the evaluation need not wait for.
+    /// For a local replica: the prepared transactions whose outcome is known, so that reads need not wait for them.
     decided: Decided,
 }
 
-/// Where the records are.
+/// Where an evaluation finds a range's records.
 #[derive(Clone, Debug)]
 pub(crate) enum Location {
     Local(Arc<Ownership>, Applied),
     /// On other nodes; nothing is fetched yet.
     Unfetched,
     /// On other nodes; these records are fetched.
-    Fetched(Arc<Excerpt>),
+    Fetched(Arc<FetchedRecords>),
     /// On other nodes, but a fetch has failed or the range is unknown.
     Unreachable,
 }
@@ -51,7 +51,7 @@ impl Source {
         Source { range: None, span, location: Location::Unreachable, decided: Decided::default() }
     }
 
-    /// Makes the source count as a range that does not answer.
+    /// Marks the range as unreachable for this evaluation.
     pub(super) fn set_unreachable(&mut self) {
         *self = Source { range: self.range, ..Source::unknown(self.span().clone()) };
     }
@@ -60,7 +60,7 @@ impl Source {
         &self.decided
     }
 
-    /// The committed parts whose changes the source shows on top of its state.
+    /// The committed but unapplied transactions whose writes are overlaid on the range's applied state.
     pub(super) fn after(&self) -> Vec<Id> {
         if let Location::Fetched(excerpt) = &self.location {
             excerpt.after().to_vec()
@@ -81,7 +81,7 @@ impl Source {
         &self.location
     }
 
-    /// Takes the result of the fetches so far.
+    /// Attaches the records fetched so far, or marks the range as unreachable.
     pub(super) fn set_location(&mut self, location: Location) {
         self.location = location;
     }
@@ -90,18 +90,18 @@ impl Source {
         matches!(self.location, Location::Local(..))
     }
 
-    /// The range, if it is remote and was not asked yet.
+    /// The range's id, if it is remote and nothing was fetched from it yet.
     pub(super) fn unfetched(&self) -> Option<RangeId> {
         self.range.filter(|_| matches!(self.location, Location::Unfetched))
     }
 
-    /// The source's applied state; zeros while that is not known.
+    /// The range's applied state; zeros while that is not known.
     #[inline]
     pub(super) fn state(&self) -> State {
         self.state_for(None)
     }
 
-    /// The source's applied state for an evaluation that follows the feed of a data prefix.
+    /// The range's applied state. With `feed`, it also says up to which version that prefix's change feed is complete.
     #[inline]
     pub(super) fn state_for(&self, feed: Option<&Bytes>) -> State {
         match &self.location {
@@ -111,7 +111,7 @@ impl Source {
         }
     }
 
-    /// Whether a prepared part is known to write one of these keys. Adds those that are single keys to `found`.
+    /// Whether a prepared transaction is known to write one of these keys. Adds those that are single keys to `found`.
     pub(super) fn find_locked(&self, reads: &KeySet, found: &mut Vec<Bytes>) -> bool {
         match &self.location {
             Location::Local(ownership, _) => find_locked(&self.decided.undecided(ownership), reads, found),
@@ -144,7 +144,7 @@ pub(super) fn state_of(ownership: &Ownership, applied: Applied, feed: Option<&By
 
 /// Sorts the sources, and adjusts them so that exactly one covers each user key. The node learns of splits and merges range by range, so their spans
 /// may overlap or leave gaps. The metadata range must be among the sources.
-pub(super) fn tile(all: &mut Vec<Source>) {
+pub(super) fn cover_key_space(all: &mut Vec<Source>) {
     // Of two ranges with the same start, the one with the lower id was merged away.
     all.sort_by(|a, b| a.span().start.cmp(&b.span().start).then(b.range.cmp(&a.range)));
     all.dedup_by(|a, b| a.span().start == b.span().start);
@@ -155,7 +155,8 @@ pub(super) fn tile(all: &mut Vec<Source>) {
         if end < start {
             all.insert(at, Source::unknown(end.clone()..start.clone()));
         } else if end > start {
-            // Trim the earlier source. If it was split, its leader has this span. After a merge, its leader refuses the fetch.
+            // Trim the earlier of two overlapping ranges. After a split that is its true span; after a merge its leader
+            // refuses the fetch.
             let (before, span) = (&all[at - 1], all[at - 1].span().start.clone()..start.clone());
             all[at - 1] = match before.range {
                 Some(range) if !before.is_local() => Source::remote(range, span),

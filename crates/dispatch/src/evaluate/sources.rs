@@ -1,4 +1,5 @@
-//! [`Sources`]: one applied state of each range. A batch is evaluated over them, and divided into a part for each range.
+//! [`Sources`]: one applied state of each range. Commands are evaluated over these states, and their reads and writes
+//! are then partitioned by range.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -21,36 +22,38 @@ use dstore_transaction::{KeySet, Locks, Member, Waiters};
 use dstore_wire::{Batch, Command, DATABASES, Done, Item, NodeLimits, Now, Work, planted};
 use prost::Message as _;
 
-use super::data::AllData;
+use super::data::ClusterView;
 use super::feeds::{self, MergedFeeds};
 use super::job::Pass;
-use super::metadata::{Extent, MetadataUse, lock_for_change, needs_metadata_version, removed_code, used_code};
+use super::metadata::{
+    MetadataLockScope, MetadataUse, lock_for_change, needs_metadata_version, removed_code, used_code,
+};
 use super::point;
 use super::remote::fetches::Fetches;
-use super::source::{Source, tile};
+use super::source::{Source, cover_key_space};
 use crate::cache::RangeCache;
 use crate::commit::Coordinator;
 use crate::evaluate::misses::Misses;
-use crate::evaluation::{Evaluated, Evaluation, EvaluationRequest, Members, Regroup, asks_for_point};
+use crate::evaluation::{Evaluated, Evaluation, EvaluationRequest, Members, Regroup, is_backup_point};
 
-pub(super) const HAVE_ALL_KEYS: &str = "the sources have all keys and the library";
+pub(super) const SOURCES_COVER_ALL_KEYS: &str = "the sources have all keys and the library";
 
 /// The inputs of an evaluation: a state of each range, the settings, and the assumptions that the leaders will validate.
 #[derive(Clone)]
 pub(super) struct Sources {
-    /// The sources, in the order of their keys, without a gap. The metadata range is the last.
+    /// The data source for each range, in key order and without a gap. The metadata range is the last.
     pub(super) all: Vec<Source>,
     /// Whether all sources are replicas on this node.
     pub(super) are_local: bool,
     /// Whether all sources are local and none overlays prepared changes, so that reads can go straight to the engine.
     pub(super) are_plain: bool,
-    /// Whether all passes see the same local data, at the same date.
+    /// Whether all execution passes read the same engine snapshot, at the same wall-clock time.
     pub(super) are_frozen: bool,
-    /// The members, if a batch is evaluated.
+    /// The requests, if several are evaluated as one transaction.
     pub(super) members: Option<Arc<Members>>,
-    /// For a forwarded request that runs alone: its home range, and the request.
+    /// For an unbatched request that a leader has forwarded: that leader's range, and the request.
     forwarded: Option<(RangeId, Member)>,
-    /// The clients that are blocked at the batch's home, by data key.
+    /// The clients that are blocked at the range which queued the batch, by key.
     pub(super) waiters: BTreeMap<Bytes, Waiters>,
     /// The number of further remote ranges that a scan prefetches when it misses.
     pub(super) ranges_ahead: usize,
@@ -64,7 +67,8 @@ pub(super) struct Sources {
 }
 
 impl Sources {
-    /// The sources as they are now, and their engine. None while the node lacks the metadata range.
+    /// Collects the current state of all ranges, and returns it with the local engine. None while the node lacks the
+    /// metadata range.
     pub(super) fn of<'a, E: Engine + 'a>(
         now: Now,
         ranges: impl Iterator<Item = &'a dstore_range::Range<E>>,
@@ -97,8 +101,8 @@ impl Sources {
             }
         }
         let metadata = metadata?;
-        tile(&mut all);
-        // A range without a leader would leave a whole batch in doubt. Marking it unreachable excludes the members that need it.
+        cover_key_space(&mut all);
+        // A range without a leader would leave a whole batch in doubt. Marking it unreachable excludes the requests that need it.
         let is_leaderless =
             |it: &&mut Source| it.range().is_some_and(|range| range != METADATA_RANGE && cache.leader(range).is_none());
         if members.is_some() && !planted!(metadata, BatchPastLeaderless) {
@@ -136,7 +140,7 @@ impl Sources {
         Some((sources, metadata.engine))
     }
 
-    /// Attaches the evaluation's fetched records, and raises its stamp above the stamps of the fetched states.
+    /// Attaches the evaluation's fetched records, and raises its timestamp above the timestamps of the fetched states.
     pub(super) fn with_fetched(mut self, request: &EvaluationRequest, fetches: &Fetches) -> Sources {
         if !self.are_local {
             self.ranges_ahead = fetches.fill(request, &mut self.all);
@@ -147,7 +151,7 @@ impl Sources {
     }
 
     /// The remote ranges of [`EvaluationRequest::at_least`] that were not asked yet.
-    pub(super) fn unasked(&self, request: &EvaluationRequest) -> Misses {
+    pub(super) fn unfetched_ranges(&self, request: &EvaluationRequest) -> Misses {
         let mut misses = Misses::default();
         for source in &self.all {
             if let Some(range) = source.unfetched().filter(|range| request.at_least.contains_key(range)) {
@@ -157,11 +161,12 @@ impl Sources {
         misses
     }
 
-    /// The keys that the members of a batch name in ranges that were not asked yet. Fetching these first saves a pass.
-    pub(super) fn named_misses(&self, request: &EvaluationRequest) -> Misses {
+    /// The remote keys that a batch's commands declare, in ranges with nothing fetched yet. Prefetching them saves an
+    /// execution pass.
+    pub(super) fn declared_key_misses(&self, request: &EvaluationRequest) -> Misses {
         let mut misses = Misses::default();
         for command in request.batches().flat_map(Batch::commands) {
-            // Fetch only stubs for a script: only running it shows whether it needs the values.
+            // For a script, fetch only headers and value lengths: only running it shows whether it needs the values.
             let takes_stub =
                 command.spec.group == Group::Scripting || Need::of(command.spec, &command.args) != Need::Values;
             for key in command.data_keys() {
@@ -184,27 +189,28 @@ impl Sources {
         &self.settings.limits
     }
 
-    /// Evaluates a batch over the data of these sources. If the meter runs out in its last try, the reply is an error.
+    /// Executes a batch once over these range states. If it exceeds its read limit and cannot be retried with a higher
+    /// one, the reply is an error.
     pub(super) fn run_pass<'a>(
         &'a self,
         batch: &Batch,
-        data: &AllData<'a>,
+        data: &ClusterView<'a>,
         cursors: &mut Cursors,
         meter: &Meter<'_>,
         is_last_try: &dyn Fn() -> bool,
     ) -> Result<Pass, ViewError> {
         let evaluated = match &self.members {
             Some(members) => self.evaluate_batch(members, data, cursors, meter),
-            None if asks_for_point(batch) => Ok(point::evaluate(self, data)),
+            None if is_backup_point(batch) => Ok(point::evaluate(self, data)),
             None => self.evaluate(&batch.items[0], data, cursors, meter, is_last_try),
         };
-        data.judge(evaluated, meter.spent())
+        data.classify_pass(evaluated, meter.spent())
     }
 
     fn evaluate<'a>(
         &'a self,
         first: &Item,
-        all_data: &AllData<'a>,
+        all_data: &ClusterView<'a>,
         cursors: &mut Cursors,
         meter: &Meter<'_>,
         is_last_try: &dyn Fn() -> bool,
@@ -224,7 +230,7 @@ impl Sources {
         let assumptions = Assumptions {
             versions: versions_used,
             expires_at_ms: read.first_deadline_ms().into_iter().chain(all_data.shard_deadline_ms.get()).min(),
-            // The leaders must log the stamp, so that no later change gets a version below one that KV.WATCH has returned.
+            // The leaders must log the timestamp, so that no later change gets a version below one that KV.WATCH has returned.
             needs_time: needs_time || !data.spans().is_empty(),
             shows_versions: meter.shown_version() >= self.assumptions.stamp,
             is_staged: !staged.is_empty(),
@@ -232,7 +238,7 @@ impl Sources {
             ..self.assumptions.clone()
         };
         let script_calls = meter.take_script_calls().map(|calls| done.iter_mut().fold(calls, conclude_calls));
-        let (feed, flushes_nothing) = (data.followed(), flushes_nothing(&changes, &all)?);
+        let (feed, flushes_nothing) = (data.feed_read(), flushes_nothing(&changes, &all)?);
         let messages = messages.into_iter().map(Into::into).collect();
         let mut evaluation =
             Box::new(Evaluation { done, messages, script_calls, feed, flushes_nothing, ends, ..Evaluation::default() });
@@ -249,23 +255,23 @@ impl Sources {
         data.spans().iter().for_each(|span| reads.add_span(&span.start, &span.end));
         let forwarded = self.forwarded.as_ref().filter(|_| !changes.is_empty());
         let removed = removed_code(&changes, all_data)?;
-        let mut shares = self.share(&reads, changes).expect(HAVE_ALL_KEYS);
+        let mut shares = self.share(&reads, changes).expect(SOURCES_COVER_ALL_KEYS);
         if let Some((home, member)) = forwarded {
-            let Some(home) = self.place_of(*home) else { return Ok(Evaluated::Unavailable) };
-            shares[home].1.forwarded_requests.extend(forwarded_of(member, &evaluation.done));
+            let Some(home) = self.position_of(*home) else { return Ok(Evaluated::Unavailable) };
+            shares[home].1.forwarded_requests.extend(forwarded_request_record(member, &evaluation.done));
         }
-        self.share_watched(&first.work, &mut shares).expect(HAVE_ALL_KEYS);
-        self.share_named_key(first.work.commands().iter(), &mut shares);
+        self.add_watched_keys(&first.work, &mut shares).expect(SOURCES_COVER_ALL_KEYS);
+        self.add_declared_key(first.work.commands().iter(), &mut shares);
         evaluation.staged =
             assumptions.is_staged.then(|| self.stage(staged, all_data.memory(), &mut shares)).transpose()?;
         if changes_metadata {
-            self.share_metadata_change(&removed, &assumptions, &mut shares);
+            self.add_metadata_parts(&removed, &assumptions, &mut shares);
         }
         Ok(self.with_parts(evaluation, shares, &assumptions, all.extent(), all_data))
     }
 
-    /// Gives every range a part in a metadata change. Ranges that are down are left out if they can catch up later.
-    fn share_metadata_change(&self, removed: &KeySet, assumptions: &Assumptions, shares: &mut [(Locks, Part)]) {
+    /// Makes every range a participant of a metadata change. Ranges that are down are left out if they can catch up later.
+    fn add_metadata_parts(&self, removed: &KeySet, assumptions: &Assumptions, shares: &mut [(Locks, Part)]) {
         let skipped = if removed.is_empty() && !assumptions.shows_versions { &self.skipped[..] } else { &[] };
         for (source, share) in self.all.iter().zip(shares) {
             let is_unused = share.0 == Locks::default() && share.1.changes.is_empty();
@@ -278,23 +284,23 @@ impl Sources {
         }
     }
 
-    /// Completes the evaluation with a part for each range that it uses. `shares` has the locks and changes of each source.
+    /// Adds each range that the evaluation uses as a participant. `shares` has the locks and changes for each entry of `all`.
     pub(super) fn with_parts<'a>(
         &'a self,
         mut evaluation: Box<Evaluation>,
         shares: Vec<(Locks, Part)>,
         assumptions: &Assumptions,
-        extent: Extent,
-        data: &AllData<'a>,
+        extent: MetadataLockScope,
+        data: &ClusterView<'a>,
     ) -> Evaluated {
-        let code = used_code(&shares.last().expect(HAVE_ALL_KEYS).0.reads);
+        let code = used_code(&shares.last().expect(SOURCES_COVER_ALL_KEYS).0.reads);
         for (source, (mut locks, mut part)) in self.all.iter().zip(shares) {
             if source.range() == Some(METADATA_RANGE) {
-                // Without another part, the metadata range must validate the metadata version.
+                // If no other range participates, the metadata range must validate the metadata version.
                 let least = match (evaluation.parts.is_empty(), code.is_empty()) {
-                    (false, _) => Extent::Nothing,
-                    (true, false) => Extent::Scripts,
-                    (true, true) => Extent::All,
+                    (false, _) => MetadataLockScope::Nothing,
+                    (true, false) => MetadataLockScope::Scripts,
+                    (true, true) => MetadataLockScope::All,
                 };
                 locks = match assumptions.changes_metadata {
                     true => Locks { reads: metadata_span().into(), ..locks },
@@ -302,7 +308,7 @@ impl Sources {
                 };
             }
             if locks != Locks::default() || !part.forwarded_requests.is_empty() {
-                let Some(range) = data.need_state(source) else { continue };
+                let Some(range) = data.require_applied_state(source) else { continue };
                 if source.find_locked(&locks.reads, &mut evaluation.locked_keys) {
                     evaluation.locked_ranges.push(range);
                 }
@@ -345,23 +351,23 @@ impl Sources {
         Ok((Outcome::unchanged(nothing_done(why)), NewRecords::default()))
     }
 
-    /// The position in `all` of the source that owns a data key.
+    /// The position in `all` of the range that owns an encoded key.
     pub(super) fn owner(&self, data_key: &[u8]) -> Option<usize> {
         let at = self.all.partition_point(|source| source.span().end[..] <= *data_key);
         (self.all.get(at)?.span().start <= data_key).then_some(at)
     }
 
     /// The position in `all` of a range's source.
-    pub(super) fn place_of(&self, range: RangeId) -> Option<usize> {
+    pub(super) fn position_of(&self, range: RangeId) -> Option<usize> {
         self.all.iter().position(|source| source.range() == Some(range))
     }
 
-    /// Partitions the reads and changes into one *share* for each source. None if no source owns a changed key.
+    /// Partitions the reads and changes by range, in the order of `all`. None if no range owns a changed key.
     pub(super) fn share(&self, reads: &KeySet, changes: Vec<Change>) -> Option<Vec<(Locks, Part)>> {
         let spans = || self.all.iter().map(Source::span);
         let mut shares: Vec<_> = spans().map(|span| (Locks::shared(reads.within(span)), Part::default())).collect();
         for change in changes {
-            if let Some(prefix) = feeds::kept_by(&change) {
+            if let Some(prefix) = feeds::feed_prefix_of(&change) {
                 let covered = spans().zip(&mut shares).filter(|(span, _)| dstore_range::covers(&prefix, span));
                 covered.for_each(|(_, (_, part))| part.feeds.push(prefix.clone()));
                 continue;
@@ -386,7 +392,7 @@ impl Sources {
 
     /// Counts the first declared key as read if scripts have used no key at all. Some leader must validate the metadata version, and this key's
     /// leader then does so. Otherwise the scripts would need the metadata range.
-    pub(super) fn share_named_key<'a>(
+    pub(super) fn add_declared_key<'a>(
         &self,
         commands: impl Iterator<Item = &'a Command>,
         shares: &mut [(Locks, Part)],
@@ -397,12 +403,12 @@ impl Sources {
             && let Some(key) =
                 commands.filter(|it| it.spec.group == Group::Scripting).flat_map(Command::data_keys).next()
         {
-            of_users[self.owner(&key).expect(HAVE_ALL_KEYS)].0.reads.add_record(&key);
+            of_users[self.owner(&key).expect(SOURCES_COVER_ALL_KEYS)].0.reads.add_record(&key);
         }
     }
 
-    /// Adds the watched keys of each source. None if no range owns one.
-    fn share_watched(&self, work: &Work, shares: &mut [(Locks, Part)]) -> Option<()> {
+    /// Assigns each WATCH key to its range's entry in `shares`. None if no range owns one of the keys.
+    fn add_watched_keys(&self, work: &Work, shares: &mut [(Locks, Part)]) -> Option<()> {
         let watched: Vec<_> = match work {
             Work::One(_) => Vec::new(),
             Work::Watch { db, keys } => keys.iter().map(|name| (*db, name, None)).collect(),
@@ -419,8 +425,9 @@ impl Sources {
     }
 }
 
-/// The ticket and deduplication record of a forwarded request, for the home range's part. None if the request was not forwarded.
-pub(super) fn forwarded_of(Member { request, ticket }: &Member, done: &[Done]) -> Option<ForwardedRequest> {
+/// The commit permission and deduplication record of a forwarded request, for the Prepare at the range that forwarded
+/// it. None for other requests.
+pub(super) fn forwarded_request_record(Member { request, ticket }: &Member, done: &[Done]) -> Option<ForwardedRequest> {
     let (batch, ticket) = (&request.batch, (*ticket)?);
     let record = (request.is_remembered && batch.writes()).then(|| encode_request_record(batch, done));
     Some(ForwardedRequest { origin: request.origin, ticket, end: batch.first + batch.items.len() as u64, record })

@@ -12,8 +12,8 @@ use dstore_wire::Command;
 
 use crate::commit::Coordinator;
 
-/// The clients that are blocked at a batch's home range on keys that the batch may write, by data key. For a key outside the home's span, only the
-/// clients that were forwarded to this home are known.
+/// The clients that are blocked at the range `home` on keys that a batch may write, by key. For a key outside that
+/// range, only the clients that were forwarded to it are known.
 pub(super) fn of_batch(
     home: &Range<impl Engine>,
     span: &std::ops::Range<Bytes>,

@@ -1,8 +1,9 @@
-//! [`Filled`]: tracks the lists, sorted sets and streams that a batch has written (*filled*), because blocked clients may wait for them.
+//! [`WakeupKeys`]: tracks the lists, sorted sets and streams that a batch has written (*filled*), because blocked clients may wait for them.
 //!
-//! A blocked client must get its element before the next command runs. An evaluation knows only the clients that wait at its home range for keys that
-//! its members name, and serves these itself. Any other key that is filled and then used again is *reused*: its leader refuses the batch if a client
-//! waits for it. A key is *due* if the evaluation knows a waiting client but cannot serve it. No later item may use a due key.
+//! A blocked client must get its element before the next command runs. A batch knows only the clients that wait at the
+//! range which queued it, for keys that its requests declare, and serves these itself. If any other key is written and
+//! then used again (*reused*), its leader refuses the batch if a client waits for it. If the batch knows a waiting
+//! client but cannot serve it, the key is *due*, and no later command may use it.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,35 +17,36 @@ use dstore_storage::layout::key;
 use dstore_transaction::Waiters;
 
 /// The keys that a batch has written and that could wake a blocked client.
-pub(super) struct Filled<'a> {
+pub(super) struct WakeupKeys<'a> {
     waiters: &'a BTreeMap<Bytes, Waiters>,
-    /// The filled keys. The flag is set if a blocked client of the key could not be served.
+    /// The lists, sorted sets and streams that the batch has written. The flag is set if a client blocked on the key
+    /// could not be served.
     keys: BTreeMap<Bytes, bool>,
     /// The keys with known blocked clients that were written since the last `take_ready`.
     ready: Vec<Bytes>,
     /// All keys that were ever in `ready`.
     served: BTreeSet<Bytes>,
     reused: RefCell<BTreeSet<Bytes>>,
-    has_passed: Cell<bool>,
+    overtook_waiter: Cell<bool>,
 }
 
-/// A view that notes the use of filled keys.
-pub(super) struct FilledView<'a> {
-    filled: &'a Filled<'a>,
+/// A view that records the reads of keys which the batch has written and which could wake a blocked client.
+pub(super) struct WakeupKeysView<'a> {
+    filled: &'a WakeupKeys<'a>,
     below: &'a dyn View,
 }
 
-impl<'a> Filled<'a> {
-    pub(super) fn new(waiters: &'a BTreeMap<Bytes, Waiters>) -> Filled<'a> {
-        let (keys, ready, served, reused, has_passed) = Default::default();
-        Filled { waiters, keys, ready, served, reused, has_passed }
+impl<'a> WakeupKeys<'a> {
+    pub(super) fn new(waiters: &'a BTreeMap<Bytes, Waiters>) -> WakeupKeys<'a> {
+        let (keys, ready, served, reused, overtook_waiter) = Default::default();
+        WakeupKeys { waiters, keys, ready, served, reused, overtook_waiter }
     }
 
-    pub(super) fn over<'v>(&'v self, below: &'v dyn View) -> FilledView<'v> {
-        FilledView { filled: self, below }
+    pub(super) fn over<'v>(&'v self, below: &'v dyn View) -> WakeupKeysView<'v> {
+        WakeupKeysView { filled: self, below }
     }
 
-    /// Records that an item has written a key's head record, or has deleted the key if `record` is none.
+    /// Records that an item has written a key's main record, or has deleted the key if `record` is none.
     pub(super) fn note(&mut self, data_key: &Bytes, record: Option<&[u8]>) {
         if may_serve(record) {
             self.keys.entry(data_key.clone()).or_default();
@@ -65,39 +67,39 @@ impl<'a> Filled<'a> {
         std::mem::take(&mut self.ready)
     }
 
-    pub(super) fn set_due(&mut self, data_key: Bytes) {
+    pub(super) fn mark_unserved(&mut self, data_key: Bytes) {
         self.keys.entry(data_key).and_modify(|is_due| *is_due = true);
     }
 
-    pub(super) fn has_due(&self) -> bool {
+    pub(super) fn has_unserved(&self) -> bool {
         self.waiters.keys().any(|key| self.keys.get(key) == Some(&true))
     }
 
     /// Whether, since the last call, an item has used a key from which a blocked client must be served first.
-    pub(super) fn take_passed(&self) -> bool {
-        self.has_passed.take()
+    pub(super) fn take_overtook_waiter(&self) -> bool {
+        self.overtook_waiter.take()
     }
 
-    /// Returns the keys that were filled and then used again, and the keys that were filled for known blocked clients.
+    /// Returns the keys that the batch wrote and then used again, and the written keys that known clients were blocked on.
     pub(super) fn into_keys(self) -> (BTreeSet<Bytes>, BTreeSet<Bytes>) {
         (self.reused.into_inner(), self.served)
     }
 
     fn note_use(&self, data_key: &Bytes, is_due: bool) {
         if is_due {
-            self.has_passed.set(true);
+            self.overtook_waiter.set(true);
         } else if !self.waiters.contains_key(data_key) && !self.reused.borrow().contains(data_key) {
             self.reused.borrow_mut().insert(data_key.clone());
         }
     }
 }
 
-impl View for FilledView<'_> {
+impl View for WakeupKeysView<'_> {
     fn announce(&self, need: Need) {
         self.below.announce(need);
     }
 
-    /// Every access to a key reads its head record first, so this sees all uses.
+    /// Every access to a key reads its main record first, so this sees all uses.
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ViewError> {
         if let Some((key, is_due)) = self.filled.keys.get_key_value(key) {
             self.filled.note_use(key, *is_due);

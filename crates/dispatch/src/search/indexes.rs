@@ -14,8 +14,8 @@ const BYTES_MAX: usize = 4 << 20;
 const ITEM_BYTES: usize = 96;
 
 /// After each conflict, this many searches of the index skip their optimistic attempt. So constant writes waste one evaluation in nine.
-const SKIPS: u32 = 8;
-const SKIPS_MAX: u32 = 1024;
+const SKIPS_PER_CONFLICT: u32 = 8;
+const OPTIMISTIC_SKIPS_MAX: u32 = 1024;
 
 #[derive(Debug)]
 struct KnownIndex {
@@ -40,7 +40,7 @@ pub(crate) fn searched_index(command: &Command) -> Option<&Bytes> {
 }
 
 impl IndexCache {
-    /// The spans of an index's prefixes.
+    /// The cached key spans that a search index covers.
     pub(crate) fn spans(&self, name: &[u8]) -> Option<&KeySet> {
         self.all.get(name).map(|known| &known.spans)
     }
@@ -59,15 +59,15 @@ impl IndexCache {
         }
     }
 
-    /// Records the outcome of an optimistic search: a conflict adds `SKIPS`, and a success clears them.
+    /// Records the outcome of an optimistic search: a conflict adds `SKIPS_PER_CONFLICT`, and a success clears them.
     pub(crate) fn note_attempt(&mut self, name: &[u8], met_conflict: bool) {
         if let Some(known) = self.all.get_mut(name) {
-            known.skips = if met_conflict { SKIPS_MAX.min(known.skips + SKIPS) } else { 0 };
+            known.skips = if met_conflict { OPTIMISTIC_SKIPS_MAX.min(known.skips + SKIPS_PER_CONFLICT) } else { 0 };
         }
     }
 
     /// The spans of an index, if its next search should skip the optimistic attempt.
-    pub(crate) fn take_skip(&mut self, name: &[u8]) -> Option<KeySet> {
+    pub(crate) fn take_optimistic_skip(&mut self, name: &[u8]) -> Option<KeySet> {
         let known = self.all.get_mut(name)?;
         known.skips = known.skips.checked_sub(1)?;
         Some(known.spans.clone())

@@ -1,6 +1,8 @@
-//! [`Pacers`]: limit how often the search snapshots of all nodes pause the writers of an index. No result depends on them.
+//! [`Pacers`]: rate limiters for how often the search snapshots of all nodes block the writers of an index. They affect
+//! only latency, never results.
 //!
-//! A pacer admits all waiting snapshots together. When their pauses have ended, it stays shut for a multiple of the time that they took.
+//! A pacer admits all waiting snapshots together. When they have released their locks, it admits none for a multiple of
+//! the time that they took.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -8,10 +10,11 @@ use std::time::Duration;
 use dstore_raft::Time;
 use dstore_transaction::messages::{Pause, Subject};
 
-/// A pacer stays shut for this multiple of the last pause, so writers wait at most a quarter of the time.
-const REST_FOR_EACH_PAUSE: u32 = 3;
+/// After snapshots have blocked writers, the next ones wait for this multiple of that time. So writers are blocked at
+/// most a quarter of the time.
+const COOLDOWN_FACTOR: u32 = 3;
 
-/// Limits on the number of shut pacers, and on the requests that wait at each. Further requests are admitted at once.
+/// Limits on the number of active rate limiters, and on the requests that wait at each. Further requests are admitted at once.
 const PACERS_MAX: usize = 1024;
 const WAITING_MAX: usize = 1024;
 
@@ -23,11 +26,11 @@ struct Pacer {
     opens_at: Time,
 }
 
-/// This node's snapshot pacers, keyed by a checksum of the index's first key.
+/// This node's rate limiters for search snapshots, keyed by a checksum of the index's first key.
 pub(crate) struct Pacers {
     shut: BTreeMap<u32, Pacer>,
     admitted: VecDeque<Subject>,
-    /// The longest wait for the message that ends a pause, which may be lost. Also the longest time that a pacer stays shut after a pause.
+    /// The longest wait for the report that a snapshot has unblocked the writers, which may be lost. Also the longest cooldown.
     patience: Duration,
 }
 
@@ -44,7 +47,7 @@ impl Pacers {
             Some(pacer) if has_ended => {
                 pacer.waiting.retain(|other| *other != subject);
                 if pacer.pausing.extract_if(.., |other| *other == subject).count() > 0 && pacer.pausing.is_empty() {
-                    pacer.opens_at = now + self.patience.min(now.since(pacer.opened_at) * REST_FOR_EACH_PAUSE);
+                    pacer.opens_at = now + self.patience.min(now.since(pacer.opened_at) * COOLDOWN_FACTOR);
                 }
             }
             Some(pacer) if pacer.waiting.len() < WAITING_MAX => pacer.waiting.push(subject),
@@ -53,7 +56,7 @@ impl Pacers {
         self.handle_timeout(now);
     }
 
-    /// Opens the pacers whose time has come.
+    /// Admits the snapshots that wait at rate limiters whose cooldown has ended.
     #[inline]
     pub(crate) fn handle_timeout(&mut self, now: Time) {
         if self.shut.is_empty() {

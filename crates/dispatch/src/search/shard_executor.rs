@@ -19,7 +19,7 @@ const MEMORY_BYTES_MIN: usize = 4 << 20;
 pub(crate) struct ShardExecutor {
     pub(crate) span: Range<Bytes>,
     pub(crate) settings: Arc<Settings>,
-    /// Dies when the snapshot's pin is released, which cancels the running search.
+    /// A weak handle to the pinned snapshot. The search is cancelled when the snapshot is released.
     pub(crate) pin: Weak<()>,
 }
 

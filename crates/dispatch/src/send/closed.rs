@@ -1,4 +1,4 @@
-//! [`Closed`]: tells leaders which connections have closed, so that they drop their deduplication records and blocked commands.
+//! [`ClosedLanes`]: tells leaders which connections have closed, so that they drop their deduplication records and blocked commands.
 
 use std::collections::BTreeMap;
 
@@ -8,30 +8,31 @@ use dstore_wire::messages::{FORGET, FORGET_MAX, Forget};
 
 use super::{Notice, Sender, Target};
 
-/// The most closed lanes kept for leaderless ranges, divided equally among all ranges. The records of further lanes stay until this node restarts.
-const MISSED_MAX: usize = 1 << 20;
+/// The maximum number of closed connections remembered for leaderless ranges, divided equally among all ranges. The
+/// deduplication records of further ones stay until this node restarts.
+const UNREPORTED_LANES_MAX: usize = 1 << 20;
 
-/// The lanes of closed connections that are still to be reported to leaders.
+/// The closed connections that are still to be reported to leaders.
 #[derive(Default)]
-pub(super) struct Closed {
+pub(super) struct ClosedLanes {
     pub(super) new: Vec<LaneId>,
     /// Whether a newly closed connection was blocked: leaders must learn quickly that it takes no more data.
     pub(super) is_urgent: bool,
-    /// The closed lanes that each range has missed while it had no leader.
+    /// The closed connections that could not be reported to each range while it had no leader.
     missed: BTreeMap<RangeId, Vec<LaneId>>,
 }
 
 impl Sender {
     /// Tells the leaders which connections are closed. A range without a leader is told when it has one again.
     pub fn send_forgets(&mut self) {
-        let Closed { mut new, mut missed, .. } = std::mem::take(&mut self.closed);
+        let ClosedLanes { mut new, mut missed, .. } = std::mem::take(&mut self.closed);
         let (epoch, incarnation, ranges) = (self.epoch, self.incarnation.0, self.router.ranges.ids());
         // Any range may have inherited the records of a range that is gone, so tell them all.
         new.extend(missed.extract_if(.., |range, _| !ranges.contains(range)).flat_map(|(_, closed)| closed));
         for &range in ranges {
             let mut missed = missed.remove(&range).unwrap_or_default();
             let Some((leader, term)) = self.router.ranges.route(range).leader else {
-                missed.extend(new.iter().take((MISSED_MAX / ranges.len()).saturating_sub(missed.len())));
+                missed.extend(new.iter().take((UNREPORTED_LANES_MAX / ranges.len()).saturating_sub(missed.len())));
                 self.closed.missed.insert(range, missed);
                 continue;
             };
@@ -77,8 +78,11 @@ mod tests {
             }
             told
         };
-        assert_eq!([MISSED_MAX / 2, 7].map(|count| close(&mut sender, count)), [[MISSED_MAX / 2, 0], [7, 0]]);
+        assert_eq!(
+            [UNREPORTED_LANES_MAX / 2, 7].map(|count| close(&mut sender, count)),
+            [[UNREPORTED_LANES_MAX / 2, 0], [7, 0]]
+        );
         sender.set_route(now, RangeId(3), led);
-        assert_eq!([1, 1].map(|count| close(&mut sender, count)), [[1, MISSED_MAX / 2 + 1], [1, 1]]);
+        assert_eq!([1, 1].map(|count| close(&mut sender, count)), [[1, UNREPORTED_LANES_MAX / 2 + 1], [1, 1]]);
     }
 }

@@ -1,4 +1,4 @@
-//! [`Homes`]: routes contended transactions to one coordinator, instead of this node's own.
+//! [`ContentionRoutes`]: routes contended transactions to one coordinator, instead of this node's own.
 //!
 //! Transactions of different nodes on one key can only fail or wait for each other. So all gateways forward them to the leader of that key's range,
 //! their *home*, which runs them in batches. Nodes do not agree on homes: each gateway learns from its own conflicts, and its entries expire.
@@ -11,116 +11,125 @@ use dstore_raft::Time;
 use dstore_storage::RangeId;
 use dstore_storage::layout::key::KeyBuf;
 
-/// Conflicts within this time are counted together.
-const COUNTED_FOR: Duration = Duration::from_secs(1);
+/// A key becomes hot if it has a second conflict within this time.
+const CONFLICT_WINDOW: Duration = Duration::from_secs(1);
 
-/// How long a learned home is used. If the contention lasts, a few new conflicts then teach it again.
-const USED_FOR: Duration = Duration::from_secs(10);
+/// How long requests are forwarded after contention was detected. If it lasts, a few new conflicts renew the entry.
+const ROUTE_TTL: Duration = Duration::from_secs(10);
 
 /// Limits on the number and the length of the remembered keys.
 const KEYS_MAX: usize = 4096;
 const KEY_BYTES_MAX: usize = 1024;
 
-/// While ranges are crowded, a key becomes hot if this many requests write it before another key takes its slot in `Homes::written`.
-const HOT_WRITERS: u8 = 4;
+/// Under widespread contention, a key becomes hot if this many requests write it before another key takes its slot in
+/// `ContentionRoutes::written`.
+const HOT_KEY_WRITES_MIN: u8 = 4;
 
 /// The hot keys, contended ranges and keys with blocked clients that decide where a request is forwarded.
 #[derive(Debug, Default)]
-pub(super) struct Homes {
-    /// The data keys that had one conflict, with the time at which they are forgotten.
+pub(super) struct ContentionRoutes {
+    /// The encoded keys that had one conflict, with the time at which they are forgotten.
     warm: BTreeMap<Box<[u8]>, Time>,
-    /// The data keys that had several conflicts, with the time at which they are forgotten.
+    /// The encoded keys that had several conflicts, with the time at which they are forgotten.
     hot: BTreeMap<Box<[u8]>, Time>,
-    /// The ranges of the requests that had the first conflict on a key, with the time at which they are forgotten.
+    /// The ranges used by requests that have recently conflicted on a key that was not hot, each with the entry's expiry time.
     ranges: BTreeMap<RangeId, Time>,
-    crowded_until: Option<Time>,
-    /// While ranges are crowded: the hashes of written keys, by their lowest byte, each with the number of requests.
+    widespread_until: Option<Time>,
+    /// Write counters that find hot keys under widespread contention: a key hash and its count, in the slot of the
+    /// hash's lowest byte.
     written: BTreeMap<u8, (u64, u8)>,
-    /// The data keys whose blocked clients have their home in another range, with that range and the time at which they are forgotten.
+    /// The keys whose blocked clients wait at another range's leader, each with that range and the entry's expiry time.
     awaited: BTreeMap<Box<[u8]>, (RangeId, Time)>,
-    /// The data keys that this node's own clients wait for at a home, with that home and the time at which they are forgotten.
+    /// The keys of the blocking commands that this node has forwarded, each with the target range and the entry's expiry time.
     requested: BTreeMap<Box<[u8]>, (RangeId, Time)>,
 }
 
-impl Homes {
-    /// Records a conflict on `data_key` of a request with keys in `ranges`. The ranges are *crowded* if conflicts are frequent although no key is
-    /// hot.
+impl ContentionRoutes {
+    /// Records a conflict on `data_key` of a request with keys in `ranges`. `is_crowded` means that conflicts are
+    /// frequent and spread over many keys.
     pub(super) fn note_conflict(&mut self, now: Time, data_key: &[u8], ranges: Vec<RangeId>, is_crowded: bool) {
         if self.warm.remove(data_key).is_some() || self.hot.contains_key(data_key) {
-            self.hot.insert(data_key.into(), now + USED_FOR);
+            self.hot.insert(data_key.into(), now + ROUTE_TTL);
             return;
         }
         if self.warm.len() + self.hot.len() < KEYS_MAX && data_key.len() <= KEY_BYTES_MAX {
-            self.warm.insert(data_key.into(), now + COUNTED_FOR);
+            self.warm.insert(data_key.into(), now + CONFLICT_WINDOW);
         }
-        self.ranges.extend(ranges.into_iter().map(|range| (range, now + COUNTED_FOR)));
+        self.ranges.extend(ranges.into_iter().map(|range| (range, now + CONFLICT_WINDOW)));
         if is_crowded {
-            self.crowded_until.get_or_insert(now + USED_FOR);
+            self.widespread_until.get_or_insert(now + ROUTE_TTL);
         }
     }
 
-    /// Counts the keys that a forwarded request writes. In crowded ranges such requests meet no conflicts, so only counting finds the hot keys.
+    /// Counts the keys that a forwarded request writes. Under widespread contention all writes are forwarded and no
+    /// longer conflict, so only counting finds the hot keys.
     pub(super) fn note_written(&mut self, now: Time, data_keys: impl Iterator<Item = KeyBuf>) {
-        if self.crowded_until.is_none() {
+        if self.widespread_until.is_none() {
             return;
         }
         let hashed = data_keys.map(|key| (BuildHasherDefault::<DefaultHasher>::default().hash_one(&key[..]), key));
         for (hash, key) in BTreeMap::from_iter(hashed) {
             let slot = self.written.entry(hash as u8).or_default();
             *slot = (hash, if slot.0 == hash { slot.1.wrapping_add(1) } else { 1 });
-            if slot.1 == HOT_WRITERS && self.hot.len() < KEYS_MAX && key.len() <= KEY_BYTES_MAX {
-                self.hot.insert(key[..].into(), now + USED_FOR);
+            if slot.1 == HOT_KEY_WRITES_MIN && self.hot.len() < KEYS_MAX && key.len() <= KEY_BYTES_MAX {
+                self.hot.insert(key[..].into(), now + ROUTE_TTL);
             }
         }
     }
 
     /// Records that clients are blocked on a key at `home`. Writes of the key go there, so that a push and its pop commit together.
-    pub(super) fn note_awaited(&mut self, now: Time, data_key: &[u8], home: RangeId) {
+    pub(super) fn record_blocked_key(&mut self, now: Time, data_key: &[u8], home: RangeId) {
         if self.awaited.len() < KEYS_MAX && data_key.len() <= KEY_BYTES_MAX {
-            self.awaited.insert(data_key.into(), (home, now + USED_FOR));
+            self.awaited.insert(data_key.into(), (home, now + ROUTE_TTL));
         }
     }
 
-    /// A blocking command for a key is on its way to this home. Writes across ranges follow it, so that one batch serves all clients in order.
-    pub(super) fn note_requested(&mut self, now: Time, data_key: &[u8], home: RangeId) {
+    /// Records that a blocking command on a key was forwarded to the range `home`. Cross-range writes of the key follow
+    /// it, so that one batch serves all clients in order.
+    pub(super) fn record_forwarded_key(&mut self, now: Time, data_key: &[u8], home: RangeId) {
         if self.requested.len() < KEYS_MAX && data_key.len() <= KEY_BYTES_MAX {
-            self.requested.insert(data_key.into(), (home, now + USED_FOR));
+            self.requested.insert(data_key.into(), (home, now + ROUTE_TTL));
         }
     }
 
-    pub(super) fn of_requested(&self, data_key: &[u8]) -> Option<RangeId> {
+    pub(super) fn target_for_forwarded_key(&self, data_key: &[u8]) -> Option<RangeId> {
         self.requested.get(data_key).map(|(home, _)| *home)
     }
 
-    pub(super) fn has_awaited(&self) -> bool {
+    pub(super) fn has_blocked_keys(&self) -> bool {
         !self.awaited.is_empty()
     }
 
-    pub(super) fn of_awaited(&self, data_key: &[u8]) -> Option<RangeId> {
+    pub(super) fn target_for_blocked_key(&self, data_key: &[u8]) -> Option<RangeId> {
         self.awaited.get(data_key).map(|(home, _)| *home)
     }
 
     pub(super) fn expire(&mut self, now: Time) {
         [&mut self.awaited, &mut self.requested].into_iter().for_each(|keys| keys.retain(|_, (_, until)| now < *until));
         [&mut self.warm, &mut self.hot].into_iter().for_each(|keys| keys.retain(|_, until| now < *until));
-        self.crowded_until.take_if(|until| *until <= now);
-        if self.crowded_until.is_none() {
+        self.widespread_until.take_if(|until| *until <= now);
+        if self.widespread_until.is_none() {
             self.ranges.retain(|_, until| now < *until);
             self.written.clear();
         }
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.hot.is_empty() && self.crowded_until.is_none() && self.awaited.is_empty() && self.requested.is_empty()
+        self.hot.is_empty() && self.widespread_until.is_none() && self.awaited.is_empty() && self.requested.is_empty()
     }
 
     pub(super) fn is_hot(&self, data_key: &[u8]) -> bool {
         self.hot.contains_key(data_key)
     }
 
-    /// The common home of all crowded ranges, if `range` is one of them. With two homes, every large batch would meet the other home's locks.
-    pub(super) fn of_crowded(&self, range: RangeId) -> Option<RangeId> {
-        self.ranges.keys().next().copied().filter(|_| self.crowded_until.is_some() && self.ranges.contains_key(&range))
+    /// Under widespread contention on `range`: the one range that gets the writes of all contended ranges. With two
+    /// targets, their batches would keep meeting each other's locks.
+    pub(super) fn for_contended_range(&self, range: RangeId) -> Option<RangeId> {
+        self.ranges
+            .keys()
+            .next()
+            .copied()
+            .filter(|_| self.widespread_until.is_some() && self.ranges.contains_key(&range))
     }
 }
 
@@ -131,8 +140,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn in_crowded_ranges_a_key_is_hot_if_many_requests_write_it() {
-        let (mut homes, now) = (Homes::default(), Time::default());
+    fn under_widespread_contention_a_key_is_hot_if_many_requests_write_it() {
+        let (mut homes, now) = (ContentionRoutes::default(), Time::default());
         homes.note_conflict(now, b"any", vec![RangeId(1)], true);
         for own in 0..20 {
             homes.note_written(now, [99, own, own, own, own].into_iter().map(|name| encode_buf(0, &[name])));

@@ -11,34 +11,35 @@ use dstore_resp::Reply;
 use dstore_wire::messages::{AWAITED, Awaited};
 use dstore_wire::{Done, SessionId, SessionLane, planted};
 
-use super::queue::Place;
+use super::queue::SubBatchLocation;
 use super::{Finished, Sender, Target, send_unblock, sub_batches};
 
 /// The leader is asked about a sub-batch after this long without a sign of progress, or after a quarter of a shorter timeout.
-const ASK_INTERVAL: Duration = Duration::from_millis(250);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(250);
 
 impl Sender {
-    /// Asks the leaders about slow sub-batches. Returns the lanes whose sub-batch is past its deadline, for [`Sender::time_out`].
+    /// Asks the leaders about slow sub-batches. Returns the request streams whose sub-batch is past its deadline, for
+    /// [`Sender::time_out`].
     pub fn check_deadlines(&mut self, now: Time, working_on: impl Fn(&Awaited) -> Awaited) -> Vec<SessionLane> {
-        let interval = ASK_INTERVAL.min(self.timeout / 4);
+        let interval = KEEPALIVE_INTERVAL.min(self.timeout / 4);
         self.router.homes.expire(now);
         let mut slow: BTreeMap<_, Vec<u64>> = BTreeMap::new();
         for (id, sub_batch) in sub_batches(&mut self.queues) {
-            // Repeat any Unblock: it is lost if the leader pauses or changes.
+            // Resend a pending CLIENT UNBLOCK: it is lost if the range splits, merges or changes its leader.
             send_unblock((self.node, id), sub_batch, &self.router.ranges, &mut self.out);
             let Target::Range(range) = sub_batch.target else {
                 // The coordinator has its own deadlines, and knows which range is silent.
-                if sub_batch.place == Place::Here {
+                if sub_batch.place == SubBatchLocation::Here {
                     sub_batch.deadline = sub_batch.deadline.max(now + self.timeout);
                 }
                 continue;
             };
             let is_slow = sub_batch.deadline.since(now) + interval <= self.timeout;
             let leader = match sub_batch.place {
-                Place::Here if is_slow => self.node,
-                Place::Sent { leader, .. } if is_slow => leader,
-                Place::Kept(answer) => NodeId(answer.node),
-                Place::Here | Place::Sent { .. } | Place::Held => continue,
+                SubBatchLocation::Here if is_slow => self.node,
+                SubBatchLocation::Sent { leader, .. } if is_slow => leader,
+                SubBatchLocation::Kept(answer) => NodeId(answer.node),
+                SubBatchLocation::Here | SubBatchLocation::Sent { .. } | SubBatchLocation::Held => continue,
             };
             if now.since(sub_batch.asked_at) >= interval {
                 sub_batch.asked_at = now;
@@ -68,7 +69,8 @@ impl Sender {
         }
     }
 
-    /// A client has caught up with its replies. Its unsent items have waited only for the client, so their timeouts and latencies start now.
+    /// Restarts the timeouts and latency clocks of a session's unsent commands, which have waited only for the client
+    /// to read earlier replies.
     pub fn restart_timeouts(&mut self, now: Time, id: SessionId) {
         if planted!(self, CountClientPause) {
             return;
@@ -88,7 +90,7 @@ impl Sender {
         }
         let (sub_batch, timeout_ms) = (self.sub_batch(id)?, self.timeout.as_millis());
         sub_batch.note_wait(now, &[]);
-        let under_way = sub_batch.place != Place::Held && sub_batch.batch.writes();
+        let under_way = sub_batch.place != SubBatchLocation::Held && sub_batch.batch.writes();
         if (under_way || sub_batch.maybe_executed) && !planted!(self, CallUncertainNotExecuted) {
             mark!(BatchToldUncertain);
             let text = format!(
@@ -109,7 +111,7 @@ impl Sender {
 
     /// Gives up the next sub-batch whose range is down, or whose outcome can never be known.
     pub fn pop_failed(&mut self, now: Time) -> Option<Finished> {
-        while let Some(id) = self.retries.hopeless.pop_front() {
+        while let Some(id) = self.retries.range_down.pop_front() {
             if self.sub_batch(id).is_some_and(|sub_batch| sub_batch.deadline == Time::default()) {
                 return self.time_out(now, id);
             }

@@ -1,7 +1,7 @@
 //! Keeps the Pub/Sub messages of a session's sub-batches in order, although each leader publishes its own.
 //!
-//! A sub-batch that may publish waits at a *fence* if another node has executed the last such sub-batch. That node's gateway opens the fence once its
-//! peers have acknowledged its earlier messages.
+//! A sub-batch that may publish waits at an ordering barrier (a *fence*) if another node has executed the last such
+//! sub-batch. That node's gateway opens the fence once its peers have acknowledged its earlier messages.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -12,27 +12,27 @@ use dstore_wire::channels::{ACK_TIMEOUT, FENCE, Fence};
 use dstore_wire::{SessionId, SessionLane, Work};
 
 use super::Sender;
-use super::queue::{Place, SubBatch};
+use super::queue::{SubBatch, SubBatchLocation};
 use super::router::Target;
 
-/// The node whose Pub/Sub messages for a lane may still be in flight.
+/// The node whose Pub/Sub messages for a connection may still be in flight.
 #[derive(Debug, Default)]
-pub(super) struct LastSender {
-    /// The node that has executed the lane's last sub-batch with messages.
+pub(super) struct LastPublisher {
+    /// The node that has executed the connection's last sub-batch that may have published.
     node: Option<NodeId>,
-    /// The number of the fence that the lane's current sub-batch waits at, and the deadline of that wait.
+    /// The id of the ordering barrier that the current sub-batch waits at, and the deadline of that wait.
     fence: Option<(u64, Time)>,
 }
 
-/// The node-wide state of the fences that order Pub/Sub messages.
+/// The node-wide state of the barriers (fences) that keep each connection's Pub/Sub messages in order.
 #[derive(Debug, Default)]
 pub(super) struct Fences {
-    /// Whether sub-batches need fences in this turn.
+    /// Whether Pub/Sub ordering needs barriers now: there are subscribers and several ranges.
     pub(super) are_needed: bool,
-    /// The keyspace events that are on, if fences are needed.
+    /// The enabled keyspace notifications; empty unless `are_needed`.
     pub(super) events: Events,
     last_number: u64,
-    /// The new fences that this node's own gateway must open.
+    /// The Pub/Sub ordering barriers that were requested from this node's own gateway.
     local: VecDeque<Fence>,
 }
 
@@ -44,7 +44,7 @@ impl Fences {
 }
 
 impl Sender {
-    /// Sets the keyspace events that are on in this turn; none if the cluster has no subscriber.
+    /// Sets the enabled keyspace notifications; none if the cluster has no subscriber.
     #[inline]
     pub fn set_listeners(&mut self, events: Option<Events>) {
         let events = events.filter(|_| self.ranges().ids().len() > 1);
@@ -52,22 +52,23 @@ impl Sender {
         self.fences.events = events.unwrap_or_default();
     }
 
-    /// Records which node has executed a lane's sub-batch, if the sub-batch may have published messages.
-    pub(super) fn note_sender(&mut self, id: SessionLane) {
+    /// Records which node has executed a sub-batch, if the sub-batch may have published messages.
+    pub(super) fn record_publisher(&mut self, id: SessionLane) {
         let Some(sub_batch) = self.sub_batch(id).filter(|sub_batch| self.fences.may_publish(sub_batch)) else { return };
         let node = match sub_batch.place {
-            Place::Sent { leader, .. } => leader,
-            Place::Kept(answer) => NodeId(answer.node),
-            Place::Here | Place::Held => self.node,
+            SubBatchLocation::Sent { leader, .. } => leader,
+            SubBatchLocation::Kept(answer) => NodeId(answer.node),
+            SubBatchLocation::Here | SubBatchLocation::Held => self.node,
         };
-        self.queues.get_or_default(id).last_sender = LastSender { node: Some(node), fence: None };
+        self.queues.get_or_default(id).last_publisher = LastPublisher { node: Some(node), fence: None };
     }
 
-    /// The node that may still have messages of a lane's sub-batches. A node that leads nothing any more may be down, and is not waited for.
-    fn last_sender(&self, id: SessionLane) -> Option<NodeId> {
+    /// The node that may still have undelivered Pub/Sub messages of this connection. A node that leads no range any
+    /// more may be down, and is ignored.
+    fn last_publisher(&self, id: SessionLane) -> Option<NodeId> {
         self.queues
             .get(id)?
-            .last_sender
+            .last_publisher
             .node
             .filter(|node| *node == self.node || self.ranges().leaders().any(|(_, leader)| leader == *node))
     }
@@ -76,27 +77,28 @@ impl Sender {
     pub fn publishers(&self, id: SessionId) -> Vec<NodeId> {
         match self.ranges().ids() {
             [only] => Vec::from_iter(self.ranges().leader(*only)),
-            _ => vec![self.last_sender(id.first_lane()).unwrap_or(self.node)],
+            _ => vec![self.last_publisher(id.first_lane()).unwrap_or(self.node)],
         }
     }
 
-    /// Holds a lane's sub-batch if its messages could overtake earlier ones.
-    pub(super) fn holds_at_fence(&mut self, now: Time, id: SessionLane) -> bool {
-        let sub_batch =
-            self.sub_batch(id).filter(|sub_batch| sub_batch.place == Place::Held && self.fences.may_publish(sub_batch));
+    /// Delays a sub-batch if its Pub/Sub messages could overtake the connection's earlier ones. True if it must wait.
+    pub(super) fn waits_at_fence(&mut self, now: Time, id: SessionLane) -> bool {
+        let sub_batch = self
+            .sub_batch(id)
+            .filter(|sub_batch| sub_batch.place == SubBatchLocation::Held && self.fences.may_publish(sub_batch));
         let next = sub_batch.and_then(|sub_batch| match sub_batch.target {
             Target::Range(range) => self.ranges().leader(range),
             Target::Coordinator => Some(self.node),
         });
-        let Some(last) = self.last_sender(id).filter(|last| next.is_some_and(|next| next != *last)) else {
+        let Some(last) = self.last_publisher(id).filter(|last| next.is_some_and(|next| next != *last)) else {
             return false;
         };
-        let delay = match self.queues.get_or_default(id).last_sender.fence {
+        let delay = match self.queues.get_or_default(id).last_publisher.fence {
             Some((_, until)) if until <= now => return false,
             Some(_) => Duration::ZERO,
             None => {
                 let number = self.ask_for_fence(id, &[last]);
-                self.queues.get_or_default(id).last_sender.fence = Some((number, now + ACK_TIMEOUT));
+                self.queues.get_or_default(id).last_publisher.fence = Some((number, now + ACK_TIMEOUT));
                 ACK_TIMEOUT
             }
         };
@@ -106,9 +108,10 @@ impl Sender {
         true
     }
 
-    /// Asks these nodes for a fence at which a whole session waits. Returns its number.
+    /// Asks `nodes` to report when their earlier Pub/Sub messages are delivered, so that a session can wait for that.
+    /// Returns the barrier's id.
     pub fn fence_session(&mut self, id: SessionId, nodes: &[NodeId]) -> u64 {
-        self.queues.own.get_or_default(id).last_sender = LastSender::default();
+        self.queues.own.get_or_default(id).last_publisher = LastPublisher::default();
         self.ask_for_fence(id.first_lane(), nodes)
     }
 
@@ -129,18 +132,18 @@ impl Sender {
         self.fences.last_number
     }
 
-    /// The next fence that this node's own gateway must open.
+    /// The next Pub/Sub ordering barrier that was requested from this node's own gateway.
     #[inline]
     pub fn poll_local_fence(&mut self) -> Option<Fence> {
         self.fences.local.pop_front()
     }
 
-    /// Resumes the sub-batch that waits at a fence which a node has just opened.
+    /// Resumes the sub-batch that waited at barrier `number`, now that the earlier Pub/Sub messages are delivered.
     pub fn fence_opened(&mut self, id: SessionLane, number: u64) {
         if let Some(queue) = self.queues.get_mut(id)
-            && queue.last_sender.fence.is_some_and(|(own, _)| own == number)
+            && queue.last_publisher.fence.is_some_and(|(own, _)| own == number)
         {
-            queue.last_sender = LastSender::default();
+            queue.last_publisher = LastPublisher::default();
             self.retries.due.push_back(id);
         }
     }

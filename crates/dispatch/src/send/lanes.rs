@@ -1,16 +1,17 @@
-//! *Order by key* (KV.ORDER): a session's commands for different ranges travel at the same time, in *lanes*.
+//! Per-key ordering (KV.ORDER): a session's commands for different ranges are sent in parallel, in separate request
+//! streams (*lanes*).
 //!
 //! ```text
-//!  Queue ── a wave ──> lane of range A ──> outcomes ──┐
+//!  Queue ── a run ───> lane of range A ──> outcomes ──┐
 //!                 └──> lane of range B ──> outcomes ──┴──> in the order of the requests
 //! ```
 //!
-//! Each lane has a [`Queue`], and at the ranges its own numbers and request record.
-//! So a merge, which keeps one record for each lane, loses none that is needed.
+//! Each lane has its own [`Queue`], sequence numbers and deduplication record. So a range merge, which keeps one record
+//! for each lane, loses none that is needed.
 //!
-//! A *wave* is a run of consecutive commands that is distributed over the lanes.
-//! Invariants: one state of the range cache routes a whole wave, so the commands for a key share a lane. Nothing else of the session is in flight
-//! during a wave.
+//! A *parallel run* is a sequence of consecutive commands that is distributed over the lanes. Invariants: one state of
+//! the range cache routes a whole run, so the commands for a key share a lane. Nothing else of the session is in flight
+//! during a run.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -19,38 +20,39 @@ use dstore_raft::Time;
 use dstore_wire::waits::Cause;
 use dstore_wire::{Batch, Done, Item, LaneId, PerSession, SessionId, SessionLane};
 
-use super::queue::{Place, Queue, Watches};
+use super::queue::{Queue, SubBatchLocation, Watches};
 use super::{Finished, Sender};
 
-/// The most parallel lanes of a session; further ranges share lanes. Each lane may buffer the replies of one batch.
+/// The maximum number of parallel request streams of a session; further ranges share streams. Each may buffer the
+/// replies of one batch.
 const LANES_MAX: usize = 32;
 
-/// The queues of all sessions and of their lanes.
+/// The queues of all sessions and of their request streams.
 #[derive(Debug, Default)]
 pub(super) struct Queues {
-    /// The queue of each session's first lane.
+    /// The main queue of each session.
     pub(super) own: PerSession<Queue>,
     lanes: PerSession<Lanes>,
-    /// The setting `order-by-key`.
+    /// The setting `order-by-key`: the users whose commands are ordered only per key by default.
     by_key_users: String,
 }
 
-/// The parallel lanes of one session. They last as long as the session, since their sequence numbers must not restart.
+/// The parallel request streams of one session. They last as long as the session, since their sequence numbers must not restart.
 #[derive(Debug, Default)]
 struct Lanes {
     all: BTreeMap<u8, Lane>,
-    /// The lane of each unanswered item of the wave, in the order of the requests.
-    wave: VecDeque<u8>,
+    /// For each unanswered command that was sent in parallel, the stream that has it, in request order.
+    parallel_run: VecDeque<u8>,
 }
 
 #[derive(Debug, Default)]
 struct Lane {
     queue: Queue,
-    /// Outcomes that wait for those of other lanes. The lane forms no sub-batch meanwhile.
+    /// Results that wait for earlier results of other streams. This stream sends nothing meanwhile.
     answered: VecDeque<LaneOutcome>,
 }
 
-/// The outcome of one item of a lane.
+/// The outcome of one item of a request stream.
 #[derive(Debug)]
 pub struct LaneOutcome {
     /// The batch of the item.
@@ -59,7 +61,7 @@ pub struct LaneOutcome {
     pub at: usize,
     /// The item's result.
     pub outcome: Done,
-    /// See [`Finished::is_uncertain`].
+    /// Whether it is unknown if the command was executed.
     pub is_uncertain: bool,
 }
 
@@ -95,30 +97,31 @@ impl Queues {
         self.own.iter_mut().map(|(id, queue)| (id.first_lane(), queue)).chain(lanes)
     }
 
-    /// The queues of all lanes of a session.
+    /// The queues of all request streams of a session.
     pub(super) fn of_session(&mut self, id: SessionId) -> impl Iterator<Item = &mut Queue> {
         let lanes = self.lanes.get_mut(id).into_iter().flat_map(|lanes| lanes.all.values_mut());
         self.own.get_mut(id).into_iter().chain(lanes.map(|lane| &mut lane.queue))
     }
 
-    /// Drops the outcomes of a session's wave. Returns its lanes, whose work must be dropped too.
-    pub(super) fn end_wave(&mut self, id: SessionId) -> Vec<SessionLane> {
+    /// Drops the buffered results of a session's parallel commands. Returns its request streams, whose queues the
+    /// caller must clear.
+    pub(super) fn end_parallel_run(&mut self, id: SessionId) -> Vec<SessionLane> {
         let Some(lanes) = self.lanes.get_mut(id) else { return Vec::new() };
-        lanes.wave.clear();
+        lanes.parallel_run.clear();
         lanes.all.values_mut().for_each(|lane| lane.answered.clear());
         lanes.all.keys().map(|number| id.lane(*number)).collect()
     }
 
-    /// Removes a session. Returns its lanes that other nodes may have records of.
+    /// Removes a session. Returns its request streams for which other nodes may hold state, such as deduplication records.
     pub(super) fn remove(&mut self, id: SessionId) -> impl Iterator<Item = LaneId> + use<> {
         let lanes = self.lanes.remove(id).into_iter().flat_map(|lanes| lanes.all);
         let all = self.own.remove(id).map(|queue| (0, queue)).into_iter().chain(lanes.map(|(n, lane)| (n, lane.queue)));
         all.filter(|(_, queue)| queue.has_remote_state).map(move |(number, _)| id.lane(number).id())
     }
 
-    /// Whether a session has items in its lanes.
-    pub(super) fn has_wave(&self, id: SessionId) -> bool {
-        self.lanes.get(id).is_some_and(|lanes| !lanes.wave.is_empty())
+    /// Whether a session has unanswered commands that were sent in parallel.
+    pub(super) fn has_parallel_run(&self, id: SessionId) -> bool {
+        self.lanes.get(id).is_some_and(|lanes| !lanes.parallel_run.is_empty())
     }
 }
 
@@ -155,18 +158,20 @@ impl Sender {
         }
     }
 
-    /// [`Sender::form`] for a session that has asked for order by key. It returns one lane with a new sub-batch; the others are due as retries.
+    /// [`Sender::form`] for a session with per-key ordering. Returns one request stream with a new sub-batch, and
+    /// queues the others as retries.
     pub(super) fn form_by_key(&mut self, id: SessionId, watches: &mut Watches) -> Option<SessionLane> {
         let (queue, lanes) = (self.queues.own.get_mut(id)?, self.queues.lanes.get_or_default(id));
-        // Start no wave while keyspace events are on: a connection's events must stay in order, and each leader sends its own.
-        if lanes.wave.is_empty() && !self.fences.events.is_any() {
-            for at in queue.next_wave(&self.router) {
+        // Send nothing in parallel while keyspace notifications are on: a connection's events must stay in order, and
+        // each leader sends its own.
+        if lanes.parallel_run.is_empty() && !self.fences.events.is_any() {
+            for at in queue.next_parallel_run(&self.router) {
                 let number = (1 + at % LANES_MAX) as u8;
-                queue.deal(&mut lanes.all.entry(number).or_default().queue);
-                lanes.wave.push_back(number);
+                queue.move_to_lane(&mut lanes.all.entry(number).or_default().queue);
+                lanes.parallel_run.push_back(number);
             }
         }
-        if lanes.wave.is_empty() {
+        if lanes.parallel_run.is_empty() {
             return queue.form(&self.router, self.timeout, self.late_after_ns, watches).then_some(id.first_lane());
         }
         let mut formed = lanes.all.iter_mut().filter_map(|(number, Lane { queue, answered })| {
@@ -178,19 +183,19 @@ impl Sender {
         first
     }
 
-    /// Keeps the outcomes of a lane's sub-batch for [`Sender::pop_answered`].
+    /// Keeps the outcomes of a sub-batch for [`Sender::pop_answered`].
     pub fn keep_answered(&mut self, Finished { lane, batch, outcomes, is_uncertain }: Finished) {
         let Some(lane) = lane_mut(&mut self.queues.lanes, lane) else { return };
         let answered = |(at, outcome)| LaneOutcome { batch: batch.clone(), at, outcome, is_uncertain };
         lane.answered.extend(outcomes.into_iter().enumerate().map(answered));
     }
 
-    /// The session's next outcome in request order, if its lane has it yet.
+    /// The session's next outcome in request order, if its request stream has it yet.
     pub fn pop_answered(&mut self, now: Time, id: SessionId) -> Option<LaneOutcome> {
         let (queue, lanes) = self.queues.own.get_mut(id).zip(self.queues.lanes.get_mut(id))?;
-        let lane = lanes.all.get_mut(lanes.wave.front()?)?;
+        let lane = lanes.all.get_mut(lanes.parallel_run.front()?)?;
         let answered = lane.answered.pop_front()?;
-        lanes.wave.pop_front();
+        lanes.parallel_run.pop_front();
         answered.batch.stopwatch.note(lane.queue.answered..now, Cause::Connection, None);
         (queue.answered, lane.queue.answered) = (now, now);
         Some(answered)
@@ -200,13 +205,14 @@ impl Sender {
     pub fn unanswered(&self, id: SessionId) -> impl Iterator<Item = (&Item, Option<&Done>)> {
         let lanes = self.queues.lanes.get(id).into_iter().flat_map(|lanes| lanes.all.values());
         let queues = self.queues.own.get(id).into_iter().chain(lanes.clone().map(|lane| &lane.queue));
-        let sent = queues.filter_map(Queue::sub_batch).filter(|it| it.place != Place::Held || it.maybe_executed);
+        let sent =
+            queues.filter_map(Queue::sub_batch).filter(|it| it.place != SubBatchLocation::Held || it.maybe_executed);
         let in_flight = sent.flat_map(|sub_batch| sub_batch.batch.items.iter()).map(|item| (item, None));
         let kept = lanes.flat_map(|lane| &lane.answered);
         kept.map(|it| (&it.batch.items[it.at], (!it.is_uncertain).then_some(&it.outcome))).chain(in_flight)
     }
 
-    /// Memory of the replies that wait in a session's lanes.
+    /// Memory of the replies that wait in a session's request streams.
     pub fn answered_bytes(&self, id: SessionId) -> usize {
         let lanes = self.queues.lanes.get(id).into_iter().flat_map(|lanes| lanes.all.values());
         lanes.flat_map(|lane| &lane.answered).map(|answered| answered.outcome.bytes()).sum()
@@ -224,10 +230,10 @@ mod tests {
     #[test]
     fn the_items_of_all_lanes_are_unanswered_until_the_session_is_cancelled() {
         let (mut sender, id) = (sender(), SessionId::new(0, 1));
-        for (number, place) in [(1, Place::Here), (2, Place::Here), (3, Place::Held)] {
+        for (number, place) in [(1, SubBatchLocation::Here), (2, SubBatchLocation::Here), (3, SubBatchLocation::Held)] {
             sender.submit(id, item("DEL a"), None, item("DEL a").work.bytes());
             let queue = &mut sender.queues.lanes.get_or_default(id).all.entry(number).or_default().queue;
-            sender.queues.own.get_or_default(id).deal(queue);
+            sender.queues.own.get_or_default(id).move_to_lane(queue);
             assert!(queue.form(&sender.router, sender.timeout, 0, &mut Watches::new()));
             queue.sub_batch_mut().unwrap().place = place;
         }

@@ -9,16 +9,16 @@ use dstore_wire::large_answer::{DISCARD, FETCH, Fetch, Fetched, KeptAnswer};
 use dstore_wire::{Claim, Executed, RefusalCode, SessionLane, bytes_of, planted};
 use prost::Message as _;
 
-use super::queue::{Place, SubBatch};
+use super::queue::{SubBatch, SubBatchLocation};
 use super::{Finished, Sender};
 
 /// The most chunks in flight. More would fill the connection to the leader, which then refuses answers.
-const RUNNING_MAX: usize = 4;
+const CHUNKS_IN_FLIGHT_MAX: usize = 4;
 
 /// The large answers that are being fetched from leaders, or wait to be.
 #[derive(Default)]
 pub(super) struct LargeAnswers {
-    /// Answers that wait for memory, or for room below `RUNNING_MAX`.
+    /// Answers that wait for memory, or for room below `CHUNKS_IN_FLIGHT_MAX`.
     waiting: Vec<LargeAnswer>,
     /// The answers with a chunk in flight, by the token of its call.
     running: BTreeMap<u64, LargeAnswer>,
@@ -36,7 +36,7 @@ pub(super) struct LargeAnswer {
 }
 
 impl LargeAnswers {
-    /// Queues the fetch of an answer that a leader keeps for a lane's sub-batch.
+    /// Queues the fetch of an answer that a leader keeps for a sub-batch.
     pub(super) fn add(&mut self, lane: SessionLane, answer: KeptAnswer, executed: Executed, claim: Claim) {
         let (total_bytes, pieces) = (executed.kept_bytes(), VecDeque::new());
         self.waiting.push(LargeAnswer { lane, answer, executed, claim, pieces, fetched_bytes: 0, total_bytes });
@@ -53,7 +53,7 @@ impl LargeAnswers {
 }
 
 impl Sender {
-    /// Goes on with the fetches that wait. Returns the sub-batches that this completes.
+    /// Resumes the downloads of large answers that waited for memory or a free slot. Returns the sub-batches that this completes.
     #[inline]
     pub fn resume_fetches(&mut self, now: Time) -> Vec<Finished> {
         let mut finished = Vec::new();
@@ -74,7 +74,7 @@ impl Sender {
         };
         // The call times out first, so that there is time left to send the sub-batch again.
         sub_batch.deadline = now + 2 * timeout;
-        if self.large_answers.running.len() >= RUNNING_MAX || !fetching.claim.hold(fetching.total_bytes) {
+        if self.large_answers.running.len() >= CHUNKS_IN_FLIGHT_MAX || !fetching.claim.hold(fetching.total_bytes) {
             mark!(FetchWaitsForMemory);
             self.large_answers.waiting.push(fetching);
         } else if fetching.fetched_bytes < fetching.total_bytes {
@@ -116,6 +116,6 @@ impl Sender {
         self.queues
             .get_mut(fetching.lane)?
             .sub_batch_mut()
-            .filter(|sub_batch| sub_batch.place == Place::Kept(fetching.answer))
+            .filter(|sub_batch| sub_batch.place == SubBatchLocation::Kept(fetching.answer))
     }
 }

@@ -6,16 +6,16 @@
 //!                                └──retry───┴──── Held <── refused, lost, or a new leader
 //! ```
 //!
-//! A sub-batch that ran on this node leaves no request record: if leadership is lost before its entry is known to be committed, the range
-//! waits for the log to decide. A sub-batch sent to another node does leave a record, so it can safely be resent with the same numbers to
-//! any later leader, including this node.
+//! A sub-batch that ran on this node leaves no deduplication record: if leadership is lost before its entry is known to be committed, the range waits
+//! for the log to decide. A sub-batch sent to another node does leave a record, so it can safely be resent with the same sequence numbers to any
+//! later leader, including this node.
 //!
-//! A *request record* is a range's deduplication record of a lane's last sub-batch.
+//! A *lane* is one ordered request stream of a connection. A *sub-batch* is the commands of a lane that are in flight to one range.
 
 mod closed;
+mod contention_routes;
 mod deadlines;
 mod fences;
-mod contention_routes;
 mod lanes;
 mod large_answers;
 mod output;
@@ -40,7 +40,7 @@ use dstore_wire::{
 };
 use prost::Message as _;
 
-use self::closed::Closed;
+use self::closed::ClosedLanes;
 use self::fences::Fences;
 pub use self::lanes::LaneOutcome;
 use self::lanes::Queues;
@@ -49,7 +49,7 @@ pub use self::output::Notice;
 use self::output::Outputs;
 pub(crate) use self::output::Sent;
 pub use self::queue::Watches;
-use self::queue::{Place, Queue, SubBatch};
+use self::queue::{Queue, SubBatch, SubBatchLocation};
 use self::router::Router;
 pub(crate) use self::router::Target;
 use crate::cache::{RangeCache, Route};
@@ -57,10 +57,10 @@ use crate::cache::{RangeCache, Route};
 /// Delay before a sub-batch without a leader is retried, unless an event triggers it earlier.
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 /// The timeout of a call to a leader, after which the sub-batch is sent again. The sub-batch's own deadline may move.
-const CALL_MAX: Duration = Duration::from_secs(3600);
-/// A sub-batch has ended: its session gets these outcomes.
+const CALL_TIMEOUT: Duration = Duration::from_secs(3600);
+/// A completed sub-batch, with the results for its session.
 pub struct Finished {
-    /// The lane of the sub-batch.
+    /// The request stream of the sub-batch.
     pub lane: SessionLane,
     /// The sub-batch's work.
     pub batch: Arc<Batch>,
@@ -70,22 +70,22 @@ pub struct Finished {
     pub is_uncertain: bool,
 }
 
-/// Lanes whose sub-batch has come back without an outcome.
+/// The sub-batches that came back without a result, grouped by whether and when they can be retried.
 #[derive(Default)]
 struct Retries {
-    /// The lanes whose sub-batch no leader accepts. They are due at `next_at`.
+    /// The sub-batches that wait for a leader. They are retried at `next_at`.
     held: Vec<SessionLane>,
     next_at: Time,
     due: VecDeque<SessionLane>,
-    /// The lanes whose outcome can no longer be known, so that a retry is not safe.
+    /// The sub-batches whose outcome can no longer be known, so that a retry is not safe.
     in_doubt: VecDeque<SessionLane>,
-    /// The lanes whose range is down.
-    hopeless: VecDeque<SessionLane>,
+    /// The sub-batches whose range is down.
+    range_down: VecDeque<SessionLane>,
 }
 
 impl Retries {
     fn hold(&mut self, id: SessionLane, sub_batch: &mut SubBatch) {
-        sub_batch.place = Place::Held;
+        sub_batch.place = SubBatchLocation::Held;
         self.held.push(id);
     }
 }
@@ -96,7 +96,7 @@ pub struct Sender {
     incarnation: Incarnation,
     /// The number of peer connections established so far. Leaders use it to refuse delayed requests from an earlier connection.
     epoch: u64,
-    /// The highest stamp of any range that this node knows; 0 if the key space is not split.
+    /// The highest timestamp of any range that this node knows; 0 if the key space is not split.
     stamp: u64,
     timeout: Duration,
     /// A batch counts as [late](dstore_wire::waits::Stopwatch::is_late) this long after its first request has arrived.
@@ -106,14 +106,14 @@ pub struct Sender {
     queues: Queues,
     /// The bytes of all queues.
     waiting_bytes: usize,
-    /// The lanes of sub-batches at other nodes, by the token of the call.
+    /// The sub-batches in flight to other nodes, by the token of their RPC.
     calls: BTreeMap<u64, SessionLane>,
     retries: Retries,
     large_answers: LargeAnswers,
     fences: Fences,
     /// The commands that scripts have called, as reported in the last answer of another node.
     called: Option<(SessionLane, Box<ScriptCalls>)>,
-    closed: Closed,
+    closed: ClosedLanes,
     out: Outputs,
     #[cfg(feature = "planted")]
     pub(crate) planted: Option<dstore_wire::Planted>,
@@ -143,7 +143,7 @@ impl Sender {
             large_answers: LargeAnswers::default(),
             fences: Fences::default(),
             called: None,
-            closed: Closed::default(),
+            closed: ClosedLanes::default(),
             out: Outputs::new(budget),
             #[cfg(feature = "planted")]
             planted: None,
@@ -180,7 +180,7 @@ impl Sender {
         queue.sub_batch().is_none()
     }
 
-    /// Forms a session's next sub-batch, if there is one. Returns its lane, which must be routed then.
+    /// Builds a session's next sub-batch, if there is one. Returns its request stream, which the caller must then route.
     #[inline]
     pub fn form(&mut self, id: SessionId, watches: &mut Watches) -> Option<SessionLane> {
         let queue = self.queues.own.get_mut(id)?;
@@ -190,16 +190,16 @@ impl Sender {
         queue.form(&self.router, self.timeout, self.late_after_ns, watches).then_some(id.first_lane())
     }
 
-    /// Sends a lane's sub-batch to the leader, or holds it until there is one. Returns it if this node executes it.
+    /// Sends a sub-batch to the leader, or holds it until there is one. Returns it if this node executes it.
     #[inline]
     pub(crate) fn route(&mut self, now: Time, id: SessionLane) -> Option<(Target, Request)> {
-        if self.fences.are_needed && self.holds_at_fence(now, id) {
+        if self.fences.are_needed && self.waits_at_fence(now, id) {
             return None;
         }
         let origin = self.origin(id);
         let queue = self.queues.get_mut(id)?;
-        let sub_batch = queue.sub_batch_mut().filter(|sub_batch| sub_batch.place == Place::Held)?;
-        let Target::Range(range) = sub_batch.target else { return Some(run_here(id, origin, sub_batch)) };
+        let sub_batch = queue.sub_batch_mut().filter(|sub_batch| sub_batch.place == SubBatchLocation::Held)?;
+        let Target::Range(range) = sub_batch.target else { return Some(local_request(id, origin, sub_batch)) };
         let Route { leader, is_served_here, is_remote, is_down } = self.router.ranges.route(range);
         if sub_batch.routing == Routing::ToHome {
             self.router.note_forwarded(now, &sub_batch.batch, range);
@@ -210,16 +210,16 @@ impl Sender {
             && sub_batch.routing != Routing::ToHome
             && leader.is_some();
         if is_served_here || (may_follow && sub_batch.batch.only_reads() && !sub_batch.batch.watches()) {
-            return Some(run_here(id, origin, sub_batch));
+            return Some(local_request(id, origin, sub_batch));
         }
-        // A sub-batch past its deadline is not sent: the next check answers it.
+        // A sub-batch past its deadline is not sent: `check_deadlines` will time it out.
         let is_earlier = |term| sub_batch.sent_to.is_some_and(|(to, last)| to == range && term < last);
         let leader = leader.filter(|(leader, term)| *leader != self.node && !is_earlier(*term));
         let Some((leader, term)) = leader.filter(|_| sub_batch.deadline > now) else {
             self.retries.hold(id, sub_batch);
             if is_down && !sub_batch.maybe_executed && sub_batch.batch.waiting_command().is_none() {
                 sub_batch.deadline = Time::default();
-                self.retries.hopeless.push_back(id);
+                self.retries.range_down.push_back(id);
             }
             return None;
         };
@@ -236,10 +236,10 @@ impl Sender {
             ..Execute::default()
         };
         execute.set_batch(now, &sub_batch.batch);
-        let token = self.out.call(leader, EXECUTE.number, &execute, CALL_MAX);
+        let token = self.out.call(leader, EXECUTE.number, &execute, CALL_TIMEOUT);
         self.calls.insert(token, id);
         sub_batch.sent_at = now;
-        (sub_batch.place, sub_batch.sent_to) = (Place::Sent { token, leader, term }, Some((range, term)));
+        (sub_batch.place, sub_batch.sent_to) = (SubBatchLocation::Sent { token, leader, term }, Some((range, term)));
         sub_batch.is_recorded |= sub_batch.batch.writes();
         queue.has_remote_state |= sub_batch.is_recorded || sub_batch.batch.waiting_command().is_some();
         None
@@ -249,7 +249,7 @@ impl Sender {
     #[inline]
     pub fn complete(&mut self, now: Time, id: SessionLane, first: u64, mut outcomes: Vec<Done>) -> Option<Finished> {
         if self.fences.are_needed {
-            self.note_sender(id);
+            self.record_publisher(id);
         }
         let batch = self.update(id, |queue| queue.complete(now, first, &mut outcomes))?;
         Some(Finished { lane: id, batch, outcomes, is_uncertain: false })
@@ -259,18 +259,18 @@ impl Sender {
     pub fn take_back(&mut self, now: Time, id: SessionLane, first: u64, why: RefusalCode) {
         let sub_batch = self.queues.get_mut(id).and_then(Queue::sub_batch_mut);
         let Some(sub_batch) = sub_batch.filter(|sub_batch| sub_batch.batch.first == first) else { return };
-        sub_batch.needs_leader |= sub_batch.place == Place::Here;
+        sub_batch.needs_leader |= sub_batch.place == SubBatchLocation::Here;
         match why {
             RefusalCode::Elsewhere => {
                 self.queues.get_or_default(id).redirect(now, &self.router, self.timeout);
                 return self.retries.due.push_back(id);
             }
             RefusalCode::Contended => {
-                self.queues.get_or_default(id).send_home(&self.router);
+                self.queues.get_or_default(id).forward_to_home_range(&self.router);
                 return self.retries.due.push_back(id);
             }
             RefusalCode::Lost if sub_batch.is_recorded => sub_batch.maybe_executed |= sub_batch.batch.writes(),
-            // Either the sub-batch ran here and the part of the log that could tell is gone, or it ran elsewhere and its reply is lost.
+            // The outcome is ambiguous: the write ran here and its log entries are truncated, or it ran elsewhere and its reply is lost.
             RefusalCode::Lost | RefusalCode::Forgotten if sub_batch.batch.writes() => {
                 return self.retries.in_doubt.push_back(id);
             }
@@ -289,7 +289,7 @@ impl Sender {
             self.note_stamp(executed.stamp);
         }
         let waiting = self.calls.remove(&token).and_then(|id| Some((id, self.queues.get_mut(id)?.sub_batch_mut()?)));
-        let is_current = |place| matches!(place, Place::Sent { token: current, .. } if current == token);
+        let is_current = |place| matches!(place, SubBatchLocation::Sent { token: current, .. } if current == token);
         let Some((id, sub_batch)) = waiting.filter(|(_, sub_batch)| is_current(sub_batch.place)) else {
             // The client is gone, or the sub-batch was given up or sent elsewhere.
             if let Ok(Ok(Executed { kept: Some(answer), .. })) = result {
@@ -306,7 +306,7 @@ impl Sender {
         }
         match result {
             Ok(Ok(executed @ Executed { kept: Some(answer), .. })) => {
-                sub_batch.place = Place::Kept(answer);
+                sub_batch.place = SubBatchLocation::Kept(answer);
                 self.large_answers.add(id, answer, executed, self.out.budget.claim_for_fetch());
             }
             Ok(Ok(executed)) if executed.refused() == RefusalCode::No => {
@@ -357,7 +357,7 @@ impl Sender {
     /// Completes a sub-batch with the outcomes from another node; `None` if they cannot be read.
     fn take_answer(&mut self, now: Time, id: SessionLane, done: Option<Vec<Done>>) -> Option<Finished> {
         let sub_batch @ SubBatch { batch, place, .. } = self.sub_batch(id)?;
-        if matches!(place, Place::Kept(_)) {
+        if matches!(place, SubBatchLocation::Kept(_)) {
             sub_batch.note_wait(now, &[]);
         }
         match done.filter(|done| (1..=batch.items.len()).contains(&done.len())) {
@@ -366,21 +366,21 @@ impl Sender {
         }
     }
 
-    /// Reroutes the sub-batches of each range that is gone to the range that has inherited its first key and its request records.
+    /// Reroutes the sub-batches of each range that is gone to the range that has inherited its first key and its deduplication records.
     pub fn follow_ranges(&mut self, now: Time) {
-        let heirs = self.router.ranges.take_heirs();
+        let successors = self.router.ranges.take_successors();
         for (id, sub_batch) in sub_batches(&mut self.queues) {
             let Target::Range(range) = &mut sub_batch.target else { continue };
-            let Some(heir) = heirs.get(range) else { continue };
-            *range = *heir;
-            if let Place::Sent { token, .. } = sub_batch.place {
+            let Some(successor) = successors.get(range) else { continue };
+            *range = *successor;
+            if let SubBatchLocation::Sent { token, .. } = sub_batch.place {
                 mark!(BatchRerouted);
                 self.calls.remove(&token);
                 sub_batch.maybe_executed |= sub_batch.batch.writes();
                 self.retries.hold(id, sub_batch);
             }
         }
-        self.retry_held(now);
+        self.retry_pending(now);
     }
 
     /// Sets the route to a range, and resends the sub-batches that went to an earlier leader. Returns the previous route.
@@ -392,7 +392,7 @@ impl Sender {
         if let Some((_, current)) = route.leader.filter(|_| route.leader != before.leader) {
             self.calls.retain(|call, id| {
                 let Some(sub_batch) = self.queues.get_mut(*id).and_then(Queue::sub_batch_mut) else { return false };
-                let Place::Sent { token, term, .. } = sub_batch.place else { return false };
+                let SubBatchLocation::Sent { token, term, .. } = sub_batch.place else { return false };
                 if token == *call && sub_batch.target == Target::Range(range) && term != current {
                     mark!(BatchRerouted);
                     sub_batch.maybe_executed |= sub_batch.batch.writes();
@@ -403,7 +403,7 @@ impl Sender {
             });
         }
         if route.leader != before.leader || (route.is_served_here && !before.is_served_here) {
-            self.retry_held(now);
+            self.retry_pending(now);
         }
         before
     }
@@ -417,7 +417,7 @@ impl Sender {
     #[inline]
     pub(crate) fn handle_timeout(&mut self, now: Time) {
         if !self.retries.held.is_empty() && now >= self.retries.next_at {
-            self.retry_held(now);
+            self.retry_pending(now);
         }
     }
 
@@ -428,12 +428,12 @@ impl Sender {
         if self.large_answers.is_any_waiting() { retry.min(now + CLAIM_INTERVAL) } else { retry }
     }
 
-    fn retry_held(&mut self, now: Time) {
+    fn retry_pending(&mut self, now: Time) {
         self.retries.next_at = now + RETRY_INTERVAL;
         let mut held = std::mem::take(&mut self.retries.held);
         held.sort_unstable();
         held.dedup();
-        held.retain(|id| self.sub_batch(*id).is_some_and(|sub_batch| sub_batch.place == Place::Held));
+        held.retain(|id| self.sub_batch(*id).is_some_and(|sub_batch| sub_batch.place == SubBatchLocation::Held));
         for sub_batch in held.iter().filter_map(|id| self.sub_batch(*id)) {
             sub_batch.note_wait(now, &[]);
         }
@@ -446,26 +446,26 @@ impl Sender {
         self.retries.due.extend(held);
     }
 
-    /// The next lane whose sub-batch must be routed again.
+    /// The next request stream whose sub-batch must be routed again.
     #[inline]
     pub fn pop_retry(&mut self) -> Option<SessionLane> {
         self.retries.due.pop_front()
     }
 
-    /// Tells a receiver on this node that a lane no longer waits for a sub-batch.
+    /// Cancels a sub-batch at the local range or coordinator, if one of them has it.
     fn leave(&mut self, id: SessionLane, sub_batch: &SubBatch) {
-        if sub_batch.place == Place::Here {
+        if sub_batch.place == SubBatchLocation::Here {
             self.out.notify(sub_batch.target, Notice::Leave(self.origin(id)));
         }
     }
 
     /// Drops a session's work. Its sub-batches in flight may still take effect.
     pub fn cancel(&mut self, session: SessionId) {
-        for id in self.queues.end_wave(session).into_iter().chain([session.first_lane()]) {
+        for id in self.queues.end_parallel_run(session).into_iter().chain([session.first_lane()]) {
             let Some(sub_batch) = self.update(id, Queue::clear) else { continue };
             self.leave(id, &sub_batch);
             if sub_batch.batch.waiting_command().is_some() {
-                // The session's wait at another node must end before it takes an element.
+                // Tell the remote leader at once, before it pops an element for the cancelled blocking command.
                 self.closed.is_urgent = true;
                 if self.queues.get_mut(id).is_some_and(|queue| std::mem::take(&mut queue.has_remote_state)) {
                     self.closed.new.push(id.id());
@@ -474,7 +474,7 @@ impl Sender {
         }
     }
 
-    /// Drops a closed session, and queues its lanes for cleanup at the leaders.
+    /// Drops a closed session, and queues its request streams for cleanup at the leaders.
     pub fn remove(&mut self, id: SessionId) {
         self.cancel(id);
         self.closed.new.extend(self.queues.remove(id));
@@ -498,7 +498,7 @@ impl Sender {
         is_blocked
     }
 
-    /// Changes a session's queue, and keeps `waiting_bytes` in step.
+    /// Applies `change` to a session's queue, and updates `waiting_bytes`.
     fn update<T>(&mut self, id: SessionLane, change: impl FnOnce(&mut Queue) -> Option<T>) -> Option<T> {
         let queue = self.queues.get_mut(id)?;
         let others = self.waiting_bytes - queue.bytes();
@@ -511,35 +511,35 @@ impl Sender {
         self.queues.get(id)?.sub_batch()
     }
 
-    /// Applies the routing hint that came with the refusal of a lane's sub-batch.
+    /// Applies the routing hint that came with the refusal of a sub-batch.
     pub fn note_hint(&mut self, now: Time, id: SessionLane, hint: &Hint) {
         if let Some(sub_batch) = self.queues.get_mut(id).and_then(Queue::sub_batch_mut) {
             sub_batch.note_hint(now, hint, &mut self.router);
         }
     }
 
-    /// Records a stamp that a range has committed. Call it before delivering the outcomes that depend on the stamp.
+    /// Records a timestamp that a range has committed. Call it before delivering the outcomes that depend on the timestamp.
     pub fn note_stamp(&mut self, stamp: u64) {
         self.stamp = self.stamp.max(stamp);
     }
 
-    /// The highest stamp that any range is known to have committed, or 0. Writes get versions above it, so versions rise along each connection.
+    /// The highest timestamp that any range is known to have committed, or 0. Writes get versions above it, so versions rise along each connection.
     pub fn stamp(&self) -> u64 {
         self.stamp
     }
 
-    /// The id by which ranges know a lane.
+    /// The cluster-wide id of a request stream, under which ranges deduplicate its requests.
     pub fn origin(&self, id: SessionLane) -> Origin {
         Origin { node: self.node, incarnation: self.incarnation, lane: id.id() }
     }
 
-    /// Whether `form` may yield a sub-batch: the session has unsent work and nothing in flight, or has items in parallel lanes.
+    /// Whether `form` may yield a sub-batch: the session has unsent work and nothing in flight, or has items in parallel request streams.
     #[inline]
     pub fn can_form(&self, id: SessionId) -> bool {
         self.queues
             .own
             .get(id)
-            .is_some_and(|queue| queue.can_form() || (queue.may_have_lanes() && self.queues.has_wave(id)))
+            .is_some_and(|queue| queue.can_form() || (queue.may_have_lanes() && self.queues.has_parallel_run(id)))
     }
 
     /// The blocking command that a session has in flight.
@@ -548,7 +548,7 @@ impl Sender {
         self.sub_batch(id.first_lane())?.batch.waiting_command()
     }
 
-    /// A session's only unsent work, if this node serves its range.
+    /// A session's unsent command, if there is exactly one and it would execute on this node.
     #[inline]
     pub fn single_work(&self, id: SessionId) -> Option<&Work> {
         let (item, _) = Some(self.queues.own.get(id)?.unsent()).filter(|unsent| unsent.len() == 1)?.front()?;
@@ -587,8 +587,8 @@ impl Sender {
 
 /// The request for a sub-batch that this node executes.
 #[inline]
-fn run_here(id: SessionLane, origin: Origin, sub_batch: &mut SubBatch) -> (Target, Request) {
-    sub_batch.place = Place::Here;
+fn local_request(id: SessionLane, origin: Origin, sub_batch: &mut SubBatch) -> (Target, Request) {
+    sub_batch.place = SubBatchLocation::Here;
     (
         sub_batch.target,
         Request {

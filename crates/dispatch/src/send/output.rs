@@ -13,16 +13,16 @@ use super::router::Target;
 /// A node's notice to a leader or coordinator about its clients.
 #[derive(Debug)]
 pub enum Notice {
-    /// No client waits any more for the work of this lane.
+    /// Cancel this connection's pending request: its client no longer waits.
     Leave(Origin),
     /// End a client's wait early.
     Unblock {
-        /// The lane of the client's blocking command.
+        /// The request stream of the client's blocking command.
         lane: LaneId,
         /// Whether the reply is an error.
         with_error: bool,
     },
-    /// Delete the request records of closed connections.
+    /// Delete the deduplication records of closed connections.
     Forget(Forget),
 }
 

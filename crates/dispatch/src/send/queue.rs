@@ -13,7 +13,7 @@ use dstore_wire::large_answer::KeptAnswer;
 use dstore_wire::waits::Stopwatch;
 use dstore_wire::{Batch, Command, Done, Hint, Item, Routing, Watched, Work, array_of};
 
-use super::fences::LastSender;
+use super::fences::LastPublisher;
 use super::router::{Router, Target};
 use crate::search::indexes::searched_index;
 
@@ -21,7 +21,7 @@ use crate::search::indexes::searched_index;
 const BATCH_BYTES_MAX: usize = 1 << 20;
 const BATCH_ITEMS_MAX: usize = 1024;
 
-/// The keys that a session watches, each with the number of the MULTI that checks it.
+/// The keys that a session watches, each with the sequence number of the MULTI that checks it.
 pub type Watches = Vec<(u64, Watched)>;
 
 /// The items of a session that are in flight to one range.
@@ -31,7 +31,7 @@ pub(super) struct SubBatch {
     pub(super) target: Target,
     pub(super) routing: Routing,
     pub(super) batch: Arc<Batch>,
-    pub(super) place: Place,
+    pub(super) place: SubBatchLocation,
     /// The client gets an error at this time if there is no outcome.
     pub(super) deadline: Time,
     /// When the sub-batch's leader was last asked about it.
@@ -42,21 +42,22 @@ pub(super) struct SubBatch {
     pub(super) maybe_executed: bool,
     /// The range and the highest term to which the sub-batch was sent. It never goes to an earlier term, whose leader would not know that it has run.
     pub(super) sent_to: Option<(RangeId, Term)>,
-    /// Whether the sub-batch writes and was sent to another node, which may have a request record.
+    /// Whether the sub-batch writes and was sent to another node, which may have a deduplication record.
     pub(super) is_recorded: bool,
     /// Whether the sub-batch needs the leader because a follower could not answer it.
     pub(super) needs_leader: bool,
-    /// CLIENT UNBLOCK has ended the sub-batch's wait; with an error, if true.
+    /// Set if CLIENT UNBLOCK has ended the sub-batch's wait; true if the reply must be an error.
     pub(super) unblocked: Option<bool>,
-    /// The home range that the sub-batch's last refusal has suggested.
+    /// The range to forward the sub-batch to, as suggested by its last conflict.
     contended: Option<RangeId>,
     bytes: usize,
-    /// The client's request, if this sub-batch only looks up stream ids for it: see [`ask_last_ids`].
+    /// The original XREAD, while this sub-batch resolves its `$` ids: see [`resolve_last_ids`].
     xread: Option<Box<Item>>,
 }
 
 impl SubBatch {
-    /// Applies the hint of a refusal: records the contended key and its home range, and whether a blocking command has already waited.
+    /// Applies the routing hint of a refusal: records the contended key, the range to forward to, and whether a
+    /// blocking command has already waited.
     pub(super) fn note_hint(&mut self, now: Time, hint: &Hint, router: &mut Router) {
         if hint.has_waited && self.batch.waiting_command().is_some() {
             let items = vec![Item { has_waited: true, ..self.batch.items[0].clone() }];
@@ -65,7 +66,7 @@ impl SubBatch {
         let Some(data_key) = &hint.contended else { return };
         self.contended = Some(hint.home.map_or_else(|| router.ranges.range_at(data_key), RangeId));
         match hint.home {
-            Some(home) => router.homes.note_awaited(now, data_key, RangeId(home)),
+            Some(home) => router.homes.record_blocked_key(now, data_key, RangeId(home)),
             None => {
                 let ranges = Vec::from_iter(self.batch.data_keys().map(|key| router.ranges.range_at(&key)));
                 router.homes.note_conflict(now, data_key, ranges, hint.is_crowded);
@@ -76,7 +77,7 @@ impl SubBatch {
 
 /// The location of a sub-batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Place {
+pub(super) enum SubBatchLocation {
     /// Waits to be routed: the sub-batch is new, or no leader accepts it at the moment.
     Held,
     /// At a range or the coordinator on this node.
@@ -97,19 +98,20 @@ pub(super) struct Queue {
     bytes: usize,
     /// The number of the last item that was finished or given up.
     last_number: u64,
-    /// Items up to this number are sent range by range: a range may have a request record of them, or they have already left a batch across ranges.
+    /// Commands up to this sequence number must not join a cross-range transaction: a range may have a deduplication
+    /// record of them, or they were already excluded from one.
     by_runs_until: u64,
     /// When the last sub-batch finished: the timeout of the items behind it starts then.
     pub(super) answered: Time,
     /// The items after this sequence number keep their order only for each key. None if the session has never used order by key.
-    by_key_behind: Option<u64>,
-    /// [`SubBatch::unblocked`] of the next sub-batch, which is a blocking command.
+    by_key_after: Option<u64>,
+    /// A pending CLIENT UNBLOCK for a blocking command that is not sent yet; true if the reply must be an error.
     unblocked: Option<bool>,
     /// Whether the session has sent KV.ORDER.
     pub(super) has_own_order: bool,
-    /// Whether a leader on another node may have a request record or a blocked command of this session.
+    /// Whether a leader on another node may have a deduplication record or a blocked command of this session.
     pub(super) has_remote_state: bool,
-    pub(super) last_sender: LastSender,
+    pub(super) last_publisher: LastPublisher,
 }
 
 impl Queue {
@@ -145,7 +147,10 @@ impl Queue {
             Some(SubBatch { batch, xread, unblocked, .. }) => {
                 (xread.is_some() || batch.waiting_command().is_some(), unblocked)
             }
-            None => (self.unsent.front().is_some_and(|(item, _)| wait_of(&item.work).is_some()), &mut self.unblocked),
+            None => (
+                self.unsent.front().is_some_and(|(item, _)| blocking_timeout(&item.work).is_some()),
+                &mut self.unblocked,
+            ),
         };
         *unblocked = blocks.then_some(with_error);
         blocks
@@ -161,31 +166,32 @@ impl Queue {
     /// Sets whether the items that are pushed from now on keep their order only for each key.
     pub(super) fn order_by_key(&mut self, is_on: bool) {
         let waiting = self.unsent.len() + self.sub_batch.as_ref().map_or(0, |sub_batch| sub_batch.batch.items.len());
-        self.by_key_behind = match is_on {
-            true => Some(self.by_key_behind.unwrap_or(u64::MAX).min(self.last_number + waiting as u64)),
-            false => self.by_key_behind.and(Some(u64::MAX)),
+        self.by_key_after = match is_on {
+            true => Some(self.by_key_after.unwrap_or(u64::MAX).min(self.last_number + waiting as u64)),
+            false => self.by_key_after.and(Some(u64::MAX)),
         };
     }
 
     pub(super) fn may_have_lanes(&self) -> bool {
-        self.by_key_behind.is_some()
+        self.by_key_after.is_some()
     }
 
     /// For each of the next items that may go in parallel, the position of its range in the range cache. Empty unless they concern several ranges.
-    pub(super) fn next_wave(&self, router: &Router) -> Vec<usize> {
-        // Items up to `by_runs_until` stay in this lane: a range would not find their request record under another lane.
-        let behind = self.by_key_behind.unwrap_or(u64::MAX).max(self.by_runs_until);
+    pub(super) fn next_parallel_run(&self, router: &Router) -> Vec<usize> {
+        // Commands up to `by_runs_until` stay in this stream: a range would not find their deduplication record under
+        // another stream's id.
+        let behind = self.by_key_after.unwrap_or(u64::MAX).max(self.by_runs_until);
         if router.ranges.ids().len() == 1 || self.sub_batch.is_some() || self.last_number < behind {
             return Vec::new();
         }
         let works = self.unsent.iter().take(BATCH_ITEMS_MAX).map(|(item, _)| &item.work);
         let places: Vec<usize> =
-            works.take_while(|work| names_all_keys(work)).map_while(|work| router.place_of(work)).collect();
+            works.take_while(|work| names_all_keys(work)).map_while(|work| router.position_of(work)).collect();
         if places.iter().all(|at| *at == places[0]) { Vec::new() } else { places }
     }
 
-    /// Moves the next item to a lane.
-    pub(super) fn deal(&mut self, lane: &mut Queue) {
+    /// Moves the next command to the queue of a parallel request stream.
+    pub(super) fn move_to_lane(&mut self, lane: &mut Queue) {
         let (item, _) = self.unsent.pop_front().expect("it is in the wave");
         let bytes = item.work.bytes();
         (self.bytes, self.last_number, lane.answered) = (self.bytes - bytes, self.last_number + 1, self.answered);
@@ -202,14 +208,14 @@ impl Queue {
         watches: &mut Watches,
     ) -> bool {
         let (None, Some((first, _))) = (&self.sub_batch, self.unsent.front()) else { return false };
-        let (start, joined) = (first.arrived.max(self.answered), self.joined_items(router, watches));
+        let (start, joined) = (first.arrived.max(self.answered), self.cross_range_item_count(router, watches));
         let late_at = Time::from_nanos(first.arrived.as_nanos().saturating_add(late_after_ns));
         let mut target = if joined > 0 { Target::Coordinator } else { router.target_of(&first.work) };
         let mut items = Vec::with_capacity(self.unsent.len().min(BATCH_ITEMS_MAX));
         let (mut bytes, mut has_watch, mut deadline, mut xread) = (0, false, start + timeout, None);
         while let Some((Item { work, .. }, transaction)) = self.unsent.front() {
             let more = work.bytes();
-            let wait = wait_of(work);
+            let wait = blocking_timeout(work);
             let is_full = items.len() >= BATCH_ITEMS_MAX || (bytes > 0 && bytes + more > BATCH_BYTES_MAX);
             // A MULTI cannot share a sub-batch with an earlier WATCH, whose versions it must carry.
             let needs_versions = has_watch && transaction.is_some();
@@ -223,7 +229,8 @@ impl Queue {
             has_watch |= matches!(item.work, Work::Watch { .. });
             if let (Work::Block { watched, .. }, Some(number)) = (&mut item.work, transaction) {
                 *watched = watches.extract_if(.., |(of, _)| *of == number).map(|(_, key)| key).collect();
-                if items.is_empty() && matches!(target, Target::Range(own) if router.watches_elsewhere(&item.work, own))
+                if items.is_empty()
+                    && matches!(target, Target::Range(own) if router.watches_other_range(&item.work, own))
                 {
                     target = Target::Coordinator;
                 }
@@ -232,18 +239,18 @@ impl Queue {
             if let Some(wait) = wait {
                 // A blocking command travels alone. Its own timeout starts when the requests before it are answered.
                 (items[0].arrived, deadline) = (start, deadline + wait);
-                xread = ask_last_ids(&mut items[0]);
+                xread = resolve_last_ids(&mut items[0]);
                 break;
             }
         }
         self.by_runs_until = self.by_runs_until.max(self.last_number + items.len() as u64);
         let batch = Arc::new(Batch { first: self.last_number + 1, items, stopwatch: Stopwatch::new(start, late_at) });
-        let home = if target == Target::Coordinator { router.home_of_new(&batch) } else { None };
+        let home = if target == Target::Coordinator { router.initial_forward_target(&batch) } else { None };
         self.sub_batch = Some(SubBatch {
             target: home.map_or(target, Target::Range),
             routing: if home.is_some() { Routing::ToHome } else { Routing::Direct },
             batch,
-            place: Place::Held,
+            place: SubBatchLocation::Held,
             deadline,
             asked_at: Time::default(),
             sent_at: start,
@@ -259,9 +266,9 @@ impl Queue {
         true
     }
 
-    /// How many of the next items join a batch across ranges, only to keep their order; 0 if they are sent range by range.
+    /// How many of the next pipelined commands should run as one cross-range transaction; 0 if they are sent range by range.
     #[inline]
-    fn joined_items(&self, router: &Router, watches: &Watches) -> usize {
+    fn cross_range_item_count(&self, router: &Router, watches: &Watches) -> usize {
         if router.ranges.ids().len() == 1 || self.unsent.len() == 1 || self.last_number < self.by_runs_until {
             return 0;
         }
@@ -269,11 +276,11 @@ impl Queue {
             .unsent
             .iter()
             .take_while(|(_, of)| of.is_none_or(|number| watches.iter().all(|(of, _)| *of != number)));
-        router.joined(unwatched.map(|(item, _)| item))
+        router.cross_range_prefix_len(unwatched.map(|(item, _)| item))
     }
 
-    /// Reroutes a sub-batch that was [not for its receiver](dstore_wire::RefusalCode::Elsewhere). Its first item goes to its current range, a home
-    /// range or the coordinator, and the rest is queued again.
+    /// Reroutes a sub-batch that went to [the wrong range](dstore_wire::RefusalCode::Elsewhere). Its first command is
+    /// routed anew, and the rest is queued again.
     pub(super) fn redirect(&mut self, now: Time, router: &Router, timeout: Duration) {
         let Some(sub_batch) = self.sub_batch.take() else { return };
         let (items, rest) = sub_batch.batch.items.split_at(1);
@@ -283,12 +290,13 @@ impl Queue {
             *target != Target::Coordinator && (*target != sub_batch.target || sub_batch.routing == Routing::ToHome)
         };
         let target = Some(router.target_of(&items[0].work)).filter(is_new);
-        // A blocking command whose keys now lie in several ranges joins the other blocked clients at their home range.
+        // A blocking command whose keys now lie in several ranges is forwarded to the range at which the other clients
+        // of these keys wait.
         let is_parted = sub_batch.routing == Routing::Direct
             && sub_batch.batch.taker().is_some()
             && router.target_of(&items[0].work) == Target::Coordinator;
         let home = is_parted
-            .then(|| router.home_of_new(&sub_batch.batch))
+            .then(|| router.initial_forward_target(&sub_batch.batch))
             .flatten()
             .map(|home| (Target::Range(home), Routing::ToHome));
         let (target, routing) =
@@ -297,7 +305,7 @@ impl Queue {
             target,
             routing,
             batch: sub_batch.batch.with_items(items.to_vec()),
-            place: Place::Held,
+            place: SubBatchLocation::Held,
             deadline: sub_batch.deadline.max(now + timeout),
             maybe_executed: false,
             is_recorded: false,
@@ -306,17 +314,18 @@ impl Queue {
         });
     }
 
-    /// Reroutes a sub-batch that has [met a conflict](dstore_wire::RefusalCode::Contended) to the key's home range, or else to the coordinator.
-    pub(super) fn send_home(&mut self, router: &Router) {
+    /// Reroutes a sub-batch that has [met a conflict](dstore_wire::RefusalCode::Contended) to the leader that batches
+    /// the key's contenders, or else to the local coordinator.
+    pub(super) fn forward_to_home_range(&mut self, router: &Router) {
         let Some(sub_batch) = &mut self.sub_batch else { return };
-        let home = router.home_of(&sub_batch.batch, sub_batch.contended.take());
+        let home = router.forward_target(&sub_batch.batch, sub_batch.contended.take());
         (sub_batch.target, sub_batch.routing) =
             home.map_or((Target::Coordinator, Routing::Returned), |home| (Target::Range(home), Routing::ToHome));
-        (sub_batch.place, sub_batch.maybe_executed, sub_batch.is_recorded) = (Place::Held, false, false);
+        (sub_batch.place, sub_batch.maybe_executed, sub_batch.is_recorded) = (SubBatchLocation::Held, false, false);
     }
 
-    /// The sub-batch that begins with number `first` has outcomes for its first items; the others are queued again. Returns
-    /// the items that the outcomes answer.
+    /// Completes the sub-batch that begins with sequence number `first`. Returns the commands that `outcomes` answer,
+    /// and requeues the rest.
     pub(super) fn complete(&mut self, now: Time, first: u64, outcomes: &mut Vec<Done>) -> Option<Arc<Batch>> {
         let SubBatch { mut batch, bytes, xread, unblocked, .. } =
             self.sub_batch.take_if(|sub_batch| sub_batch.batch.first == first)?;
@@ -332,7 +341,7 @@ impl Queue {
                 outcomes.clear();
                 return Some(batch);
             }
-            // The error of the lookup is the reply.
+            // Resolving `$` has failed, so that error is the reply to the XREAD.
             batch = batch.with_items(vec![*item]);
         }
         self.answered = now;
@@ -344,7 +353,8 @@ impl Queue {
         self.unsent.push_front((item, None));
     }
 
-    /// Gives up the sub-batch in flight. Its numbers must be used up, so that a late outcome is not taken for the next sub-batch's.
+    /// Abandons the sub-batch in flight. Its sequence numbers are skipped, so that a late result is not mistaken for
+    /// the next sub-batch's.
     pub(super) fn abandon(&mut self, uses_numbers: bool) -> Option<SubBatch> {
         let sub_batch = self.sub_batch.take()?;
         self.bytes -= sub_batch.bytes;
@@ -361,7 +371,7 @@ impl Queue {
 }
 
 /// How long a blocking command waits for data. An invalid one fails at once.
-fn wait_of(work: &Work) -> Option<Duration> {
+fn blocking_timeout(work: &Work) -> Option<Duration> {
     let Work::One(command) = work else { return None };
     command.may_wait().then(|| Wait::of(command.spec, &command.args).map_or(Duration::ZERO, |wait| wait.timeout))
 }
@@ -383,7 +393,7 @@ fn names_all_keys(work: &Work) -> bool {
 /// ```text
 ///  XREAD BLOCK 0 STREAMS key $ ── KV.LASTID key ──> 7-0 ──> XREAD BLOCK 0 STREAMS key 7-0 ──> waits
 /// ```
-fn ask_last_ids(item: &mut Item) -> Option<Box<Item>> {
+fn resolve_last_ids(item: &mut Item) -> Option<Box<Item>> {
     let Work::One(command) = &item.work else { return None };
     let args = dstore_kv::last_ids_wanted(command.spec, &command.args)?;
     let question = Command::new(CommandSpec::of(CommandId::KvLastId), args, command.db);
@@ -415,8 +425,8 @@ pub(super) mod tests {
         }
     }
 
-    /// Stands for the coordinator.
-    const ACROSS: u64 = 0;
+    /// A dummy range id for the sub-batches that go to the coordinator.
+    const COORDINATOR: u64 = 0;
 
     /// Range, first number and length of each sub-batch, with range 2 from `h` and range 3 from `p`.
     fn sub_batches(lines: &[&'static str], outcomes_max: usize) -> Vec<(u64, u64, usize)> {
@@ -430,7 +440,7 @@ pub(super) mod tests {
             assert!(!queue.can_form(), "one sub-batch at a time");
             let SubBatch { target, batch, .. } = queue.sub_batch().unwrap();
             let (first, len) = (batch.first, batch.items.len());
-            sub_batches.push((if let Target::Range(range) = target { range.0 } else { ACROSS }, first, len));
+            sub_batches.push((if let Target::Range(range) = target { range.0 } else { COORDINATOR }, first, len));
             queue.complete(Time::default(), first, &mut vec![Done::Reply(Reply::OK); len.min(outcomes_max)]);
         }
         assert_eq!(queue.bytes(), 0);
@@ -440,16 +450,16 @@ pub(super) mod tests {
     #[test]
     fn a_pipeline_is_cut_where_its_range_changes() {
         let lines = ["SET a 1", "GET g", "GET h", "DBSIZE", "MGET a z", "DBSIZE", "SET z 1", "MGET p q", "GET b"];
-        let across = [4, 5, 6].map(|first| (ACROSS, first, 1));
+        let across = [4, 5, 6].map(|first| (COORDINATOR, first, 1));
         assert_eq!(sub_batches(&lines, 9), [&[(1, 1, 2), (2, 3, 1)][..], &across, &[(3, 7, 2), (1, 9, 1)]].concat());
     }
 
     #[test]
     fn a_pipeline_of_many_runs_is_one_transaction_but_only_once() {
         let lines = ["SET a 1", "GET h", "SET z 1", "GET b"];
-        assert_eq!(sub_batches(&lines, 9), [(ACROSS, 1, 4)]);
-        assert_eq!(sub_batches(&lines, 1), [(ACROSS, 1, 4), (2, 2, 1), (3, 3, 1), (1, 4, 1)]);
-        assert_eq!(sub_batches(&["GET a", "MGET a z"], 9), [(ACROSS, 1, 2)]);
+        assert_eq!(sub_batches(&lines, 9), [(COORDINATOR, 1, 4)]);
+        assert_eq!(sub_batches(&lines, 1), [(COORDINATOR, 1, 4), (2, 2, 1), (3, 3, 1), (1, 4, 1)]);
+        assert_eq!(sub_batches(&["GET a", "MGET a z"], 9), [(COORDINATOR, 1, 2)]);
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! [`Router`]: chooses the range, the home or the coordinator that gets a piece of work.
+//! [`Router`]: chooses the range leader or the coordinator that gets a command.
 
 use bytes::Bytes;
 use dstore_kv::Wait;
@@ -8,13 +8,13 @@ use dstore_storage::RangeId;
 use dstore_storage::layout::key;
 use dstore_wire::{Batch, Command, Item, Work, joining, publishes};
 
-use super::contention_routes::Homes;
+use super::contention_routes::ContentionRoutes;
 use crate::cache::RangeCache;
 use crate::search::indexes::searched_index;
 
 /// A pipeline with this many runs (consecutive commands for one range) joins a batch across ranges. That takes one commit instead of one for each
 /// run.
-const JOINING_RUNS_MIN: usize = 3;
+const CROSS_RANGE_RUNS_MIN: usize = 3;
 
 /// The receiver of a sub-batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -29,12 +29,12 @@ pub(crate) enum Target {
 #[derive(Debug)]
 pub(super) struct Router {
     pub(super) ranges: RangeCache,
-    pub(super) homes: Homes,
+    pub(super) homes: ContentionRoutes,
 }
 
 impl Router {
-    /// The range that has all keys that a piece of work names; else the coordinator. A search counts with the prefixes of its index.
-    /// KV.SIZES goes to the range of its start, where most calls also end. Other commands without keys may concern any range.
+    /// The range that owns all keys of a command or MULTI block; else the coordinator. A search is routed by the key
+    /// prefixes of its index, and KV.SIZES by its start key. Other commands without keys go to the coordinator.
     #[inline]
     pub(super) fn target_of(&self, work: &Work) -> Target {
         if let [only] = self.ranges.ids()[..] {
@@ -45,32 +45,33 @@ impl Router {
     }
 
     /// How many leading items of a pipeline should join a batch across ranges, instead of being sent range by range; may be 0.
-    pub(super) fn joined<'a>(&self, items: impl Iterator<Item = &'a Item>) -> usize {
+    pub(super) fn cross_range_prefix_len<'a>(&self, items: impl Iterator<Item = &'a Item>) -> usize {
         let (mut count, mut runs, mut last) = (0, 0, None);
-        for place in joining(items).map(|item| self.place_of(&item.work)) {
+        for place in joining(items).map(|item| self.position_of(&item.work)) {
             // An item that needs several ranges would be a transaction anyway.
             runs += if place.is_none() { 2 } else { usize::from(place != last) };
             (count, last) = (count + 1, place);
         }
-        if runs >= JOINING_RUNS_MIN { count } else { 0 }
+        if runs >= CROSS_RANGE_RUNS_MIN { count } else { 0 }
     }
 
     /// Whether the work is a MULTI that watches a key outside of this range.
-    pub(super) fn watches_elsewhere(&self, work: &Work, range: RangeId) -> bool {
+    pub(super) fn watches_other_range(&self, work: &Work, range: RangeId) -> bool {
         matches!(work, Work::Block { watched, .. } if watched.iter().any(|it| self.ranges.range_at(&key::encode_buf(it.db, &it.key)) != range))
     }
 
-    /// The home of new work across ranges, if it has one.
+    /// The range whose leader should coordinate a new cross-range request; none if this node should.
     #[inline(never)]
-    pub(super) fn home_of_new(&self, batch: &Batch) -> Option<RangeId> {
+    pub(super) fn initial_forward_target(&self, batch: &Batch) -> Option<RangeId> {
         if let Some(taker) = batch.taker() {
-            // All workers of the same queues wait in one place. Each push can then serve one without asking other nodes.
+            // Send all consumers of the same keys to the lowest of their ranges. A push can then serve one without
+            // asking other nodes.
             let names = Wait::of(taker.spec, &taker.args)?.keys;
             let home = names.iter().map(|name| self.ranges.range_at(&key::encode_buf(taker.db, name))).min();
             return home.filter(|home| !self.ranges.route(*home).is_down);
         }
 
-        self.home_of(batch, None)
+        self.forward_target(batch, None)
     }
 
     /// Records the keys that a batch writes or may block on, when it is forwarded to `home`.
@@ -80,20 +81,25 @@ impl Router {
         if let Some(taker) = batch.taker()
             && let Some(wait) = Wait::of(taker.spec, &taker.args)
         {
-            wait.keys.iter().for_each(|name| self.homes.note_requested(now, &key::encode_buf(taker.db, name), home));
+            wait.keys
+                .iter()
+                .for_each(|name| self.homes.record_forwarded_key(now, &key::encode_buf(taker.db, name), home));
         }
     }
 
-    /// The home for work across ranges, if it has one with a leader. Of several, the lowest range wins.
-    pub(super) fn home_of(&self, batch: &Batch, contended: Option<RangeId>) -> Option<RangeId> {
+    /// The range whose leader should coordinate a contended cross-range request. The lowest candidate wins; none if it
+    /// has no leader.
+    pub(super) fn forward_target(&self, batch: &Batch, contended: Option<RangeId>) -> Option<RangeId> {
         let writes = batch.writes();
         let home_for = |data_key: &[u8]| {
-            let of_writes = self.homes.of_requested(data_key).or_else(|| self.homes.of_awaited(data_key));
+            let of_writes =
+                self.homes.target_for_forwarded_key(data_key).or_else(|| self.homes.target_for_blocked_key(data_key));
             of_writes.filter(|_| writes).or_else(|| self.homes.is_hot(data_key).then(|| self.ranges.range_at(data_key)))
         };
         let keys = || (!self.homes.is_empty()).then(|| batch.data_keys()).into_iter().flatten();
-        // All nodes find the same home for a hot key, but only some may find the ranges crowded.
-        let crowded = || keys().filter(|_| writes).find_map(|key| self.homes.of_crowded(self.ranges.range_at(&key)));
+        // Prefer a hot key's range: all nodes agree on it, while only some may have detected widespread contention.
+        let crowded =
+            || keys().filter(|_| writes).find_map(|key| self.homes.for_contended_range(self.ranges.range_at(&key)));
         let homes = keys().filter_map(|key| home_for(&key)).min().or_else(crowded).into_iter().chain(contended);
         let may_join = || batch.may_join() || batch.taker().is_some();
         homes
@@ -102,14 +108,14 @@ impl Router {
     }
 
     fn owner_of(&self, work: &Work) -> Option<RangeId> {
-        self.place_of(work).map(|at| self.ranges.ids()[at])
+        self.position_of(work).map(|at| self.ranges.ids()[at])
     }
 
     /// The position in `RangeCache::ids` of the one range that can do the work; none if the work needs a coordinator.
-    pub(super) fn place_of(&self, work: &Work) -> Option<usize> {
+    pub(super) fn position_of(&self, work: &Work) -> Option<usize> {
         let mut owner = None;
         let mut is_with_others = |at: usize| *owner.get_or_insert(at) == at;
-        let place = |db: u8, name: &Bytes| self.ranges.place_at(&key::encode_buf(db, name));
+        let place = |db: u8, name: &Bytes| self.ranges.position_at(&key::encode_buf(db, name));
         let are_together = match work {
             Work::Watch { db, keys } => keys.iter().all(|name| is_with_others(place(*db, name))),
             Work::One(_) | Work::Block { .. } => {
@@ -122,17 +128,17 @@ impl Router {
                         return is_with_others(place(command.db, start));
                     }
                     searched_index(command)
-                        .and_then(|name| self.ranges.place_of_index(name))
+                        .and_then(|name| self.ranges.position_of_index(name))
                         .is_some_and(&mut is_with_others)
                 })
             }
         };
-        owner.filter(|_| are_together && !(self.homes.has_awaited() && self.serves_other_home(work)))
+        owner.filter(|_| are_together && !(self.homes.has_blocked_keys() && self.wakes_forwarded_clients(work)))
     }
 
-    /// Whether the work may write a key whose blocked clients wait at another range, their home.
-    fn serves_other_home(&self, work: &Work) -> bool {
+    /// Whether the commands may write a key whose blocked clients wait at another range's leader.
+    fn wakes_forwarded_clients(&self, work: &Work) -> bool {
         let mut keys = work.commands().iter().filter(|command| !command.may_wait()).flat_map(Command::data_keys);
-        work.writes() && keys.any(|key| self.homes.of_awaited(&key).is_some())
+        work.writes() && keys.any(|key| self.homes.target_for_blocked_key(&key).is_some())
     }
 }

@@ -6,18 +6,19 @@ use dstore_raft::{NodeId, Time};
 use dstore_storage::RangeId;
 use dstore_wire::waits::{Cause, Wait};
 
-use super::queue::{Place, SubBatch};
+use super::queue::{SubBatch, SubBatchLocation};
 use super::{Sender, Target};
 
 impl SubBatch {
-    /// Records the sub-batch's wait until now, attributed by its location. `told` is the leader's own breakdown of that time.
+    /// Adds the time since the sub-batch was sent or delayed to its latency breakdown. `told` is the leader's own
+    /// breakdown of that time.
     pub(super) fn note_wait(&self, now: Time, told: &[Wait]) {
         let stopwatch = &self.batch.stopwatch;
         match self.place {
             // A range on this node notes its waits by itself, unless it has lost its leadership or its quorum.
-            Place::Held | Place::Here => stopwatch.note_until(now, Cause::Leader, None),
-            Place::Sent { leader, .. } => stopwatch.note_answer(self.sent_at..now, Some(leader), told),
-            Place::Kept(answer) => stopwatch.note_answer(self.sent_at..now, Some(NodeId(answer.node)), told),
+            SubBatchLocation::Held | SubBatchLocation::Here => stopwatch.note_until(now, Cause::Leader, None),
+            SubBatchLocation::Sent { leader, .. } => stopwatch.note_answer(self.sent_at..now, Some(leader), told),
+            SubBatchLocation::Kept(answer) => stopwatch.note_answer(self.sent_at..now, Some(NodeId(answer.node)), told),
         }
     }
 }

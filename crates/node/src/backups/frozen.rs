@@ -32,7 +32,7 @@ pub(crate) struct FrozenRange {
 impl FrozenRange {
     /// Freezes the applied state of a replica; none if the engine does not have that.
     pub(crate) fn of<E: Engine>(ranges: &Ranges<E>, range: RangeId) -> Option<FrozenRange> {
-        let replica = ranges.get(range).filter(|replica| !replica.is_being_replaced())?;
+        let replica = ranges.get(range).filter(|replica| !replica.is_receiving_snapshot())?;
         let export = Export::begin(ranges.engine(), 0, backup_spans_of(range, Some(replica.shape()?)));
         Some(FrozenRange { range, applied: replica.applied(), export: Some(export) })
     }

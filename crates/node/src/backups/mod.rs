@@ -140,7 +140,7 @@ impl Backups {
     ) -> Result<Reply, NodeError> {
         let Some(replica) = ranges.get(range).filter(|_| range != SYSTEM_RANGE) else { return Ok(missing(range)) };
         let applied = replica.applied();
-        let is_behind = replica.is_being_replaced() || applied.stamp < stamp || applied.position.index.0 == 0;
+        let is_behind = replica.is_receiving_snapshot() || applied.stamp < stamp || applied.position.index.0 == 0;
         let is_recovering = epoch(applied.position.term) < epoch(replica.raft_status().term);
 
         if is_behind || is_recovering || !ranges.key_space().is_whole(replica.shape()) {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use dstore_range::{CheckStatus, HandOverError, IndexVerdict, RangeCommand, SYSTEM_RANGE, metadata_span};
+use dstore_range::{CheckStatus, IndexVerdict, RangeCommand, SYSTEM_RANGE, TransferLeaderError, metadata_span};
 use dstore_rpc::NodeId;
 use dstore_storage::RangeId;
 use dstore_storage::layout::{key, system};
@@ -129,7 +129,7 @@ fn hand_over(now: Now, wanted: &HandOver, registry: &Registry, ranges: &mut impl
         // Another node's ranges could only come back here.
         (None, _) if !is_named => Ok(done(format!("node {me:016x} leads no range with keys"))),
         (None, Some(NodeId(id))) => {
-            Ok(error(HandOverError::NotLeader { leader: Some(id) }.to_string(), registry.address(NodeId(id))))
+            Ok(error(TransferLeaderError::NotLeader { leader: Some(id) }.to_string(), registry.address(NodeId(id))))
         }
         (None, None) => {
             let first = ranges.ids().find(|id| *id != SYSTEM_RANGE).unwrap_or(metadata::USER_RANGE);
@@ -156,7 +156,7 @@ fn hand_over_together(
             }
             kept.map_or_else(|| Ok(done(format!("node {me:016x} hands its leadership to node {to:016x}"))), refuse)
         }
-        Err(why @ HandOverError::NotLeader { leader: Some(id) }) => {
+        Err(why @ TransferLeaderError::NotLeader { leader: Some(id) }) => {
             Ok(error(why.to_string(), registry.address(NodeId(id))))
         }
         Err(why) => refuse(why.to_string()),

@@ -141,7 +141,7 @@ impl Controller {
         for range in Vec::from_iter(ranges.ids()) {
             let turn = range.0.saturating_sub(METADATA_RANGE.0) as usize;
             if self.founders.get(turn % self.founders.len().max(1)) == Some(&ranges.me()) {
-                ranges.send(now, range, RangeCommand::StandFirst);
+                ranges.send(now, range, RangeCommand::CampaignIfNew);
             }
         }
     }

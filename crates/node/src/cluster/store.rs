@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use dstore_raft::{Change, EntryId, NodeId, ProposalDropped, Status, Time};
-use dstore_range::{HandOverError, NodeError, RangeCommand, ReplicaStatus, SYSTEM_RANGE, Shape};
+use dstore_range::{NodeError, RangeCommand, ReplicaStatus, SYSTEM_RANGE, Shape, TransferLeaderError};
 use dstore_storage::snapshot::Export;
 use dstore_storage::{Log, RangeId, Reader, WriteOp};
 use dstore_wire::messages::SnapshotOpening;
@@ -84,7 +84,7 @@ pub(crate) trait Store {
     fn hear_metadata(&mut self, now: Now, from: NodeId, report: MetadataReport);
 
     /// Starts to transfer the leadership of a range to `to`, or to the best voter. Returns the successor.
-    fn hand_over(&mut self, now: Now, id: RangeId, to: Option<NodeId>) -> Result<NodeId, HandOverError>;
+    fn hand_over(&mut self, now: Now, id: RangeId, to: Option<NodeId>) -> Result<NodeId, TransferLeaderError>;
     /// Proposes one configuration change, and returns its entry. None without a replica.
     fn change_members(&mut self, id: RangeId, changes: &[Change]) -> Option<Result<EntryId, ProposalDropped>>;
     /// Freezes a range for a follower, if that still needs a snapshot. The opening lacks the message of consensus.

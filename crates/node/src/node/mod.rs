@@ -268,8 +268,8 @@ impl<E: Engine> Node<E> {
         match self.ranges.get_mut(range) {
             Some(replica) => {
                 if stamp > 0 && request.batch.writes() {
-                    replica.pass_stamp(now, stamp);
-                    self.gateway.dispatcher.pass_stamp(stamp);
+                    replica.advance_clock(now, stamp);
+                    self.gateway.dispatcher.advance_clock(stamp);
                 }
                 replica.handle_request(now, request)?;
             }
@@ -355,7 +355,7 @@ impl<E: Engine> Node<E> {
                 FromDispatcher::Asked(range) => {
                     let count = self.gateway.dispatcher.answer_count();
                     self.drain_range(now, range);
-                    self.gateway.dispatcher.take_answers_behind(now.mono, count);
+                    self.gateway.dispatcher.take_answers_after(now.mono, count);
                 }
                 FromDispatcher::Point(origin) => self.backups.freeze(origin.lane.client(), &self.ranges),
                 FromDispatcher::PointOf(origin, range) => {
@@ -431,7 +431,7 @@ impl<E: Engine> Node<E> {
             };
             self.outputs.push_back(output);
         }
-        if self.gateway.dispatcher.has_sent()
+        if self.gateway.dispatcher.has_sender_output()
             && let Err(error) = self.gateway.dispatcher.flush(now, &mut self.ranges, &mut self.outputs)
         {
             self.process.fail(error);
@@ -451,11 +451,11 @@ impl<E: Engine> Node<E> {
     #[inline(never)]
     pub fn handle_timeout(&mut self, now: Now) -> Result<(), NodeError> {
         self.now = now;
-        let holds_sweeps = self.are_leaders_congested() || self.gateway.are_writes_paused(now);
+        let suspends_sweeps = self.are_leaders_congested() || self.gateway.are_writes_paused(now);
         self.ranges.catch_up()?;
         for range in self.ranges.due(now.mono) {
             if let Some(replica) = self.ranges.get_mut(range) {
-                replica.handle_timeout(now, holds_sweeps)?;
+                replica.handle_timeout(now, suspends_sweeps)?;
             }
             self.drain_range(now, range);
         }
@@ -493,7 +493,7 @@ impl<E: Engine> Node<E> {
             let indexes = reporting::led_indexes(&self.ranges);
             self.cluster.report_databases(now.mono, &counts, indexes, &self.ranges, &mut self.outputs);
             let (commands, busy) = (self.gateway.counts().commands, self.process.host().busy_time());
-            let crossings = self.gateway.dispatcher.take_crossings();
+            let crossings = self.gateway.dispatcher.take_cross_range_counts();
             self.cluster.report_traffic(Totals { at: now.mono, commands, busy }, crossings, &mut self.outputs);
             self.tick_invalidations(now);
             self.tick_outages(now);

@@ -262,7 +262,7 @@ impl<E: Engine> Node<E> {
     pub fn frozen_for(&self) -> String {
         let mut holders: Vec<String> = self.backups.describe().collect();
         holders.extend(self.cluster.snapshots.sending().map(|(_, to)| format!("the snapshot for node {:016x}", to.0)));
-        let summed = self.ranges.iter().filter(|range| range.status().is_summing);
+        let summed = self.ranges.iter().filter(|range| range.status().is_checksumming);
         holders.extend(summed.map(|range| format!("the checksum of range {}", range.id())));
         if holders.is_empty() { "a long read".to_owned() } else { holders.join(" and ") }
     }

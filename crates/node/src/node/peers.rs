@@ -74,7 +74,7 @@ impl<E: Engine> Node<E> {
             }
             number if number == messages::SUM.number => {
                 if let Ok(sum) = messages::Sum::decode(body) {
-                    self.ranges.send(now, RangeId(sum.range), RangeCommand::NoteSum(from, sum));
+                    self.ranges.send(now, RangeId(sum.range), RangeCommand::RecordChecksum(from, sum));
                 }
             }
             number if number == messages::UNBLOCK.number => {
@@ -130,7 +130,7 @@ impl<E: Engine> Node<E> {
             }
             number if number == USES.number => {
                 if let Some(metadata) = ranges.metadata_range() {
-                    ranges.send(now, metadata.id(), RangeCommand::HearUses(decode(body)));
+                    ranges.send(now, metadata.id(), RangeCommand::MergeAccessStats(decode(body)));
                 }
             }
             number if number == DATABASE_REPORT.number => {
@@ -282,8 +282,8 @@ impl<E: Engine> Node<E> {
         } else if let Some(replica) = self.ranges.get_mut(range).filter(|replica| replica.generation() >= generation) {
             if let Some(batch) = execute.batch(now.mono, self.gateway.subscribers()) {
                 if stamp > 0 && batch.writes() {
-                    replica.pass_stamp(now, stamp);
-                    self.gateway.dispatcher.pass_stamp(stamp);
+                    replica.advance_clock(now, stamp);
+                    self.gateway.dispatcher.advance_clock(stamp);
                 }
                 let origin = Origin::from_numbers(from.node.0, incarnation, connection);
                 let (reply_to, batch) = (ReplyTo::Peer { request, fetches }, Arc::new(batch));

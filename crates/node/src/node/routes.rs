@@ -156,7 +156,7 @@ impl<E: Engine> Node<E> {
             self.ranges.send(
                 now,
                 RangeId(range),
-                RangeCommand::HearWriters(Position::new(index, term), writers.collect()),
+                RangeCommand::RecordWriters(Position::new(index, term), writers.collect()),
             );
         }
         self.gateway.hear_changes(self.streams.receive(now.mono, me, from, message));

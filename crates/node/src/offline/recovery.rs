@@ -24,7 +24,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use dstore_raft::{Configuration, NodeId};
-use dstore_range::{Phase, Shape, UNSHARDED, boundary_ops, retirement};
+use dstore_range::{Phase, Shape, UNSHARDED, boundary_ops, tombstone_ops};
 use dstore_storage::layout::{Stamp, local, system};
 use dstore_storage::log::HardState;
 use dstore_storage::{EngineError, Log, LogError, LogIndex, LogOp, Position, RangeId, Reader, Term, WriteOp};
@@ -216,7 +216,7 @@ impl Recovery {
             |range, members: &Configuration| WriteOp::Put { key: local::members_key(range), value: members.encode() };
         let put = |range, applied: Applied| WriteOp::Put { key: Applied::key(range), value: applied.encode() };
         for range in &self.replaced {
-            write(&retirement(*range, None, data)?)?;
+            write(&tombstone_ops(*range, None, data)?)?;
         }
         // A founder may have no data yet: write the bootstrap state.
         for found in self.ranges.iter().filter(|found| BOOTSTRAP_RANGES.contains(&found.range)) {

@@ -18,7 +18,7 @@ use bytes::Bytes;
 use dstore_raft::{Body, EntryId, Message};
 use dstore_range::{
     METADATA_RANGE, NodeError, Output, Phase, Range, RangeCommand, SYSTEM_RANGE, Shape, Tombstone, departed_at,
-    retirement, stored_shape,
+    stored_shape, tombstone_ops,
 };
 use dstore_storage::layout::local;
 use dstore_storage::{Engine, EngineError, LogIndex, LogOp, RangeId, WriteOp};
@@ -224,7 +224,7 @@ impl<E: Engine> Ranges<E> {
     /// Reads the descriptors and the plan again, if the system range has changed. True if so.
     #[inline]
     pub(crate) fn refresh_descriptors(&mut self) -> Result<bool, NodeError> {
-        let system = self.get(SYSTEM_RANGE).filter(|system| !system.is_being_replaced());
+        let system = self.get(SYSTEM_RANGE).filter(|system| !system.is_receiving_snapshot());
         let applied = system.map(|system| system.applied().position.index);
         let is_new = applied.is_some() && std::mem::replace(&mut self.descriptors_at, applied) != applied;
         if is_new {
@@ -275,7 +275,7 @@ impl<E: Engine> Ranges<E> {
                     self.lifecycle.doomed.insert(overlapped);
                 }
             }
-            if self.get(id).is_some_and(Range::is_being_replaced) {
+            if self.get(id).is_some_and(Range::is_receiving_snapshot) {
                 self.lifecycle.incoming.insert(id, shape);
             } else {
                 self.reshaped.push(id);
@@ -285,7 +285,7 @@ impl<E: Engine> Ranges<E> {
             return Ok(());
         }
         while let Some(&id) = self.lifecycle.doomed.first() {
-            if !write(self.engine(), retirement(id, None, self.engine())?)? {
+            if !write(self.engine(), tombstone_ops(id, None, self.engine())?)? {
                 return Ok(());
             }
             self.lifecycle.doomed.remove(&id);
@@ -293,7 +293,7 @@ impl<E: Engine> Ranges<E> {
         }
         for id in self.lifecycle.at_boundary.clone() {
             let shape = self.get(id).and_then(Range::boundary).cloned();
-            if shape.map_or(Ok(true), |shape| self.cross_boundary(now, id, &shape))? {
+            if shape.map_or(Ok(true), |shape| self.apply_boundary_change(now, id, &shape))? {
                 self.lifecycle.at_boundary.remove(&id);
             }
         }
@@ -301,7 +301,7 @@ impl<E: Engine> Ranges<E> {
     }
 
     /// Applies the entry with this shape, if the node is ready for it. An entry that does not fit the replicas is never applied.
-    fn cross_boundary(&mut self, now: Now, id: RangeId, shape: &Shape) -> Result<bool, NodeError> {
+    fn apply_boundary_change(&mut self, now: Now, id: RangeId, shape: &Shape) -> Result<bool, NodeError> {
         let replica = &self.all[&id].range;
         let before = extent(replica.shape());
         if shape.span.start != before.span.start || shape.generation <= before.generation {
@@ -335,7 +335,7 @@ impl<E: Engine> Ranges<E> {
     }
 
     fn split(&mut self, now: Now, parent: RangeId, child: RangeId) -> Result<bool, NodeError> {
-        if !self.all.get_mut(parent).map_or(Ok(false), |resident| resident.range.cross_boundary())? {
+        if !self.all.get_mut(parent).map_or(Ok(false), |resident| resident.range.apply_boundary_change())? {
             return Ok(false);
         }
         mark!(ChildCreated);
@@ -359,7 +359,7 @@ impl<E: Engine> Ranges<E> {
 
     fn merge(&mut self, left: RangeId, right: RangeId) -> Result<bool, NodeError> {
         let mut resident = self.all.remove(left).expect("it is at a boundary");
-        let has_crossed = resident.range.cross_boundary()?;
+        let has_crossed = resident.range.apply_boundary_change()?;
         if has_crossed {
             resident.range.absorb(&self.all[&right].range);
         }

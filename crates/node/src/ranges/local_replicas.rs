@@ -39,7 +39,7 @@ impl<E: Engine> Ranges<E> {
         self.is_everywhere(id)
             || replica.leads()
             || (replica.has_data()
-                && !replica.is_being_replaced()
+                && !replica.is_receiving_snapshot()
                 && self.reports.get(id).map_or_else(|| !self.is_gone(id), votes))
     }
 
@@ -84,7 +84,7 @@ impl<E: Engine> Ranges<E> {
                 }
                 return Ok(None);
             }
-            Some(replica) if replica.is_being_replaced() => return Ok(None),
+            Some(replica) if replica.is_receiving_snapshot() => return Ok(None),
             Some(_) => {}
             None if self.is_assigned(id) && self.needs_empty_replica(id)? => self.add(now, id, &[], None)?,
             None => return Ok(None),

@@ -134,7 +134,7 @@ pub(super) fn lags(now: Time, ranges: &Ranges<impl Engine>) -> bool {
 /// other ranges have finished the change and now demand its version.
 pub(crate) fn use_unfinished_change(now: Now, ranges: &mut Ranges<impl Engine>) -> Result<(), NodeError> {
     let own = own_version(ranges);
-    let Some(replica) = ranges.get(METADATA_RANGE).filter(|it| it.has_data() && !it.is_being_replaced()) else {
+    let Some(replica) = ranges.get(METADATA_RANGE).filter(|it| it.has_data() && !it.is_receiving_snapshot()) else {
         return Ok(());
     };
     if own >= ranges.resources().pool.latest_metadata() {

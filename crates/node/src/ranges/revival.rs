@@ -106,7 +106,7 @@ impl<E: Engine> Ranges<E> {
         let (id, log) = (RangeId(order.range), self.resources.log.clone());
         let Some(replica) = self.get(id).filter(|replica| replica.has_data()) else { return Ok(()) };
         let (last, verdict) = (replica.status().last, replica.status().verdict.clone());
-        let is_busy = replica.status().is_writing || replica.is_being_replaced() || self.has_jobs(id);
+        let is_busy = replica.status().is_writing || replica.is_receiving_snapshot() || self.has_jobs(id);
         let is_logged = log.status(id).is_some_and(|status| dstore_range::entry_id(status.last) == last);
         if is_busy || !is_logged || replica.leads() || replica.contact(now.mono).is_some() {
             return Ok(());
@@ -136,7 +136,7 @@ impl<E: Engine> Ranges<E> {
         let append = LogOp::Append { range: id, entries: entries.collect() };
         log.submit(vec![append], Box::new(|_| {})).map_err(NodeError::Log)?;
         self.add(now, id, &[], None)?;
-        self.send(now, id, RangeCommand::SetVerdict(verdict));
+        self.send(now, id, RangeCommand::SetClockEstimate(verdict));
         Ok(())
     }
 

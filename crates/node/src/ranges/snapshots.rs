@@ -92,7 +92,7 @@ impl IncomingSnapshot {
             return Err(refuse(Code::InvalidRequest, format!("there is no range {range} here")));
         };
 
-        if replica.is_being_replaced() {
+        if replica.is_receiving_snapshot() {
             mark!(SnapshotRefusedBusy);
             return Err(refuse(Code::Overloaded, format!("range {range} is being replaced by a snapshot already")));
         }
@@ -112,7 +112,7 @@ impl IncomingSnapshot {
     /// Gives the complete snapshot to its range, unless the replicas have changed meanwhile so that it no longer fits.
     pub(crate) fn deliver(self, now: Time, install: Install, ranges: &mut Ranges<impl Engine>) {
         if self.fits(ranges)
-            && let Some(replica) = ranges.get_mut(self.range).filter(|replica| !replica.is_being_replaced())
+            && let Some(replica) = ranges.get_mut(self.range).filter(|replica| !replica.is_receiving_snapshot())
         {
             replica.handle_snapshot(now, (&self.meta, self.shape.as_ref()), self.message, install);
             ranges.expect_install(self.range, self.shape);

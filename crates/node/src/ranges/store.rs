@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use dstore_raft::{Change, EntryId, NodeId, ProposalDropped, Time};
-use dstore_range::{HandOverError, NodeError, Range, RangeCommand, ReplicaStatus, SYSTEM_RANGE, Shape};
+use dstore_range::{NodeError, Range, RangeCommand, ReplicaStatus, SYSTEM_RANGE, Shape, TransferLeaderError};
 use dstore_storage::snapshot::Export;
 use dstore_storage::{Engine, Log, RangeId, Reader};
 use dstore_wire::messages::SnapshotOpening;
@@ -21,8 +21,8 @@ impl<E: Engine> Store for Ranges<E> {
         self.resources.identity.node
     }
 
-    fn hand_over(&mut self, now: Now, id: RangeId, to: Option<NodeId>) -> Result<NodeId, HandOverError> {
-        let begun = self.get_mut(id).ok_or(HandOverError::NobodyElse)?.hand_over(now.mono, to);
+    fn hand_over(&mut self, now: Now, id: RangeId, to: Option<NodeId>) -> Result<NodeId, TransferLeaderError> {
+        let begun = self.get_mut(id).ok_or(TransferLeaderError::NoOtherVoter)?.hand_over(now.mono, to);
         begun.inspect_err(|error| tracing::debug!("range {id}: keeping leadership: {error}"))
     }
 

@@ -28,22 +28,22 @@ use dstore_storage::RangeId;
 use dstore_storage::layout::key;
 use dstore_transaction::messages::Subject;
 
-use crate::blocking::{Awaited, Found, is_of_group};
+use crate::blocking::{Awaited, Found, is_group_read};
 use crate::executor::prefetch::Prefetches;
 use crate::job::Token;
 use crate::scheduler::{Reason, Resume, Scheduler, Task};
 
 /// A client's position: its arrival time, and the token of its batch.
-pub(crate) type Place = (Time, Token);
+pub(crate) type QueuePosition = (Time, Token);
 
 /// The blocked clients, indexed by key and by deadline: batches that wait here with [`Reason::Key`], and clients that wait at coordinators.
 #[derive(Debug, Default)]
 pub(crate) struct BlockedClients {
     clients: BTreeMap<Token, BlockedClient>,
-    /// Waiting clients by data key.
-    keys: BTreeMap<Bytes, BTreeSet<Place>>,
+    /// Waiting clients by encoded key.
+    keys: BTreeMap<Bytes, BTreeSet<QueuePosition>>,
     /// The deadlines of the clients that have one.
-    deadlines: BTreeSet<(Time, Place)>,
+    deadlines: BTreeSet<(Time, QueuePosition)>,
     /// The clients of XREADGROUP CLAIM, by their [`claim_interval`]. One timer serves them all.
     claimers: BTreeSet<(Duration, Token)>,
     /// When the keys of the `claimers` were last marked as ready.
@@ -51,15 +51,15 @@ pub(crate) struct BlockedClients {
     /// The ready keys: written keys whose blocked clients must be evaluated again. `is_ready` prevents duplicates.
     ready: VecDeque<Bytes>,
     is_ready: BTreeSet<Bytes>,
-    /// Ready keys whose next client has met a lock.
+    /// Keys with new data whose first blocked client waits for a lock.
     behind_locks: Vec<Bytes>,
     /// Number of changes that may concern a waiting client.
     changes: u64,
-    /// The number of clients that a home range has forwarded to its coordinator.
+    /// The number of blocked clients whose requests a leader has forwarded to its node's coordinator.
     forwarded_requests: usize,
-    /// Number of clients of consumer groups.
+    /// The number of clients blocked in XREADGROUP.
     of_groups: usize,
-    /// The reads from disk for the next client. The other clients wait as well, so that their order stays.
+    /// The disk prefetches for the next client to serve. Later clients wait for them too, to keep the order.
     prefetches: Prefetches,
 }
 
@@ -68,7 +68,7 @@ struct BlockedClient {
     arrived: Time,
     deadline: Time,
     keys: Vec<Bytes>,
-    is_of_group: bool,
+    is_group_read: bool,
     claim_interval: Option<Duration>,
     /// The reply after a timeout.
     nothing: Reply,
@@ -76,17 +76,17 @@ struct BlockedClient {
     found: Option<(u64, Found)>,
     /// If the client waits at a coordinator instead of here: the identity of its transaction, and the kind of key that it needs.
     remote: Option<(Subject, Awaited)>,
-    /// The range that has forwarded the client's request to the coordinator (its home), if any.
+    /// The range whose leader has forwarded the client's request to the coordinator, if any.
     home: Option<RangeId>,
 }
 
-/// What a client waits for at a coordinator.
+/// The keys and the wake condition of a client whose cross-range command is blocked at a coordinator.
 pub(crate) struct RemoteWait {
     pub(crate) keys: Vec<Bytes>,
     pub(crate) kind: Awaited,
-    /// The range that has forwarded the client's request to the coordinator (its home), if any.
+    /// The range whose leader has forwarded the client's request to the coordinator, if any.
     pub(crate) home: Option<RangeId>,
-    /// See [`claim_interval`].
+    /// How often to re-evaluate an XREADGROUP CLAIM: see [`claim_interval`].
     pub(crate) claim_interval: Option<Duration>,
 }
 
@@ -103,16 +103,16 @@ impl BlockedClients {
     /// Records a change to a key, or to all keys of a database.
     pub(super) fn note(&mut self, change: &Change) {
         match change {
-            // A deleted key matters only to clients of consumer groups. A cross-range batch that pushes and pops an element ends in a deletion,
-            // and signalling that would make readers wait for the batch's Finish.
+            // A deleted key matters only to XREADGROUP. Ignore it otherwise: a cross-range batch that pushes and pops
+            // an element ends in a deletion, and a wake-up would delay readers until the commit is applied.
             Change::Key { record: None, .. } if self.of_groups == 0 => {}
             Change::Key { key, .. } => self.signal(key),
             Change::Emptied { db } => {
-                // Nothing is left to take. But a client of a consumer group must be told that its group is gone.
-                let is_meant = |key: &&Bytes| db.is_none_or(|db| key.get(1) == Some(&db));
-                let of_groups = self.clients.values().filter(|client| client.is_of_group);
+                // A flush leaves nothing to pop. But a client in XREADGROUP must be told that its group is gone.
+                let is_selected = |key: &&Bytes| db.is_none_or(|db| key.get(1) == Some(&db));
+                let of_groups = self.clients.values().filter(|client| client.is_group_read);
                 let keys: Vec<Bytes> =
-                    of_groups.filter_map(|client| client.keys.first()).filter(is_meant).cloned().collect();
+                    of_groups.filter_map(|client| client.keys.first()).filter(is_selected).cloned().collect();
                 keys.iter().for_each(|key| self.signal(key));
             }
             Change::Sub { .. } if self.claimers.is_empty() => {}
@@ -187,7 +187,7 @@ impl BlockedClients {
         let Some((command, wait)) = command.zip(wait) else { return Some((task, nothing)) };
         mark!(ClientLinesUp);
         let keys: Vec<Bytes> = wait.keys.iter().map(|name| key::encode(command.db, name)).collect();
-        let (deadline, is_of_group) = (arrived + wait.timeout, is_of_group(command));
+        let (deadline, is_group_read) = (arrived + wait.timeout, is_group_read(command));
         let (interval, has_waited) = (claim_interval(command.spec, &command.args), task.batch().items[0].has_waited);
         // A resent batch replaces its earlier copy.
         scheduler.of_connection(task.origin()).into_iter().for_each(|(_, token)| drop(self.take(token, scheduler)));
@@ -198,7 +198,7 @@ impl BlockedClients {
                 arrived,
                 deadline,
                 keys,
-                is_of_group,
+                is_group_read,
                 nothing,
                 found: None,
                 remote: None,
@@ -208,20 +208,30 @@ impl BlockedClients {
         );
         self.set_claim_interval(now, token, interval);
         if has_waited {
-            // The command may have stopped at a key of the wrong type.
+            // Check all keys again: the command may have stopped at a key of the wrong type, before one that has data.
             self.clients[&token].keys.clone().iter().for_each(|key| self.signal(key));
         }
         None
     }
 
     /// Queues a client that is blocked at a coordinator. The client has no batch here, and has just found no data.
-    pub(super) fn block_remote(&mut self, (arrived, token): Place, subject: Subject, wait: RemoteWait) {
+    pub(super) fn block_remote(&mut self, (arrived, token): QueuePosition, subject: Subject, wait: RemoteWait) {
         let RemoteWait { keys, kind, home, .. } = wait;
         let (found, remote) = (Some((self.changes, Found::NothingForItself)), Some((subject, kind)));
-        let (deadline, is_of_group, nothing) = (Time::FAR_FUTURE, kind == Awaited::AnyChange, Reply::Null);
+        let (deadline, is_group_read, nothing) = (Time::FAR_FUTURE, kind == Awaited::AnyChange, Reply::Null);
         self.insert(
             token,
-            BlockedClient { arrived, deadline, keys, is_of_group, nothing, found, remote, home, claim_interval: None },
+            BlockedClient {
+                arrived,
+                deadline,
+                keys,
+                is_group_read,
+                nothing,
+                found,
+                remote,
+                home,
+                claim_interval: None,
+            },
         );
     }
 
@@ -236,18 +246,18 @@ impl BlockedClients {
         self.keys.get(data_key).into_iter().flatten().map(|(_, token)| *token)
     }
 
-    /// The range that has forwarded a client's request to a coordinator (its home), if any.
+    /// The range whose leader has forwarded a client's request to a coordinator, if any.
     pub(crate) fn home(&self, token: Token) -> Option<RangeId> {
         self.clients.get(&token)?.home
     }
 
-    /// The home range of the clients that are blocked on a key, if the first and the last client have the same home.
-    pub(crate) fn home_of(&self, data_key: &[u8]) -> Option<RangeId> {
+    /// The range that has forwarded the clients blocked on a key, if it is the same for the first and the last of them.
+    pub(crate) fn forwarding_range_of(&self, data_key: &[u8]) -> Option<RangeId> {
         let mut homes = self.queue(data_key).map(|token| self.home(token));
         homes.next()?.filter(|first| homes.next_back().is_none_or(|last| last == Some(*first)))
     }
 
-    /// Whether any blocked client is a request that a home range has forwarded to its coordinator.
+    /// Whether any blocked client's request was forwarded to a coordinator by a leader.
     #[inline]
     pub(crate) fn has_forwarded(&self) -> bool {
         self.forwarded_requests > 0
@@ -266,7 +276,7 @@ impl BlockedClients {
             self.deadlines.insert((client.deadline, (client.arrived, token)));
         }
         self.forwarded_requests += usize::from(client.home.is_some());
-        self.of_groups += usize::from(client.is_of_group);
+        self.of_groups += usize::from(client.is_group_read);
         self.clients.insert(token, client);
     }
 
@@ -280,7 +290,7 @@ impl BlockedClients {
         let client = self.clients.remove(&token)?;
         let place = (client.arrived, token);
         self.forwarded_requests -= usize::from(client.home.is_some());
-        self.of_groups -= usize::from(client.is_of_group);
+        self.of_groups -= usize::from(client.is_group_read);
         for key in &client.keys {
             if let Some(places) = self.keys.get_mut(key) {
                 places.remove(&place);
@@ -302,7 +312,7 @@ impl BlockedClients {
     }
 
     /// The next client after position `behind` that waits for a key.
-    pub(crate) fn next(&self, data_key: &[u8], behind: Option<Place>) -> Option<Place> {
+    pub(crate) fn next(&self, data_key: &[u8], behind: Option<QueuePosition>) -> Option<QueuePosition> {
         self.keys
             .get(data_key)?
             .range((behind.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded))
@@ -317,7 +327,7 @@ impl BlockedClients {
     }
 
     /// Caches the result of a client's evaluation.
-    pub(crate) fn note_found(&mut self, token: Token, found: Found) {
+    pub(crate) fn cache_empty_result(&mut self, token: Token, found: Found) {
         if let Some(client) = self.clients.get_mut(&token) {
             client.found = Some((self.changes, found));
         }
@@ -348,13 +358,13 @@ impl BlockedClients {
 }
 
 /// The result of trying to serve a blocked client whose key was written.
-pub(crate) enum Served {
+pub(crate) enum WakeOutcome {
     /// The client no longer waits.
     Done,
     /// The client keeps waiting.
     Found(Found),
     /// Try again when locks are released.
     Locked,
-    /// Try again when there is a new entry, or when its data is in memory.
+    /// Try again when the next log entry is opened, or when the client's data is in memory.
     NotYet,
 }

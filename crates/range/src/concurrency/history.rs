@@ -17,19 +17,20 @@ const BYTES_MAX: usize = 256 << 10;
 /// The latest changes of a range, in log order.
 #[derive(Debug)]
 pub(crate) struct History {
-    /// The history has all changes after this stamp.
+    /// The history has all changes after this timestamp.
     begins: Stamp,
-    changes: VecDeque<Changed>,
+    changes: VecDeque<KeyChange>,
     bytes: usize,
-    /// The batch whose Finish makes the current changes.
+    /// The cross-range batch whose commit is being logged, if any.
     batch: Option<Arc<Id>>,
     /// Whether changes are recorded even while the history is not pinned.
     is_permanent: bool,
-    /// The pinned stamp, and the keys of all later changes that were dropped from `changes`.
+    /// While a long write pins the history: its read timestamp, and the keys of all later changes that were dropped
+    /// from `changes`.
     pin: Option<(Stamp, KeySet)>,
 }
 
-/// The keys that have changed after some stamp, indexed for repeated lookups.
+/// The keys that have changed after some timestamp, indexed for repeated lookups.
 #[derive(Debug, Default)]
 pub(crate) struct ChangedKeys<'a> {
     heads: BTreeSet<&'a [u8]>,
@@ -38,25 +39,25 @@ pub(crate) struct ChangedKeys<'a> {
 
 /// A changed key, or a span if `end` is not empty. The bytes are copied, because sharing an operation's buffer would keep its value alive.
 #[derive(Debug, PartialEq, Eq)]
-struct Changed {
+struct KeyChange {
     stamp: Stamp,
     start: Box<[u8]>,
     end: Box<[u8]>,
     batch: Option<Arc<Id>>,
 }
 
-impl Changed {
+impl KeyChange {
     fn meets(&self, keys: &KeySet) -> bool {
         if self.end.is_empty() { keys.has(&self.start) } else { keys.meets_span(&self.start, &self.end) }
     }
 
     fn bytes(&self) -> usize {
-        size_of::<Changed>() + self.start.len() + self.end.len()
+        size_of::<KeyChange>() + self.start.len() + self.end.len()
     }
 }
 
 impl History {
-    /// An empty history that records all changes after `begins`, the last stamp of the log.
+    /// An empty history that records all changes after `begins`, the last timestamp of the log.
     pub(crate) fn new(begins: Stamp) -> History {
         History { begins, changes: VecDeque::new(), bytes: 0, batch: None, is_permanent: true, pin: None }
     }
@@ -71,7 +72,7 @@ impl History {
         self.is_permanent || self.pin.is_some()
     }
 
-    /// Keeps a summary of all changes after `last`, the last stamp of the log, even when they exceed `BYTES_MAX`.
+    /// Keeps a summary of all changes after `last`, the last timestamp of the log, even when they exceed `BYTES_MAX`.
     pub(super) fn pin(&mut self, last: Stamp) {
         if !self.is_permanent {
             self.begins = last;
@@ -86,12 +87,12 @@ impl History {
         }
     }
 
-    /// Attributes the next operations to the Finish of this batch, or to no batch.
+    /// Attributes the next operations to the commit of this cross-range batch, or to none.
     pub(super) fn set_batch(&mut self, batch: Option<Id>) {
         self.batch = batch.map(Arc::new);
     }
 
-    /// Records an operation of the entry with this stamp.
+    /// Records an operation of the entry with this timestamp.
     pub(super) fn note(&mut self, stamp: Stamp, op: &WriteOp) {
         let (start, end) = match op {
             WriteOp::DeleteRange { start, end } => (start[..].into(), end[..].into()),
@@ -100,7 +101,7 @@ impl History {
                 (head.into(), Box::default())
             }
         };
-        let changed = Changed { stamp, start, end, batch: self.batch.clone() };
+        let changed = KeyChange { stamp, start, end, batch: self.batch.clone() };
         if self.changes.back() != Some(&changed) {
             self.bytes += changed.bytes();
             self.changes.push_back(changed);
@@ -120,16 +121,18 @@ impl History {
         }
     }
 
-    /// Whether these keys are certainly unchanged since the stamp `since`, ignoring the changes of the batches in `after`.
+    /// Whether these keys are certainly unchanged since the timestamp `since`, ignoring the changes of the batches in `after`.
     pub(super) fn is_unchanged(&self, keys: &KeySet, since: Stamp, after: &[Id]) -> bool {
         let older_are_unchanged = self.begins <= since
             || self.pin.as_ref().is_some_and(|(pinned, older)| *pinned <= since && !older.meets(keys));
-        older_are_unchanged && !self.behind(since, |batch| after.contains(batch)).any(|changed| changed.meets(keys))
+        older_are_unchanged
+            && !self.changes_after(since, |batch| after.contains(batch)).any(|changed| changed.meets(keys))
     }
 
-    /// A stamp, at least `since`, after which none of these keys has changed. Ignores the batches for which `is_known` is true.
+    /// A timestamp, at least `since`, after which none of these keys has changed. Ignores the batches for which
+    /// `is_known` is true.
     pub(super) fn changed_at(&self, keys: &KeySet, since: Stamp, is_known: impl Fn(&Id) -> bool) -> Stamp {
-        self.behind(since, is_known)
+        self.changes_after(since, is_known)
             .find(|changed| changed.meets(keys))
             .map_or(since.max(self.begins), |changed| changed.stamp)
     }
@@ -137,14 +140,14 @@ impl History {
     /// The keys that have changed after `since`, ignoring the batches in `after`. None if the history does not reach back that far.
     pub(super) fn changed_keys(&self, since: Stamp, after: &[Id]) -> Option<ChangedKeys<'_>> {
         let mut keys = (self.begins <= since).then(ChangedKeys::default)?;
-        for Changed { start, end, .. } in self.behind(since, |batch| after.contains(batch)) {
+        for KeyChange { start, end, .. } in self.changes_after(since, |batch| after.contains(batch)) {
             if end.is_empty() { _ = keys.heads.insert(start) } else { keys.spans.add_span(start, end) }
         }
         Some(keys)
     }
 
     /// The changes after `since`, newest first, without those of the batches for which `is_known` is true.
-    fn behind(&self, since: Stamp, is_known: impl Fn(&Id) -> bool) -> impl Iterator<Item = &Changed> {
+    fn changes_after(&self, since: Stamp, is_known: impl Fn(&Id) -> bool) -> impl Iterator<Item = &KeyChange> {
         let later = self.changes.iter().rev().take_while(move |changed| changed.stamp > since);
         later.filter(move |changed| !changed.batch.as_deref().is_some_and(&is_known))
     }

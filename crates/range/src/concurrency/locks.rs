@@ -10,16 +10,16 @@ use crate::job::Token;
 
 /// The transaction or long write that holds an unreplicated (in-memory) lock, or waits for one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Holder {
+pub(crate) enum LockHolder {
     /// A long write of this leader, by the token of its batch.
     LongWrite(Token),
     /// A transaction at some node's coordinator.
     Transaction(Id),
 }
 
-impl From<Id> for Holder {
-    fn from(id: Id) -> Holder {
-        Holder::Transaction(id)
+impl From<Id> for LockHolder {
+    fn from(id: Id) -> LockHolder {
+        LockHolder::Transaction(id)
     }
 }
 
@@ -27,13 +27,13 @@ impl From<Id> for Holder {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum LockOwner {
     /// An unreplicated lock.
-    Unreplicated(Holder),
+    Unreplicated(LockHolder),
     /// A prepared transaction. Only these locks are in the log too.
     Prepared(Id),
-    /// A woken client that keeps its place at the head of a key's queue (its *turn*), since its transaction may need several attempts.
-    /// Plain commands and blocked clients wait for it. Unreplicated locks do not, so the client can wait for locks in any range
-    /// without a deadlock.
-    Turn(Holder),
+    /// A woken client that stays first in a key's wait queue, since its transaction may need several attempts.
+    /// Single-range commands and blocked clients wait for it. Unreplicated locks do not, so the client can wait for
+    /// locks in any range without a deadlock.
+    Turn(LockHolder),
 }
 
 /// The granted locks in the memory of a range's leader, including those of unapplied Prepares.
@@ -51,7 +51,7 @@ pub(super) struct LockTable {
 impl LockTable {
     /// Whether a long write has locks.
     pub(super) fn has_long_write(&self) -> bool {
-        matches!(self.owners.keys().next(), Some(LockOwner::Unreplicated(Holder::LongWrite(_))))
+        matches!(self.owners.keys().next(), Some(LockOwner::Unreplicated(LockHolder::LongWrite(_))))
     }
 
     /// An owner's locks.
@@ -87,25 +87,25 @@ impl LockTable {
         if matches!(owner, LockOwner::Turn(_)) { &mut self.turns } else { &mut self.all }
     }
 
-    /// Whether a woken client holds a `Turn` lock on a key.
-    pub(super) fn has_turn(&self, data_key: &[u8]) -> bool {
+    /// Whether a key is reserved for a woken client that has not popped its element yet.
+    pub(super) fn is_reserved_for_woken(&self, data_key: &[u8]) -> bool {
         self.turns.has(data_key)
     }
 
-    /// Whether these locks conflict with a woken client's `Turn` lock.
-    pub(super) fn takes_turn(&self, locks: &Locks) -> bool {
+    /// Whether these locks conflict with the keys reserved for a woken client.
+    pub(super) fn conflicts_with_woken(&self, locks: &Locks) -> bool {
         self.turns.conflicts_with(locks)
     }
 
     /// Whether these locks cannot be granted now.
     pub(super) fn conflicts_with(&self, locks: &Locks) -> bool {
         self.all.conflicts_with(locks)
-            && (!locks.only_pause_range() || self.owners.keys().any(|owner| self.is_in_the_way(*owner, locks)))
+            && (!locks.only_pause_range() || self.owners.keys().any(|owner| self.blocks(*owner, locks)))
     }
 
     /// Whether `locks` must wait for `owner`. A metadata change does not wait for in-doubt transactions, unless they change metadata
     /// too: they were evaluated before it, and keep their keys locked until they end.
-    fn is_in_the_way(&self, owner: LockOwner, locks: &Locks) -> bool {
+    fn blocks(&self, owner: LockOwner, locks: &Locks) -> bool {
         self.of(owner).is_some_and(|held| match owner {
             LockOwner::Turn(_) => false,
             LockOwner::Prepared(id) if locks.only_pause_range() && self.in_doubt.binary_search(&id).is_ok() => {
@@ -128,8 +128,8 @@ impl LockTable {
     }
 
     /// An in-doubt transaction that these locks would wait for.
-    pub(super) fn in_doubt_before(&self, locks: &Locks) -> Option<Id> {
-        self.in_doubt.iter().copied().find(|id| self.is_in_the_way(LockOwner::Prepared(*id), locks))
+    pub(super) fn in_doubt_blocker(&self, locks: &Locks) -> Option<Id> {
+        self.in_doubt.iter().copied().find(|id| self.blocks(LockOwner::Prepared(*id), locks))
     }
 
     /// Whether the lock that `locks` wants on `data_key` conflicts with a granted lock.
@@ -139,7 +139,7 @@ impl LockTable {
 
     /// Whether the key that a record belongs to is locked.
     pub(super) fn has(&self, data_key: &[u8]) -> bool {
-        self.all.has(data_key) || self.has_turn(data_key)
+        self.all.has(data_key) || self.is_reserved_for_woken(data_key)
     }
 
     /// Whether one of these changes is to a locked key.
@@ -165,7 +165,7 @@ impl LockTable {
         std::mem::take(&mut self.has_released)
     }
 
-    /// Requests a retry of the waiting work, because a lock ahead in the queue has ended or was parked.
+    /// Requests a retry of the waiting work, because a lock request ahead of it has ended or may now be overtaken.
     pub(super) fn wake(&mut self) {
         self.has_released = true;
     }
@@ -182,7 +182,7 @@ mod tests {
     #[test]
     fn each_owner_keeps_others_from_its_keys_until_it_releases_them() {
         let mut locks = LockTable::default();
-        let owner = |number| LockOwner::Unreplicated(Holder::LongWrite(Token(number)));
+        let owner = |number| LockOwner::Unreplicated(LockHolder::LongWrite(Token(number)));
         for db in [1, 2] {
             let mut keys = KeySet::default();
             keys.add_op(&WriteOp::Delete { key: key::encode(db, b"k") });

@@ -7,7 +7,7 @@
 //! 1. Only the owner of a lock changes the locked key. Commands, sweeps and eviction ask before they write.
 //! 2. Every logged change of a key passes [`ConcurrencyManager::note_effects`]. So validation misses none.
 //! 3. Unreplicated locks are granted in the order of arrival. A holder gives up its lock in this range before it waits for another one here.
-//! 4. All of this ends with the term. The next leader rebuilds only the locks of prepared parts.
+//! 4. All of this ends with the term. The next leader rebuilds only the locks of prepared transactions.
 
 mod blocked;
 mod history;
@@ -27,11 +27,11 @@ use dstore_storage::layout::Stamp;
 use dstore_transaction::messages::{Id, Subject};
 use dstore_transaction::{KeySet, Locks};
 
-use self::blocked::Place;
-pub(crate) use self::blocked::{BlockedClients, RemoteWait, Served};
+use self::blocked::QueuePosition;
+pub(crate) use self::blocked::{BlockedClients, RemoteWait, WakeOutcome};
 pub(crate) use self::history::{ChangedKeys, History};
 use self::locks::LockTable;
-pub(crate) use self::locks::{Holder, LockOwner};
+pub(crate) use self::locks::{LockHolder, LockOwner};
 use self::unreplicated::{LockState, UnreplicatedLocks};
 use crate::job::Token;
 use crate::pool::absent_keys::AbsentKeys;
@@ -50,7 +50,7 @@ pub(crate) struct ConcurrencyManager {
 pub(crate) struct Validation {
     /// Whether all keys that the work has read are unchanged since its evaluation.
     pub(crate) is_unchanged: bool,
-    /// The work still had its unreplicated lock, so it goes before the work in the queue.
+    /// Whether the transaction still held its unreplicated lock, which gives it priority over queued lock requests.
     pub(crate) was_locked: bool,
 }
 
@@ -69,11 +69,11 @@ pub(crate) enum LockStatus {
     Ended,
     /// The unreplicated lock waits for its keys or for data.
     Waiting(Option<Blocker>),
-    /// The lock is granted. Its keys have not changed after this stamp.
+    /// The lock is granted. Its keys have not changed after this timestamp.
     Granted(Stamp),
 }
 
-/// Lock checks for plain commands, which take no locks themselves, and the recording of all changes.
+/// Lock checks for single-range commands, which take no locks themselves, and the recording of all changes.
 impl ConcurrencyManager {
     pub(crate) fn new(history: History, absent: AbsentKeys) -> ConcurrencyManager {
         let (locks, unreplicated, blocked) = Default::default();
@@ -128,7 +128,7 @@ impl ConcurrencyManager {
             {
                 self.absent.note(key, record.as_deref());
             } else if let Change::Key { key, record: None, was: None } = change {
-                self.absent.note_passing(key);
+                self.absent.record_transient_key(key);
             }
             // A deleted key matters too: clients may wait for a consumer group of that stream.
             if !self.blocked.is_empty() {
@@ -137,13 +137,14 @@ impl ConcurrencyManager {
         }
     }
 
-    /// [`ConcurrencyManager::note_changes`] for an evaluation at an earlier `stamp`. For WATCH, its changes come after `last`, the end of the log.
+    /// [`ConcurrencyManager::note_changes`] for changes that were evaluated at the earlier `stamp`. WATCH treats them
+    /// as made after `last`, the log's last timestamp.
     pub(crate) fn note_late_changes(&mut self, changes: &Changes, stamp: Stamp, last: Stamp, applied: Stamp) {
         self.absent.begin(Stamp::from_u64(last.as_u64() + 1), applied);
         self.note_changes(changes, stamp, applied);
     }
 
-    /// Records operations that are logged at this stamp.
+    /// Records operations that are logged at this timestamp.
     #[inline]
     pub(crate) fn note_effects(&mut self, stamp: Stamp, effects: &[WriteOp]) {
         if self.history.is_recording() {
@@ -153,13 +154,13 @@ impl ConcurrencyManager {
         }
     }
 
-    /// Attributes the next effects to the Finish of this cross-range batch, or to no batch.
+    /// Attributes the next writes to the commit of this cross-range batch, or to none.
     pub(crate) fn set_finishing(&mut self, batch: Option<Id>) {
         self.history.set_batch(batch);
     }
 
     /// Records a span as changed at `stamp`, so that earlier reads of its keys fail validation.
-    pub(crate) fn outdate(&mut self, stamp: Stamp, Range { start, end }: Range<Bytes>) {
+    pub(crate) fn invalidate_span(&mut self, stamp: Stamp, Range { start, end }: Range<Bytes>) {
         self.note_effects(stamp, &[WriteOp::DeleteRange { start, end }]);
     }
 
@@ -171,9 +172,9 @@ impl ConcurrencyManager {
 
 /// The validation of optimistic work.
 impl ConcurrencyManager {
-    /// Checks that `reads` are unchanged since the stamp `since`, and releases the holder's unreplicated lock. Changes of the
-    /// cross-range batches in `after` do not count, because the holder has seen them.
-    pub(crate) fn validate(&mut self, holder: Holder, reads: &KeySet, since: Stamp, after: &[Id]) -> Validation {
+    /// Checks that `reads` are unchanged since the timestamp `since`, and releases the holder's unreplicated lock.
+    /// Changes of the cross-range batches in `after` do not count, because the holder has seen them.
+    pub(crate) fn validate(&mut self, holder: LockHolder, reads: &KeySet, since: Stamp, after: &[Id]) -> Validation {
         let was_locked = matches!(self.unreplicated.get(holder), Some(LockState::Granted(_)));
         let is_unchanged = self.locked_since(holder, since).is_some_and(|held| held.reads.covers(reads))
             || self.history.is_unchanged(reads, since, after);
@@ -182,20 +183,20 @@ impl ConcurrencyManager {
     }
 
     /// The keys of a granted unreplicated lock, if they have not changed after `since`.
-    pub(crate) fn locked_since(&self, holder: Holder, since: Stamp) -> Option<&Locks> {
+    pub(crate) fn locked_since(&self, holder: LockHolder, since: Stamp) -> Option<&Locks> {
         let LockState::Granted(changed_at) = self.unreplicated.get(holder)? else { return None };
         self.locks.of(LockOwner::Unreplicated(holder)).filter(|_| *changed_at <= since)
     }
 
     /// Whether validated work may take these locks, or commit, without a wait.
     pub(crate) fn may_lock(&self, locks: &Locks, was_locked: bool) -> bool {
-        (was_locked || !(self.unreplicated.are_awaited(locks) || self.locks.takes_turn(locks)))
+        (was_locked || !(self.unreplicated.conflict_with_queued(locks) || self.locks.conflicts_with_woken(locks)))
             && !self.locks.conflicts_with(locks)
     }
 
     /// Whether the lock that `locks` wants on `data_key` conflicts with a granted or queued lock.
     pub(crate) fn is_contended(&self, data_key: &[u8], locks: &Locks) -> bool {
-        self.locks.conflicts_on(data_key, locks) || self.unreplicated.await_key(data_key, locks)
+        self.locks.conflicts_on(data_key, locks) || self.unreplicated.conflicts_with_queued_on(data_key, locks)
     }
 
     /// The keys that have changed after `since`, ignoring the batches in `after`. None if the history does not reach back that far.
@@ -203,7 +204,8 @@ impl ConcurrencyManager {
         self.history.changed_keys(since, after)
     }
 
-    /// Keeps the history back to `last`, the log's last stamp, at which a long write will read. The pin ends with the write's attempt.
+    /// Keeps the history back to `last`, the log's last timestamp, at which a long write will read. The pin ends with
+    /// the write's attempt.
     pub(crate) fn pin_history(&mut self, last: Stamp) {
         self.history.pin(last);
     }
@@ -229,14 +231,15 @@ impl ConcurrencyManager {
         if !self.locks.conflicts_with(locks) {
             return None;
         }
-        let long_work = || self.unreplicated.long_owner(locks, &self.locks).map(Blocker::LongWork);
-        self.locks.in_doubt_before(locks).map(Blocker::InDoubt).or_else(long_work)
+        let long_work = || self.unreplicated.long_running_blocker(locks, &self.locks).map(Blocker::LongWork);
+        self.locks.in_doubt_blocker(locks).map(Blocker::InDoubt).or_else(long_work)
     }
 
-    /// Whether these locks would wait for other unreplicated locks. Unlike prepared parts, their holders may wait for other ranges.
+    /// Whether these locks would wait for other unreplicated locks. Unlike prepared transactions, their holders may
+    /// themselves wait for other ranges.
     pub(crate) fn waits_for_holder(&self, locks: &Locks) -> bool {
         let mut held = self.locks.owners().filter(|(owner, _)| !matches!(owner, LockOwner::Prepared(_)));
-        self.unreplicated.are_awaited(locks) || held.any(|(_, held)| held.conflict_with(locks))
+        self.unreplicated.conflict_with_queued(locks) || held.any(|(_, held)| held.conflict_with(locks))
     }
 
     /// Asks for the unreplicated lock of a transaction. Returns the locks if the caller must [grant](ConcurrencyManager::grant) them now.
@@ -249,21 +252,22 @@ impl ConcurrencyManager {
         writes_wait: impl FnOnce() -> bool,
     ) -> Option<Locks> {
         self.unreplicated.begin(now, subject, is_for_batch);
-        // Plain writes that have waited for the previous cross-range batch run before the next one. They would starve otherwise.
+        // Single-range writes that have waited for the previous cross-range batch run before the next one. They would
+        // starve otherwise.
         let yields = is_for_batch && self.locks.has_released() && writes_wait();
         self.enqueue_unless_free(subject.id.into(), locks, yields)
     }
 
-    /// Asks for the unreplicated lock of a long write, which is granted now or when its turn comes.
+    /// Requests the unreplicated lock of a long write. It is granted at once if the keys are free, and queued otherwise.
     pub(crate) fn request_for_long_write(&mut self, token: Token, locks: Locks) {
-        self.unlock(Holder::LongWrite(token));
-        if let Some(locks) = self.enqueue_unless_free(Holder::LongWrite(token), locks, false) {
+        self.unlock(LockHolder::LongWrite(token));
+        if let Some(locks) = self.enqueue_unless_free(LockHolder::LongWrite(token), locks, false) {
             self.grant_to_long_write(token, locks);
         }
     }
 
-    fn enqueue_unless_free(&mut self, holder: Holder, locks: Locks, yields: bool) -> Option<Locks> {
-        if yields || self.locks.conflicts_with(&locks) || self.unreplicated.are_awaited(&locks) {
+    fn enqueue_unless_free(&mut self, holder: LockHolder, locks: Locks, yields: bool) -> Option<Locks> {
+        if yields || self.locks.conflicts_with(&locks) || self.unreplicated.conflict_with_queued(&locks) {
             self.unreplicated.set(holder, LockState::Queued(locks));
             return None;
         }
@@ -291,24 +295,26 @@ impl ConcurrencyManager {
         (free, Some(taken))
     }
 
-    /// Gives a transaction its locks. Returns the stamp that its next evaluation must have applied: `fixed`, or that of the keys' last change.
+    /// Grants a transaction its locks. Returns the timestamp that it must read at or after: `fixed`, or that of the
+    /// keys' last change.
     pub(crate) fn grant(&mut self, id: Id, locks: Locks, applied: Stamp, fixed: Option<Stamp>) -> Stamp {
         let changed_at = fixed.unwrap_or_else(|| self.history.changed_at(&locks.reads, applied, |_| false));
-        // The coordinator's node knows the outcomes of its own batches.
+        // A coordinator already knows the writes of its own batches, so it need not wait until they are applied.
         let needs = match fixed.is_none() && changed_at > applied && self.unreplicated.is_for_batch(id) {
             true => self.history.changed_at(&locks.reads, applied, |batch| batch.node == id.node),
             false => changed_at,
         };
         self.locks.lock(LockOwner::Unreplicated(id.into()), locks);
         self.unreplicated.set(id.into(), LockState::Granted(changed_at));
-        self.unreplicated.set_needs(id, needs);
+        self.unreplicated.set_required_stamp(id, needs);
         needs
     }
 
-    /// Grants free locks to a long write. The write needs no stamp, because each attempt first waits until the whole log is applied.
+    /// Grants free locks to a long write. The write needs no timestamp, because each attempt first waits until the
+    /// whole log is applied.
     pub(crate) fn grant_to_long_write(&mut self, token: Token, locks: Locks) {
-        self.locks.lock(LockOwner::Unreplicated(Holder::LongWrite(token)), locks);
-        self.unreplicated.set(Holder::LongWrite(token), LockState::Granted(Stamp::ZERO));
+        self.locks.lock(LockOwner::Unreplicated(LockHolder::LongWrite(token)), locks);
+        self.unreplicated.set(LockHolder::LongWrite(token), LockState::Granted(Stamp::ZERO));
     }
 
     /// Dequeues the unreplicated locks that no longer conflict. Grants those of long writes, and returns those of transactions for the
@@ -317,14 +323,14 @@ impl ConcurrencyManager {
         let mut ready = Vec::new();
         for (holder, locks) in self.unreplicated.dequeue(&self.locks) {
             match holder {
-                Holder::LongWrite(token) => self.grant_to_long_write(token, locks),
-                Holder::Transaction(id) => ready.push((self.unreplicated.subject(id), locks)),
+                LockHolder::LongWrite(token) => self.grant_to_long_write(token, locks),
+                LockHolder::Transaction(id) => ready.push((self.unreplicated.subject(id), locks)),
             }
         }
         ready
     }
 
-    pub(crate) fn status(&self, holder: Holder) -> LockStatus {
+    pub(crate) fn status(&self, holder: LockHolder) -> LockStatus {
         match self.unreplicated.get(holder) {
             None => LockStatus::Ended,
             Some(LockState::Granted(changed_at)) => LockStatus::Granted(*changed_at),
@@ -340,13 +346,13 @@ impl ConcurrencyManager {
         self.status(id.into())
     }
 
-    /// Releases a holder's unreplicated lock, blocking wait or `Turn` lock, if it has one. For a long write, also unpins the history.
-    pub(crate) fn unlock(&mut self, holder: impl Into<Holder>) {
+    /// Releases a holder's unreplicated lock, or its place in a wait queue. For a long write, also unpins the change history.
+    pub(crate) fn unlock(&mut self, holder: impl Into<LockHolder>) {
         let holder = holder.into();
         if let Some(LockState::Blocked(token)) = self.unreplicated.end(holder, &mut self.locks) {
             self.blocked.remove_remote(token);
         }
-        if let Holder::LongWrite(_) = holder {
+        if let LockHolder::LongWrite(_) = holder {
             self.history.unpin();
         }
     }
@@ -359,19 +365,19 @@ impl ConcurrencyManager {
         self.locks.set_in_doubt(in_doubt);
     }
 
-    /// The number of Stage messages (portions of large values) that were logged under an unreplicated lock; 0 once the lock has ended.
+    /// The number of chunks of large values that were logged under an unreplicated lock; 0 once the lock has ended.
     pub(crate) fn portions(&self, id: Id) -> u64 {
         self.unreplicated.portions(id)
     }
 
-    /// Counts a logged Stage message, and renews the unreplicated lock.
+    /// Counts a logged chunk of a large value, and renews the unreplicated lock.
     pub(crate) fn count_portion(&mut self, now: Time, id: Id) {
         self.unreplicated.count_portion(now, id);
     }
 
-    /// Whether the holder of an unreplicated lock may be waiting for a log entry after this stamp.
-    pub(crate) fn awaits_entry_behind(&self, stamp: Stamp) -> bool {
-        self.unreplicated.need_more_than(stamp)
+    /// Whether the holder of an unreplicated lock may be waiting for a log entry after this timestamp.
+    pub(crate) fn awaits_entry_after(&self, stamp: Stamp) -> bool {
+        self.unreplicated.await_entry_after(stamp)
     }
 
     /// Whether a change of the cluster metadata is under way, and not in doubt.
@@ -384,7 +390,7 @@ impl ConcurrencyManager {
     }
 
     pub(crate) fn is_locked_by_long_transaction(&self) -> bool {
-        self.unreplicated.has_lasting()
+        self.unreplicated.has_long_running()
     }
 }
 
@@ -403,7 +409,13 @@ impl ConcurrencyManager {
     }
 
     /// Queues a client that is blocked at a coordinator. Its wait is renewed and released like an unreplicated lock.
-    pub(crate) fn block_remote(&mut self, now: Time, place @ (_, token): Place, subject: Subject, wait: RemoteWait) {
+    pub(crate) fn block_remote(
+        &mut self,
+        now: Time,
+        place @ (_, token): QueuePosition,
+        subject: Subject,
+        wait: RemoteWait,
+    ) {
         let claim_interval = wait.claim_interval;
         self.blocked.block_remote(place, subject, wait);
         self.blocked.set_claim_interval(now, token, claim_interval);
@@ -413,7 +425,7 @@ impl ConcurrencyManager {
 
     /// Ends the wait of a client at a coordinator if these locks are free. The caller must then grant them.
     pub(crate) fn try_wake_remote(&mut self, token: Token, locks: &Locks) -> bool {
-        let are_free = !self.locks.conflicts_with(locks) && !self.locks.takes_turn(locks);
+        let are_free = !self.locks.conflicts_with(locks) && !self.locks.conflicts_with_woken(locks);
         if are_free {
             self.blocked.remove_remote(token);
         }
@@ -421,7 +433,7 @@ impl ConcurrencyManager {
     }
 
     /// Keeps a woken client first in the queues of these keys between its attempts: see [`LockOwner::Turn`].
-    pub(crate) fn keep_turn(&mut self, now: Time, subject: Subject, keys: KeySet) {
+    pub(crate) fn keep_priority(&mut self, now: Time, subject: Subject, keys: KeySet) {
         if self.unreplicated.accepts(subject.id) {
             self.locks.lock(LockOwner::Turn(subject.id.into()), Locks::shared(keys));
             self.unreplicated.begin(now, subject, false);
@@ -429,8 +441,9 @@ impl ConcurrencyManager {
         }
     }
 
-    /// Whether filling a key would wake a blocked client. False while a woken client holds a `Turn` lock on the key.
+    /// Whether a push to this key would wake a blocked client. False while the key is reserved for a client that is
+    /// already woken.
     pub(crate) fn would_wake(&self, data_key: &[u8]) -> bool {
-        !self.locks.has_turn(data_key) && self.blocked.next(data_key, None).is_some()
+        !self.locks.is_reserved_for_woken(data_key) && self.blocked.next(data_key, None).is_some()
     }
 }

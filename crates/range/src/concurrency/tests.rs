@@ -15,7 +15,7 @@ use dstore_transaction::messages::{Id, Subject};
 use dstore_transaction::{KeySet, Locks};
 
 use super::history::History;
-use super::locks::{Holder, LockOwner, LockTable};
+use super::locks::{LockHolder, LockOwner, LockTable};
 use super::unreplicated::{LockState, UnreplicatedLocks};
 
 /// The names in each database, ascending. Some are prefixes of others.
@@ -67,7 +67,7 @@ fn a_history_is_exact_for_recent_stamps_and_never_misses_a_change() {
     let [known, other] = [1, 2].map(|number| Id { node: NodeId(1), incarnation: Incarnation(1), number });
     for round in 0..30_000 {
         now += random.below(2);
-        // Ever fewer keys change, so the last changes of the others leave the history.
+        // Later rounds change fewer keys, so that the last changes of the other keys drop out of the history.
         let (op, changed) = any_op(random);
         if changed.iter().all(|number| *number >= round / 2_000) {
             let batch = [None, Some(&known), Some(&other)][random.below(3) as usize];
@@ -116,7 +116,7 @@ fn a_lock_is_granted_exactly_when_no_earlier_one_conflicts_with_it() {
             );
             let new = PlainLock { id, reads: read, writes: written, is_granted: false, renewed_ms: ms };
             assert_eq!(
-                unreplicated.are_awaited(&locks),
+                unreplicated.conflict_with_queued(&locks),
                 model.iter().any(|old| !old.is_granted && old.conflicts_with(&new))
             );
             unreplicated.begin(now, Subject { id, ..Subject::default() }, false);
@@ -130,7 +130,7 @@ fn a_lock_is_granted_exactly_when_no_earlier_one_conflicts_with_it() {
         }
         let is_woken = table.take_released();
         for (holder, locks) in unreplicated.dequeue(&table) {
-            let Holder::Transaction(id) = holder else { panic!("{holder:?}") };
+            let LockHolder::Transaction(id) = holder else { panic!("{holder:?}") };
             assert!(is_woken || id.number == ms, "a leader looks at the queue only after a release");
             assert!(!table.conflicts_with(&locks));
             table.lock(LockOwner::Unreplicated(holder), locks);

@@ -14,14 +14,15 @@ use dstore_storage::layout::Stamp;
 use dstore_transaction::messages::{Id, Subject};
 use dstore_transaction::{LockBag, Locks};
 
-use super::locks::{Holder, LockOwner, LockTable};
+use super::locks::{LockHolder, LockOwner, LockTable};
 use crate::job::Token;
 
 /// The maximum number of locks and waits, above what the clients of a cluster can request. Further requests are refused.
 const LOCKS_MAX: usize = 1 << 20;
 
-/// The maximum number of times that a lock is parked. Otherwise overlapping long transactions would starve it.
-const PARKINGS_MAX: u32 = 4;
+/// How many times a queued lock request lets others overtake it while it waits for long-running work. Without a limit,
+/// it could starve.
+const OVERTAKE_PERIODS_MAX: u32 = 4;
 
 /// The state of an unreplicated lock.
 #[derive(Debug, Default)]
@@ -33,7 +34,7 @@ pub(super) enum LockState {
     Queued(Locks),
     /// The holder waits for data, as the blocked client with this token.
     Blocked(Token),
-    /// The lock is granted. Its keys have not changed after this stamp.
+    /// The lock is granted. Its keys have not changed after this timestamp.
     Granted(Stamp),
     /// The lock keeps a woken client first in the queues of its keys: see [`LockOwner::Turn`].
     Turn,
@@ -46,13 +47,13 @@ struct UnreplicatedLock {
     state: LockState,
     renewed_at: Time,
     /// Whether the lock was renewed after its grant, which marks its transaction as long-running.
-    is_lasting: bool,
-    /// The number of Stage messages (portions of large values) that were logged under the lock.
+    is_long_running: bool,
+    /// The number of chunks of large values that were logged under the lock.
     portions: u64,
     is_for_batch: bool,
-    /// The holder's evaluation waits for the entries up to this stamp.
+    /// The holder's evaluation waits for the entries up to this timestamp.
     needs: Stamp,
-    /// The long work that the lock is parked behind.
+    /// The long-running lock owner that this request waits for. While it is set, other requests may overtake this one.
     parked_behind: Option<LockOwner>,
     parkings: u32,
 }
@@ -60,9 +61,9 @@ struct UnreplicatedLock {
 /// The unreplicated locks of one leader.
 #[derive(Debug, Default)]
 pub(super) struct UnreplicatedLocks {
-    all: BTreeMap<Holder, UnreplicatedLock>,
-    /// The queued locks in the order of arrival. `queued` has the keys of those that are not parked.
-    queue: VecDeque<Holder>,
+    all: BTreeMap<LockHolder, UnreplicatedLock>,
+    /// The lock requests in arrival order. `queued` has the keys of those that may not be overtaken.
+    queue: VecDeque<LockHolder>,
     queued: LockBag,
 }
 
@@ -79,7 +80,7 @@ impl UnreplicatedLocks {
     }
 
     /// Changes the state of a lock that is not queued, or adds the lock of a long write.
-    pub(super) fn set(&mut self, holder: Holder, state: LockState) {
+    pub(super) fn set(&mut self, holder: LockHolder, state: LockState) {
         if let LockState::Queued(locks) = &state {
             mark!(HoldQueued);
             self.queued.add(locks);
@@ -98,13 +99,13 @@ impl UnreplicatedLocks {
         self.all.get(&id.into()).is_some_and(|lock| lock.is_for_batch)
     }
 
-    /// Records that a lock's holder can be evaluated only once the log is applied up to this stamp.
-    pub(super) fn set_needs(&mut self, id: Id, stamp: Stamp) {
+    /// Records that a lock's holder can be evaluated only once the log is applied up to this timestamp.
+    pub(super) fn set_required_stamp(&mut self, id: Id, stamp: Stamp) {
         self.all.entry(id.into()).and_modify(|lock| lock.needs = stamp);
     }
 
-    /// Whether a lock's holder may be waiting for a log entry after this stamp.
-    pub(super) fn need_more_than(&self, stamp: Stamp) -> bool {
+    /// Whether a lock's holder may be waiting for a log entry after this timestamp.
+    pub(super) fn await_entry_after(&self, stamp: Stamp) -> bool {
         self.all.values().any(|lock| match lock.state {
             LockState::New | LockState::Blocked(_) => false,
             LockState::Granted(_) => lock.needs > stamp,
@@ -113,47 +114,49 @@ impl UnreplicatedLocks {
     }
 
     /// The state of a lock.
-    pub(super) fn get(&self, holder: Holder) -> Option<&LockState> {
+    pub(super) fn get(&self, holder: LockHolder) -> Option<&LockState> {
         self.all.get(&holder).map(|lock| &lock.state)
     }
 
     /// Keeps a lock alive, because its coordinator still needs it.
     pub(super) fn renew(&mut self, now: Time, id: Id) {
-        self.all
-            .entry(id.into())
-            .and_modify(|lock| (lock.renewed_at, lock.is_lasting) = (now, matches!(lock.state, LockState::Granted(_))));
+        self.all.entry(id.into()).and_modify(|lock| {
+            (lock.renewed_at, lock.is_long_running) = (now, matches!(lock.state, LockState::Granted(_)))
+        });
     }
 
     /// Whether a long-running transaction holds a lock.
-    pub(super) fn has_lasting(&self) -> bool {
-        self.all.values().any(|lock| lock.is_lasting)
+    pub(super) fn has_long_running(&self) -> bool {
+        self.all.values().any(|lock| lock.is_long_running)
     }
 
-    /// The number of Stage messages that were logged under a lock; 0 once the lock has ended.
+    /// The number of chunks of large values that were logged under a lock; 0 once the lock has ended.
     pub(super) fn portions(&self, id: Id) -> u64 {
         self.all.get(&id.into()).map_or(0, |lock| lock.portions)
     }
 
-    /// Counts a logged Stage message, and renews the lock.
+    /// Counts a logged chunk of a large value, and renews the lock.
     pub(super) fn count_portion(&mut self, now: Time, id: Id) {
         self.all.entry(id.into()).and_modify(|lock| (lock.portions, lock.renewed_at) = (lock.portions + 1, now));
     }
 
-    /// Whether these locks conflict with a queued request that is not parked.
-    pub(super) fn are_awaited(&self, locks: &Locks) -> bool {
+    /// Whether these locks conflict with a queued request that may not be overtaken.
+    pub(super) fn conflict_with_queued(&self, locks: &Locks) -> bool {
         self.queued.conflicts_with(locks)
     }
 
-    /// Whether the lock that `locks` wants on `data_key` conflicts with a queued request that is not parked.
-    pub(super) fn await_key(&self, data_key: &[u8], locks: &Locks) -> bool {
+    /// Whether the lock that `locks` wants on `data_key` conflicts with a queued request that may not be overtaken.
+    pub(super) fn conflicts_with_queued_on(&self, data_key: &[u8], locks: &Locks) -> bool {
         self.queued.forbids(data_key, locks)
     }
 
     /// The long write or long transaction that these locks would wait for.
-    pub(super) fn long_owner(&self, locks: &Locks, table: &LockTable) -> Option<LockOwner> {
+    pub(super) fn long_running_blocker(&self, locks: &Locks, table: &LockTable) -> Option<LockOwner> {
         let is_long = |owner: &LockOwner| match owner {
-            LockOwner::Unreplicated(Holder::LongWrite(_)) => true,
-            LockOwner::Unreplicated(id) => self.all.get(id).is_some_and(|lock| lock.is_lasting && !lock.is_for_batch),
+            LockOwner::Unreplicated(LockHolder::LongWrite(_)) => true,
+            LockOwner::Unreplicated(id) => {
+                self.all.get(id).is_some_and(|lock| lock.is_long_running && !lock.is_for_batch)
+            }
             LockOwner::Prepared(_) | LockOwner::Turn(_) => false,
         };
         table.owners().find(|(owner, held)| is_long(owner) && held.conflict_with(locks)).map(|(owner, _)| *owner)
@@ -164,10 +167,10 @@ impl UnreplicatedLocks {
         if let Some(UnreplicatedLock {
             state: LockState::Queued(locks),
             parked_behind: None,
-            parkings: ..PARKINGS_MAX,
+            parkings: ..OVERTAKE_PERIODS_MAX,
             ..
         }) = self.all.get(&id.into())
-            && let owner @ Some(_) = self.long_owner(locks, table)
+            && let owner @ Some(_) = self.long_running_blocker(locks, table)
         {
             self.queued.remove(locks);
             self.all
@@ -177,7 +180,7 @@ impl UnreplicatedLocks {
         }
     }
 
-    /// Unparks the locks whose long-running blocker has ended, so that no other work may overtake them.
+    /// Restores the queue priority of the lock requests whose long-running blocker has ended.
     fn unpark(&mut self, table: &LockTable) {
         for id in &self.queue {
             if let Some(UnreplicatedLock { state: LockState::Queued(locks), parked_behind, .. }) = self.all.get_mut(id)
@@ -189,8 +192,8 @@ impl UnreplicatedLocks {
     }
 
     /// Ends a lock and releases its keys.
-    pub(super) fn end(&mut self, id: Holder, table: &mut LockTable) -> Option<LockState> {
-        let UnreplicatedLock { state, parked_behind, is_lasting, .. } = self.all.remove(&id)?;
+    pub(super) fn end(&mut self, id: LockHolder, table: &mut LockTable) -> Option<LockState> {
+        let UnreplicatedLock { state, parked_behind, is_long_running, .. } = self.all.remove(&id)?;
         table.release(if matches!(state, LockState::Turn) { LockOwner::Turn(id) } else { LockOwner::Unreplicated(id) });
         if let LockState::Queued(locks) = &state {
             if parked_behind.is_none() {
@@ -198,14 +201,14 @@ impl UnreplicatedLocks {
             }
             self.queue.retain(|queued| *queued != id);
             table.wake();
-        } else if is_lasting {
+        } else if is_long_running {
             self.unpark(table);
         }
         Some(state)
     }
 
     /// Dequeues the locks that conflict neither with a granted lock nor with one ahead in the queue. Skips parked locks. The caller grants them all.
-    pub(super) fn dequeue(&mut self, table: &LockTable) -> Vec<(Holder, Locks)> {
+    pub(super) fn dequeue(&mut self, table: &LockTable) -> Vec<(LockHolder, Locks)> {
         self.unpark(table);
         let (mut ahead, mut ready) = (LockBag::default(), Vec::new());
         self.queue.retain(|id| {
@@ -227,7 +230,7 @@ impl UnreplicatedLocks {
     pub(super) fn expired(&self, now: Time, timeout: Duration) -> Vec<Id> {
         let silent = self.all.iter().filter(|(_, lock)| now.since(lock.renewed_at) > timeout);
         let expired: Vec<Id> = silent
-            .filter_map(|(holder, _)| if let Holder::Transaction(id) = holder { Some(*id) } else { None })
+            .filter_map(|(holder, _)| if let LockHolder::Transaction(id) = holder { Some(*id) } else { None })
             .collect();
         if !expired.is_empty() {
             mark!(HoldExpired);

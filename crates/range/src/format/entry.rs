@@ -1,4 +1,4 @@
-//! The payload of a log entry: a stamp and the effects of the commands that share it.
+//! The payload of a log entry: a timestamp and the effects of the commands that share it.
 //!
 //! ```text
 //!  offset  size  field
@@ -58,7 +58,7 @@ pub enum EntryError {
         /// The length that its content requires, as far as it could be read.
         expected: usize,
     },
-    /// The entry's last stamp is below its first.
+    /// The entry's last timestamp is below its first.
     #[error("the entry's last stamp is below its first")]
     Stamps,
 }
@@ -108,9 +108,9 @@ impl Entry {
         let share = |part: &[u8]| payload.slice_ref(part);
         let (stamp, last_stamp) = walk(payload, |_, look| {
             ops.push(match look {
-                Look::Put { key, value } => WriteOp::Put { key: share(key), value: share(value) },
-                Look::Delete { key } => WriteOp::Delete { key: share(key) },
-                Look::DeleteRange { start, end } => WriteOp::DeleteRange { start: share(start), end: share(end) },
+                OpRef::Put { key, value } => WriteOp::Put { key: share(key), value: share(value) },
+                OpRef::Delete { key } => WriteOp::Delete { key: share(key) },
+                OpRef::DeleteRange { start, end } => WriteOp::DeleteRange { start: share(start), end: share(end) },
             });
         })?;
         Ok(Entry { stamp, last_stamp, ops })
@@ -119,18 +119,18 @@ impl Entry {
 
 /// An operation, borrowed from a payload.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Look<'a> {
+pub(crate) enum OpRef<'a> {
     Put { key: &'a [u8], value: &'a [u8] },
     Delete { key: &'a [u8] },
     DeleteRange { start: &'a [u8], end: &'a [u8] },
 }
 
-/// Walks a payload without copying: calls `show` for each operation with its number, and returns the entry's stamps.
+/// Walks a payload without copying: calls `show` for each operation with its number, and returns the entry's timestamps.
 ///
 /// # Errors
 ///
 /// See [`EntryError`]. Operations before the error were passed to `show`.
-pub(crate) fn walk<'a>(payload: &'a [u8], mut show: impl FnMut(u32, Look<'a>)) -> Result<(Stamp, Stamp), EntryError> {
+pub(crate) fn walk<'a>(payload: &'a [u8], mut show: impl FnMut(u32, OpRef<'a>)) -> Result<(Stamp, Stamp), EntryError> {
     let length = |expected| EntryError::Length { actual: payload.len(), expected };
     let version = *payload.first().ok_or(length(HEADER_BYTES))?;
     if version != VERSION {
@@ -154,9 +154,9 @@ pub(crate) fn walk<'a>(payload: &'a [u8], mut show: impl FnMut(u32, Look<'a>)) -
         }
         let (first, second) = (&payload[first_at..second_at], &payload[second_at..at]);
         let look = match kind {
-            PUT => Look::Put { key: first, value: second },
-            DELETE if second.is_empty() => Look::Delete { key: first },
-            DELETE_RANGE => Look::DeleteRange { start: first, end: second },
+            PUT => OpRef::Put { key: first, value: second },
+            DELETE if second.is_empty() => OpRef::Delete { key: first },
+            DELETE_RANGE => OpRef::DeleteRange { start: first, end: second },
             _ => return Err(EntryError::UnknownOperation(number, kind)),
         };
         show(number, look);
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_known_is_refused() {
+    fn unknown_formats_are_refused() {
         let change = |at: usize, to: u8| {
             let mut bytes = BytesMut::from(&sample().encode()[..]);
             bytes[at] = to;

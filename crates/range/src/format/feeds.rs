@@ -1,4 +1,5 @@
-//! The change feeds of KV.WATCH when the key space is split. Each range stores the feeds of its own keys, as range-local records.
+//! The change feeds of KV.WATCH when the key space is split. Each range stores the change feeds of its own keys, as
+//! range-local records.
 
 use std::collections::BTreeMap;
 use std::ops::{ControlFlow, Range};
@@ -25,12 +26,12 @@ pub struct LocalFeeds<'a> {
 }
 
 impl LocalFeeds<'_> {
-    /// The feed of a data prefix.
+    /// The change feed of an encoded prefix.
     pub fn feed(&self, prefix: &[u8]) -> Result<Option<Feed>, ViewError> {
         Ok(self.get(&feed::feed_key(prefix))?.and_then(|record| Feed::decode(&record)))
     }
 
-    /// All feeds, by their data prefixes.
+    /// All change feeds, by their encoded prefixes.
     pub(crate) fn all(&self) -> Result<BTreeMap<Bytes, Feed>, ViewError> {
         let (span, mut all) = (feed::feeds(), BTreeMap::new());
         self.scan(&span.start..&span.end, Direction::Forward, &mut |key, record| {
@@ -40,7 +41,7 @@ impl LocalFeeds<'_> {
         Ok(all)
     }
 
-    /// Visits the changes of a feed that have these versions.
+    /// Visits the records of a change feed that have these versions.
     pub fn changes(&self, id: u64, versions: Range<u64>, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
         if versions.is_empty() {
             return Ok(());
@@ -73,18 +74,18 @@ pub(crate) fn localized(range: RangeId, mut op: WriteOp) -> WriteOp {
     op
 }
 
-/// [`dstore_kv::sweep_feeds`] for the feeds of a range.
+/// [`dstore_kv::sweep_feeds`] for the change feeds of a range.
 pub(crate) fn sweep(view: &dyn View, range: RangeId, now_ms: u64, max: usize) -> Result<Vec<WriteOp>, ViewError> {
     let ops = dstore_kv::sweep_feeds(&LocalFeeds { view, range }, now_ms, max)?;
     Ok(ops.into_iter().map(|op| localized(range, op)).collect())
 }
 
-/// The data keys that begin with a data prefix.
+/// The encoded keys that begin with this prefix.
 pub fn span_of(prefix: &Bytes) -> Range<Bytes> {
     prefix.clone()..key::prefix_successor(prefix).map_or_else(|| prefix.clone(), Bytes::from)
 }
 
-/// Whether a span has keys with a data prefix.
+/// Whether a span has keys with this prefix.
 pub fn covers(prefix: &Bytes, span: &Range<Bytes>) -> bool {
     *prefix < span.end && (span.start <= *prefix || span.start.starts_with(prefix))
 }

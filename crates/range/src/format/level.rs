@@ -10,7 +10,7 @@
 //! level 7    nodes with only some ranges: the policy, assignments, and tombstones of dropped replicas
 //! level 8    the commands and options of Redis 8, and what they store
 //! level 9    quotas for databases, counts of keys with an expiry, HOTKEYS, users that are limited to databases
-//! level 10   homes: parts of transactions that hold request records; reads that travel as commands; prefixes that stay together; order-by-key
+//! level 10   forwarding of contended requests, with their deduplication records; scatter-gather reads; prefixes that stay together; order-by-key
 //! level 11   transactions that their coordinator can revoke; changes of the metadata and of ranges while a range is down
 //! level 12   JSON documents; definitions of indexes
 //! level 13   sections of indexes; suggestions and dictionaries
@@ -42,13 +42,13 @@ const USERS: u32 = 3;
 /// The level that adds deferred counting of sorted set members.
 const LATE_COUNTS: u32 = 4;
 
-/// The level that adds PUBLISH within a block, and fences between the messages of gateway and leader.
+/// The level that adds PUBLISH within MULTI, and ordering barriers between the Pub/Sub messages of gateway and leader.
 pub const ORDERED_MESSAGES: u32 = 5;
 
 /// The level that adds SCAN cursors of 53 bits.
 const SHORT_CURSORS: u32 = 5;
 
-/// The level that adds the record of replicas that differ.
+/// The level that adds a stored list of the replicas that failed a consistency check.
 pub(crate) const SUSPECTS: u32 = 5;
 
 /// The level that adds the placement of ranges on some of the nodes. Sharding needs it, and the operator's consent.
@@ -60,7 +60,7 @@ pub const REDIS_8: u32 = 8;
 /// The level that adds quotas for databases, counts of keys with an expiry, HOTKEYS, and users that are limited to databases.
 pub const QUOTAS: u32 = 9;
 
-/// The level that adds routing of contended cross-range work to one range (its *home*), and forwarding of reads as commands.
+/// The level that adds forwarding of contended cross-range requests to one leader, and scatter-gather reads.
 pub const HOMES: u32 = 10;
 
 /// The level that lets transactions, metadata changes, splits and merges proceed while another range has lost its quorum.
@@ -69,7 +69,7 @@ pub const ISOLATION: u32 = 11;
 /// The level that adds JSON and search.
 pub const DOCUMENTS: u32 = 12;
 
-/// The level that adds the stored sections of indexes, suggestions and dictionaries.
+/// The level that adds stored search indexes, suggestions and dictionaries.
 pub(crate) const SECTIONS: u32 = 13;
 
 /// The level that adds vector sets and FT.HYBRID.
@@ -78,10 +78,10 @@ pub(crate) const VECTOR_SETS: u32 = 14;
 /// The level that adds the record of evictions, and that of the last backup.
 pub const BACKUP_RECORDS: u32 = 14;
 
-/// The level that adds the copies of all nodes' samples for the web console.
+/// The level that replicates all nodes' metric samples for the web console.
 pub const SHARED_HISTORY: u32 = 14;
 
-/// The level that adds pages for the short members of hashes, sets and sorted sets.
+/// The level that packs the short members of hashes, sets and sorted sets into pages.
 const MEMBER_PAGES: u32 = 16;
 
 /// The features that commands may use at a level.

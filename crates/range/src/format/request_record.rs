@@ -4,8 +4,9 @@
 //! batch only after the previous one is answered. So one record per connection is enough, and each replaces the one
 //! before.
 //!
-//! A leader may answer only a part of a batch. The rest returns as a batch with a higher first number, and the previous
-//! leader may already have executed some of it. So each item (*piece of work*) has its own sequence number, independent of its batch.
+//! A leader may answer only the first commands of a batch. The gateway resends the rest as a new batch, some of which
+//! an earlier leader may already have executed. So each command or MULTI block (*piece of work*) has its own sequence
+//! number, independent of its batch.
 //!
 //! ```text
 //!  0   1   version of this format: 1
@@ -30,7 +31,7 @@ pub(crate) const RECORD_BYTES_MAX: usize = 64 << 10;
 /// A result that takes more memory than this cannot fit into a record, so it is not even encoded.
 const ENCODED_BYTES_MAX: usize = 16 * RECORD_BYTES_MAX;
 
-/// The key of a connection's record.
+/// The engine key of a connection's deduplication record.
 pub(crate) fn key(range: RangeId, of: Origin) -> Bytes {
     local::request_key(range, of.node.0, of.incarnation.0, of.lane.encode())
 }
@@ -43,7 +44,7 @@ pub(crate) struct RequestRecord {
     done: Vec<Option<Bytes>>,
 }
 
-/// Whether a batch item was executed, according to a request record.
+/// Whether a batch item was executed, according to a deduplication record.
 #[derive(Debug, PartialEq)]
 pub(crate) enum Remembered {
     /// Not executed, as far as this record shows.
@@ -92,7 +93,7 @@ impl RequestRecord {
     }
 
     /// The sequence number of the first item in a stored record.
-    pub(crate) fn first_of(stored: &[u8]) -> Option<u64> {
+    pub(crate) fn first_sequence_number(stored: &[u8]) -> Option<u64> {
         stored.get(1..)?.first_chunk().copied().map(u64::from_le_bytes)
     }
 
@@ -144,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_recalls_its_pieces_in_whatever_batch_they_come() {
+    fn a_record_finds_results_by_sequence_number_in_any_batch() {
         let done = [Done::Reply(Reply::Integer(7)), Done::Versions(vec![3])];
         let record = RequestRecord::decode(encode(&batch(10, 3), &done)).unwrap();
         let seven = Done::Reply(Reply::Encoded(Bytes::from_static(b":7\r\n")));
@@ -166,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn damage_is_not_read() {
+    fn a_corrupt_record_is_rejected() {
         let whole = encode(&batch(1, 1), &[Done::Reply(Reply::OK)]);
         for length in 0..whole.len() {
             assert!(RequestRecord::decode(whole.slice(..length)).is_none(), "{length}");

@@ -1,6 +1,6 @@
 //! [`Shape`]: the keys that a range owns, and the progress of its split or merge. See `docs/internals/ranges.md`.
 //!
-//! An entry that changes the shape writes it in its last operation.
+//! A log entry that changes the descriptor writes it in its last operation.
 
 use std::ops::Range;
 
@@ -15,9 +15,10 @@ use super::spans::{METADATA_RANGE, UNSHARDED, metadata_span};
 /// A range's own descriptor: its key span, its generation, and its split or merge phase. Stored only if the key space is split.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Shape {
-    /// The data keys that the range owns. The start never changes.
+    /// The encoded keys that the range owns. The start never changes.
     pub span: Range<Bytes>,
-    /// The number of the range's last split or merge plan. Of two shapes that overlap, the later one has the higher generation.
+    /// The number of the range's last split or merge plan. Of two descriptors that overlap, the later one has the
+    /// higher generation.
     pub generation: u64,
     /// The current step of a split or merge; none if neither is in progress.
     pub phase: Option<Phase>,
@@ -32,7 +33,7 @@ pub enum Phase {
     /// The range has given keys to a child, and deletes their records from its expiry index.
     #[prost(message, tag = "9")]
     Divided(Divided),
-    /// The range was the only one, has split off the metadata range, and moves its feeds.
+    /// The cluster's first split has created the metadata range. This range is moving its change feeds to range-local keys.
     #[prost(message, tag = "10")]
     Sharded(()),
     /// The range has stopped serving, so that its left neighbour can absorb it.
@@ -69,15 +70,16 @@ pub struct Sealed {
     /// The number of the merge plan.
     #[prost(uint64, tag = "1")]
     pub plan: u64,
-    /// The sealing entry, set once all members have it in their logs. The range is then *ready*, and only the left range decides the merge.
+    /// The entry that froze the range, set once all replicas have it in their logs. From then on only the left range
+    /// decides the merge.
     #[prost(message, optional, tag = "2")]
     pub seal: Option<Seal>,
-    /// The members that have the sealing entry.
+    /// The replicas that have the entry which froze the range.
     #[prost(fixed64, repeated, tag = "3")]
     pub members: Vec<u64>,
 }
 
-/// A committed entry at which a range is sealed.
+/// The committed log entry at which a range stopped serving for a merge.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct Seal {
     /// The entry's index.
@@ -118,18 +120,18 @@ impl From<Seal> for EntryId {
 }
 
 impl Shape {
-    /// The shape of a range that is created at cluster bootstrap.
+    /// The descriptor of a range that is created at cluster bootstrap.
     pub fn first(span: Range<Bytes>) -> Shape {
         Shape { span, generation: 1, phase: None }
     }
 
-    /// Encodes the shape for the engine.
+    /// Encodes the descriptor for the engine.
     pub fn encode(&self) -> Bytes {
         let Shape { span: Range { start, end }, generation, phase } = self.clone();
         Stored { start, end, generation, phase }.encode_to_vec().into()
     }
 
-    /// Decodes a shape; none if it is malformed, or has an invalid span or range id.
+    /// Decodes a descriptor; none if it is malformed, or has an invalid span or range id.
     pub fn decode(stored: &[u8]) -> Option<Shape> {
         let Stored { start, end, generation, phase } = Stored::decode(stored).ok()?;
         let shape = Shape { span: start..end, generation, phase };
@@ -147,12 +149,12 @@ impl Shape {
         (is_sound && is_of_users(&shape.span)).then_some(shape)
     }
 
-    /// The operation that stores the shape.
+    /// The operation that stores the descriptor.
     pub(crate) fn put(&self, range: RangeId) -> WriteOp {
         WriteOp::Put { key: local::span_key(range), value: self.encode() }
     }
 
-    /// The shape that an operation stores, if any.
+    /// The descriptor that an operation stores, if any.
     #[inline]
     pub fn written_by(op: &WriteOp) -> Option<Shape> {
         match op {
@@ -161,12 +163,14 @@ impl Shape {
         }
     }
 
-    /// The *annex*: the other range of a split or merge, whose expiry index, request records and feeds this range owns temporarily.
+    /// The other range of a split or merge in progress. This range temporarily owns its expiry index, deduplication
+    /// records and change feeds.
     pub fn annex(&self) -> Option<RangeId> {
         if let Some(Phase::Dividing(child)) = self.phase { Some(RangeId(child)) } else { self.inherited() }
     }
 
-    /// The annex, if its records are still being moved into this range: after a merge, or after the metadata range was split off.
+    /// The range id under which records still wait to be moved into this range: after a merge, or after the cluster's
+    /// first split.
     pub fn inherited(&self) -> Option<RangeId> {
         match self.phase {
             Some(Phase::Absorbed(Absorbed { range, .. })) => Some(RangeId(range)),
@@ -175,7 +179,7 @@ impl Shape {
         }
     }
 
-    /// The range that the entry with this shape creates, and its shape.
+    /// If this descriptor completes a split: the new range's id and descriptor.
     pub fn child(&self) -> Option<(RangeId, Shape)> {
         let (child, span) = match &self.phase {
             Some(Phase::Divided(Divided { child, end, .. })) => (RangeId(*child), self.span.end.clone()..end.clone()),
@@ -191,7 +195,7 @@ impl Shape {
         matches!(self.phase, Some(Phase::Sealed(_)))
     }
 
-    /// Whether two shapes have a key in common.
+    /// Whether two descriptors have a key in common.
     pub fn overlaps(&self, other: &Shape) -> bool {
         self.span.start < other.span.end && other.span.start < self.span.end
     }

@@ -23,8 +23,9 @@ pub fn metadata_span() -> Range<Bytes> {
     Bytes::from_static(&[tag::LIBRARY])..Bytes::from_static(&[tag::LIBRARY + 1])
 }
 
-/// The key spans of a user range that a backup holds: the data, without the records about replicas, nodes and connections, and without the
-/// changes kept for KV.WATCH and the sections of indexes. After a merge, part of the expiry index is still under the absorbed range's id.
+/// The key spans of a user range that a backup includes. It omits the records about replicas, nodes and connections,
+/// the change feeds and the search index data. After a merge, part of the expiry index is still under the absorbed
+/// range's id.
 pub fn backup_spans_of(range: RangeId, shape: Option<&Shape>) -> Spans {
     let whole = |tag: u8| Bytes::from(vec![tag])..Bytes::from(vec![tag + 1]);
     let local = |span: Range<Vec<u8>>| Bytes::from(span.start)..Bytes::from(span.end);
@@ -41,7 +42,7 @@ pub fn backup_spans_of(range: RangeId, shape: Option<&Shape>) -> Spans {
     Spans::new(spans).expect("fields and tags ascend")
 }
 
-/// The key spans of a range with this shape.
+/// The key spans of a range with this descriptor.
 pub fn spans_of(range: RangeId, shape: Option<&Shape>) -> Spans {
     let local = |span: Range<Vec<u8>>| Bytes::from(span.start)..Bytes::from(span.end);
     let whole = |tag: u8| Bytes::from(vec![tag])..Bytes::from(vec![tag + 1]);

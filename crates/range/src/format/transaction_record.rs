@@ -1,4 +1,4 @@
-//! Where a range keeps its parts of transactions. [`Record`] is their format.
+//! The engine keys and the decoding of a range's transaction records ([`Record`]).
 
 use bytes::Bytes;
 use dstore_kv::{View, ViewError};
@@ -34,7 +34,7 @@ pub fn is_prepared(stored: &[u8]) -> bool {
     Record::decode(stored).is_ok_and(|record| !record.is_committed)
 }
 
-/// The operation that adds a committed part to the [balance](dstore_transaction::balance_of) of its range.
+/// The operation that adds a committed transaction to the range's [atomicity checksum](dstore_transaction::balance_of).
 pub(crate) fn add_to_balance(
     range: RangeId,
     id: Id,

@@ -1,4 +1,4 @@
-//! [`Briefing`]: sends the leader's key access statistics (for LRU and LFU) to a new or restarted replica.
+//! [`AccessStatsSync`]: sends the leader's key access statistics (for LRU and LFU) to a new or restarted replica.
 //!
 //! Replicas learn of each access soon after it happens. A replica that was absent has missed accesses, and would evict the wrong keys
 //! if it became the leader.
@@ -18,7 +18,7 @@ use crate::job::{Read, Token};
 
 /// The progress of sending key access statistics to the replicas that lack them.
 #[derive(Debug, Default)]
-pub(super) struct Briefing {
+pub(super) struct AccessStatsSync {
     /// The replicas that are up to date or are being updated. None until the first `step`.
     informed: Option<BTreeSet<NodeId>>,
     /// The replicas that are receiving the statistics. The scan for them resumes at the key `next`.
@@ -27,8 +27,8 @@ pub(super) struct Briefing {
     running: Option<Token>,
 }
 
-impl Briefing {
-    /// The connection to a node is lost. It may be restarting.
+impl AccessStatsSync {
+    /// Marks a disconnected node as lacking the statistics, since it may be restarting.
     pub(super) fn peer_lost(&mut self, peer: NodeId) {
         self.informed.iter_mut().for_each(|informed| _ = informed.remove(&peer));
         self.listeners.retain(|listener| *listener != peer);

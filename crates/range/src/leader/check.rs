@@ -1,4 +1,4 @@
-//! Online comparison of replicas: all compute a checksum of their data at the same entry, and the leader compares.
+//! Online consistency check of the replicas: all compute a checksum of their data at the same entry, and the leader compares.
 //!
 //! ```text
 //!  leader: an entry that changes nothing but the range's check record ──> log ──> every replica
@@ -31,7 +31,7 @@ const TIMEOUT: Duration = Duration::from_secs(600);
 /// The check does not wait for replicas that were silent for this long.
 const SILENT_AFTER: Duration = Duration::from_secs(5);
 
-/// The running check on the leader of a range, or the last one.
+/// The status of a leader's running or last consistency check.
 #[derive(Clone, Debug)]
 pub struct CheckStatus {
     /// Identifies the check: its start in milliseconds since the Unix epoch.
@@ -60,7 +60,7 @@ pub enum IndexVerdict {
     Skipped(&'static str),
     /// The indexes agree with their documents.
     Agree,
-    /// The indexes with these names differ from their documents. Their wrong sections are rebuilt.
+    /// The indexes with these names differ from their documents. Their wrong parts are rebuilt.
     Differ(BTreeSet<Bytes>),
 }
 
@@ -79,7 +79,7 @@ impl fmt::Display for IndexVerdict {
 }
 
 impl CheckStatus {
-    /// Proposes the entry of a new check.
+    /// Starts a consistency check, by proposing the entry at which all replicas compute a checksum.
     pub(super) fn begin(now: Now, proposals: &mut Proposals, replica: &mut Replica<impl Engine>) -> CheckStatus {
         let id = now.wall_ms();
         let value = Bytes::copy_from_slice(&id.to_le_bytes());
@@ -98,7 +98,7 @@ impl CheckStatus {
     }
 
     /// Records a replica's checksum, and ends the comparison once all replicas have answered.
-    pub(crate) fn note_sum(&mut self, node: NodeId, sum: &Sum, replica: &mut Replica<impl Engine>) {
+    pub(crate) fn record_checksum(&mut self, node: NodeId, sum: &Sum, replica: &mut Replica<impl Engine>) {
         let Sum { check, index, records, bytes, crc32c, .. } = *sum;
         if check == self.id && self.missing.remove(&node.0) {
             self.index = index;
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn the_odd_one_is_named() {
+    fn the_diverged_replica_is_named() {
         assert_eq!(check(&[(1, 7), (2, 7), (3, 7)]).differing(), [0; 0]);
         assert_eq!(check(&[(1, 7), (2, 8), (3, 7)]).differing(), [2]);
         assert_eq!(check(&[(1, 7), (2, 8)]).differing().len(), 1);

@@ -1,8 +1,9 @@
-//! Chains of blocked moves: a transaction serves a BLMOVE, and so fills a key that a client of another range waits for.
+//! Delays the acknowledgement of a commit (Finish) for chained BLMOVEs: the transaction has served one BLMOVE, whose
+//! push wakes a blocked client in this range.
 //!
-//! The second client is served only after the transaction's Finish. The client that pushed the element must not see it in an
-//! intermediate list, so it waits for the answer to the Finish. The leader delays that answer until the second client has had its
-//! turn. A repeated Finish is answered at once.
+//! The second client is served only after the commit. The client that pushed the element must not see it in an
+//! intermediate list, so it waits for the acknowledgement. The leader delays that until the second client has been
+//! served. A repeated Finish is answered at once.
 
 use std::time::Duration;
 
@@ -12,41 +13,42 @@ use dstore_transaction::messages::{Part, Subject};
 
 use crate::concurrency::ConcurrencyManager;
 
-/// The longest delay of an answer to Finish. The coordinator has long since retried its Finish by then.
+/// The longest delay of a commit's acknowledgement. The coordinator has long since resent its Finish message by then.
 const WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// A Finish that is not answered yet.
-struct ChainLink {
+/// A commit message (Finish) whose acknowledgement is delayed.
+struct DeferredFinish {
     sender: (NodeId, Subject),
-    /// The data keys that the transaction has filled and that blocked clients wait for.
+    /// The keys that the transaction has pushed to and that blocked clients wait for.
     keys: Vec<Bytes>,
     since: Time,
 }
 
-/// The answers to Finish that wait for the next client of a chain.
+/// The commit acknowledgements that wait until the clients woken by the commit are served.
 #[derive(Default)]
-pub(super) struct Chains {
-    links: Vec<ChainLink>,
+pub(super) struct DeferredFinishes {
+    links: Vec<DeferredFinish>,
 }
 
-impl Chains {
-    /// Holds the answer to a Finish back while these keys are locked.
+impl DeferredFinishes {
+    /// Delays the acknowledgement of a commit while these keys are locked.
     pub(super) fn push(&mut self, now: Time, sender: (NodeId, Subject), keys: Vec<Bytes>) {
-        self.links.push(ChainLink { sender, keys, since: now });
+        self.links.push(DeferredFinish { sender, keys, since: now });
     }
 
-    /// Removes and returns the senders whose Finish can be answered now: its keys are unlocked, or `WAIT_MAX` has passed.
+    /// Removes and returns the commits that can be acknowledged now: their keys are unlocked, or `WAIT_MAX` has passed.
     pub(super) fn take_ended(&mut self, now: Time, concurrency: &ConcurrencyManager) -> Vec<(NodeId, Subject)> {
-        let has_ended = |link: &mut ChainLink| {
+        let has_ended = |link: &mut DeferredFinish| {
             now.since(link.since) >= WAIT_MAX || !link.keys.iter().any(|key| concurrency.is_locked(key))
         };
         self.links.extract_if(.., has_ended).map(|link| link.sender).collect()
     }
 }
 
-/// The keys at which a transaction that has served a blocked client wakes another one in this range.
-pub(super) fn chained_keys(part: &Part, concurrency: &ConcurrencyManager) -> Vec<Bytes> {
-    // A part with forwarded requests is in their home range, whose blocked clients the transaction has already served.
+/// If a transaction has served a blocked client, such as a BLMOVE: the keys that it pushes to and that further clients
+/// wait for here.
+pub(super) fn chained_wakeup_keys(part: &Part, concurrency: &ConcurrencyManager) -> Vec<Bytes> {
+    // If this range has forwarded the requests, the transaction has already served its blocked clients.
     if !part.has_woken || !part.forwarded_requests.is_empty() || concurrency.blocked().is_empty() {
         return Vec::new();
     }

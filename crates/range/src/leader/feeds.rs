@@ -21,9 +21,10 @@ use crate::eval::view::IoMode;
 use crate::format::feeds::{LocalFeeds, span_of};
 use crate::replica::Replica;
 
-/// Creates or renews the change feeds of a validated transaction part. The part has read the feeds' keys, so no change after its
-/// timestamp is missing. If the transaction fails, the feeds expire after an hour like any feed without readers.
-pub(super) fn keep_feeds(
+/// Creates or renews the change feeds that a validated transaction asks for. It has read the feeds' keys, so no change
+/// after its timestamp is missing. If the transaction fails, the feeds expire after an hour like any feed without
+/// readers.
+pub(super) fn renew_feeds(
     now: Now,
     part: &Part,
     proposals: &mut Proposals,
@@ -35,7 +36,8 @@ pub(super) fn keep_feeds(
     }
     proposals.pass(now, Stamp::from_u64(part.assumptions.end()), replica);
     for prefix in part.feeds.iter().filter(|prefix| key::is_users(prefix) && prefix.len() >= 2) {
-        // A prepared part has reserved room only for the feeds that existed at its Prepare. No correct coordinator adds a feed on its keys.
+        // Add no feed on the keys of a prepared transaction, which has reserved log space only for the feeds that
+        // existed at its Prepare. No correct coordinator asks for that.
         if proposals.shard().locked().meets(&KeySet::from(span_of(prefix))) {
             continue;
         }
@@ -44,15 +46,15 @@ pub(super) fn keep_feeds(
         let feed = known.map_or(Feed { id, from, asked_ms: 0 }, |known| Feed { from: from.min(known.from), ..known });
         put_feed(now, prefix, feed, proposals, replica);
         if known.is_none_or(|known| from < known.from) {
-            // An evaluation over an earlier state may have answered GONE.
-            concurrency.outdate(proposals.stamp(now, replica), span_of(prefix));
+            // Invalidate earlier reads of the prefix: they may have reported the feed as missing (GONE).
+            concurrency.invalidate_span(proposals.stamp(now, replica), span_of(prefix));
         }
     }
     proposals.read_feeds(replica)
 }
 
-/// Answers with a version that no acknowledged change exceeds, and renews the feed if that is due.
-pub(super) fn feed_end(
+/// Reports an upper bound for the versions of a change feed's acknowledged changes, and renews the feed if that is due.
+pub(super) fn last_feed_version(
     now: Now,
     prefix: &Bytes,
     proposals: &mut Proposals,
@@ -68,7 +70,8 @@ pub(super) fn feed_end(
     Ok(if replica.is_latest(now, proposals.term()) { Response::Now(end) } else { Response::AfterCommit(end) })
 }
 
-/// Registers a feed's reader as a blocked client. Answers with a conflict instead if the feed is gone or has changes after the cursor.
+/// Registers a change feed's reader as a blocked client. Answers with a conflict instead if the change feed is gone or
+/// has changes after the cursor.
 pub(super) fn wait_for_feed(
     subject: Subject,
     FeedWait { prefix, cursor }: &FeedWait,
@@ -97,7 +100,7 @@ fn feed(prefix: &[u8], proposals: &Proposals, replica: &Replica<impl Engine>) ->
     LocalFeeds { view: &proposals.view(IoMode::Blocking, replica), range: replica.id() }.feed(prefix)
 }
 
-/// Logs a feed's record, with the current time as its last access.
+/// Logs a change feed's record, with the current time as its last access.
 fn put_feed(now: Now, prefix: &[u8], feed: Feed, proposals: &mut Proposals, replica: &mut Replica<impl Engine>) {
     proposals.make_room_for_cleanup(replica);
     let value = Feed { asked_ms: proposals.stamp(now, replica).ms(), ..feed }.encode();

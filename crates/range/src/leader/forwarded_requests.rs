@@ -32,17 +32,18 @@ use crate::output::Output;
 use crate::replica::Replica;
 use crate::scheduler::{Reason, Scheduler, Task};
 
-/// A ticket expires after this time or the request timeout, whichever is longer. A request that is blocked on data renews its ticket.
-const TICKET_LIFE: Duration = Duration::from_secs(3);
+/// The permission to commit a forwarded request expires after this time or the request timeout, whichever is longer. A
+/// blocked request renews it.
+const TICKET_TTL: Duration = Duration::from_secs(3);
 
 /// The commit permissions (tickets) of the requests that this leader has forwarded to its node's coordinator.
 #[derive(Debug, Default)]
 pub(crate) struct ForwardedRequests {
     term: Term,
-    /// The valid ticket of each connection, and when it was issued or renewed.
+    /// The valid commit permission of each connection, and when it was issued or renewed.
     tickets: BTreeMap<Origin, (Token, Time)>,
     /// The lock owner of this node's latest cross-range batch, if requests for its keys should join the next batch.
-    inviting: Option<LockOwner>,
+    joinable_batch: Option<LockOwner>,
     expires_at: Time,
 }
 
@@ -51,41 +52,43 @@ impl ForwardedRequests {
         ForwardedRequests { term, ..ForwardedRequests::default() }
     }
 
-    pub(super) fn invite(&mut self, lock_id: Id) {
-        self.inviting = Some(LockOwner::Unreplicated(lock_id.into()));
+    pub(super) fn set_joinable_batch(&mut self, lock_id: Id) {
+        self.joinable_batch = Some(LockOwner::Unreplicated(lock_id.into()));
     }
 
     #[inline]
     pub(super) fn is_inviting(&self) -> bool {
-        self.inviting.is_some()
+        self.joinable_batch.is_some()
     }
 
     /// Notes that the prepared transaction `id` has replaced the unreplicated lock `lock_id`.
     pub(super) fn note_prepared(&mut self, lock_id: Id, id: Id) {
-        if self.inviting == Some(LockOwner::Unreplicated(lock_id.into())) {
-            self.inviting = Some(LockOwner::Prepared(id));
+        if self.joinable_batch == Some(LockOwner::Unreplicated(lock_id.into())) {
+            self.joinable_batch = Some(LockOwner::Prepared(id));
         }
     }
 
-    /// Expires the tickets of requests that no gateway waits for any more. Most were never needed: the request only read, or went elsewhere.
+    /// Expires the commit permissions of requests that no gateway waits for any more. Most were never used: the request
+    /// only read, or was rerouted.
     pub(super) fn expire(&mut self, now: Time, timeout: Duration) {
-        let timeout = timeout.max(TICKET_LIFE);
+        let timeout = timeout.max(TICKET_TTL);
         if !self.tickets.is_empty() && now >= self.expires_at {
             self.expires_at = now + timeout;
             self.tickets.retain(|_, (_, issued_at)| now.since(*issued_at) < timeout);
         }
     }
 
-    /// Refuses a cross-range batch if one of its forwarded requests has no valid ticket, or if it would overtake a blocked client.
+    /// Refuses a cross-range batch if one of its forwarded requests has lost its permission to commit, or if it would
+    /// overtake a blocked client.
     #[cfg_attr(not(feature = "planted"), expect(unused_variables))]
-    pub(super) fn check_members(
+    pub(super) fn check_forwarded_requests(
         &self,
         id: Id,
         part: &Part,
         concurrency: &ConcurrencyManager,
         replica: &Replica<impl Engine>,
     ) -> Option<Response> {
-        if let Some(tickets) = self.dismissed(part).filter(|_| !planted!(replica, IgnoreTickets)) {
+        if let Some(tickets) = self.invalid_tickets(part).filter(|_| !planted!(replica, IgnoreTickets)) {
             return Some(Response::Now(RefusalReason::Dismissed(tickets).into()));
         }
         let awaited = awaited_keys(id.node, part, concurrency);
@@ -96,10 +99,12 @@ impl ForwardedRequests {
     /// Whether a request should join this range's next cross-range batch, instead of running here or waiting for locks.
     pub(super) fn is_invited(&self, request: &Request, has_homes: bool, concurrency: &ConcurrencyManager) -> bool {
         request.routing == Routing::ToHome
-            || self.inviting.filter(|_| has_homes).and_then(|owner| concurrency.locks_of(owner)).is_some_and(|locks| {
-                let mut commands = joining(&request.batch.items).flat_map(|item| item.work.commands());
-                commands.any(|command| command.data_keys().any(|key| locks.reads.has(&key)))
-            })
+            || self.joinable_batch.filter(|_| has_homes).and_then(|owner| concurrency.locks_of(owner)).is_some_and(
+                |locks| {
+                    let mut commands = joining(&request.batch.items).flat_map(|item| item.work.commands());
+                    commands.any(|command| command.data_keys().any(|key| locks.reads.has(&key)))
+                },
+            )
     }
 
     /// Hands the first items of a batch to the coordinator. The gateway sends the rest again.
@@ -130,33 +135,34 @@ impl ForwardedRequests {
         self.tickets.get(&origin).is_some_and(|(token, _)| self.ticket(*token) == ticket)
     }
 
-    /// Revokes a connection's ticket, so that its forwarded request can no longer be prepared.
+    /// Revokes a connection's commit permission, so that its forwarded request can no longer be prepared.
     #[inline]
-    pub(crate) fn dismiss(&mut self, origin: Origin) {
+    pub(crate) fn revoke_ticket(&mut self, origin: Origin) {
         if !self.tickets.is_empty() {
             self.tickets.remove(&origin);
         }
     }
 
-    /// Renews the ticket of a forwarded request that is blocked on data. False if the ticket is no longer valid.
+    /// Renews the commit permission of a forwarded request that is blocked on data. False if the permission has ended.
     pub(crate) fn renew_ticket(&mut self, now: Time, Member { request, ticket }: &Member) -> bool {
         let is_valid = ticket.is_some_and(|ticket| self.is_valid(request.origin, ticket));
         self.tickets.get_mut(&request.origin).filter(|_| is_valid).map(|(_, at)| *at = now).is_some()
     }
 
-    /// Revokes the tickets of another node's clients. If that node is alive, it resends their requests.
-    pub(super) fn dismiss_node(&mut self, node: NodeId) {
+    /// Revokes the commit permissions of another node's forwarded requests. If that node is alive, it resends the requests.
+    pub(super) fn revoke_node_tickets(&mut self, node: NodeId) {
         self.tickets.retain(|origin, _| origin.node != node);
     }
 
-    /// Takes back a forwarded request that has not run, and revokes its ticket. True if the ticket was valid, so that the request may run here.
-    pub(crate) fn takes_back(&mut self, Member { request, ticket }: &Member) -> bool {
+    /// Takes back a forwarded request that has not run, and revokes its commit permission. True if that was still
+    /// valid, so that the request may run here.
+    pub(crate) fn reclaim(&mut self, Member { request, ticket }: &Member) -> bool {
         let is_valid = ticket.is_some_and(|ticket| self.is_valid(request.origin, ticket));
         is_valid && self.tickets.remove(&request.origin).is_some()
     }
 
-    /// The invalid tickets among a part's forwarded requests, or None if all are valid.
-    fn dismissed(&self, part: &Part) -> Option<Tickets> {
+    /// The invalid commit permissions among a Prepare's forwarded requests, or None if all are valid.
+    fn invalid_tickets(&self, part: &Part) -> Option<Tickets> {
         let invalid =
             part.forwarded_requests.iter().filter(|forwarded| !self.is_valid(forwarded.origin, forwarded.ticket));
         Some(Tickets { all: invalid.map(|forwarded| forwarded.ticket).collect() })
@@ -165,12 +171,13 @@ impl ForwardedRequests {
 }
 
 impl Leader {
-    /// Notes that a connection is closed, so that no request record is stored for its prepared request.
+    /// Notes that a connection is closed, so that no deduplication record is stored for its prepared request.
     pub(crate) fn forget_forwarded(&mut self, origin: Origin) {
         self.participant.forget_forwarded(origin);
     }
 
-    /// The blocked clients that a cross-range batch must serve when it fills a key. `forwarded` looks up a client that waits at this node's coordinator.
+    /// The blocked clients that a cross-range batch must serve when it pushes to a key. `forwarded` looks up a client
+    /// that waits at this node's coordinator.
     pub(crate) fn waiters(
         &self,
         data_key: &[u8],
@@ -197,8 +204,8 @@ impl Leader {
         !self.concurrency.blocked().is_empty()
     }
 
-    /// Dequeues the blocked clients that a cross-range batch has served, and issues their tickets. Does nothing and returns false
-    /// unless all of them still wait.
+    /// Dequeues the blocked clients that a cross-range batch has served, and permits it to commit their pops. Does
+    /// nothing and returns false unless all of them still wait.
     pub(crate) fn hand_over_woken(&mut self, now: Now, woken: &[Waiter], scheduler: &mut Scheduler) -> bool {
         let own = || woken.iter().filter(|woken| woken.transaction.is_none()).map(|woken| &woken.member);
         let tickets = || own().filter_map(|member| Some((member.request.origin, member.ticket?)));
@@ -218,8 +225,8 @@ impl Leader {
     }
 }
 
-/// Finds a key of a write batch that forwarded requests are blocked on, and their home range. If the write is sent there, the blocked
-/// requests are served in the same transaction.
+/// Finds a key of a write batch that cross-range commands are blocked on, and the range that they were forwarded to. If
+/// the write is sent there, they are served in the same transaction.
 pub(super) fn awaited_at_home(
     batch: &Batch,
     own: RangeId,
@@ -232,12 +239,12 @@ pub(super) fn awaited_at_home(
     // The first client that is blocked on this key may be a BLMOVE, with forwarded requests blocked on its destination.
     let home_behind = |data_key: &[u8]| {
         let first = scheduler.waiting(Reason::Key).get(&concurrency.blocked().queue(data_key).next()?)?;
-        concurrency.blocked().home_of(&destination(first.task.batch())?).filter(|home| *home == own)
+        concurrency.blocked().forwarding_range_of(&destination(first.task.batch())?).filter(|home| *home == own)
     };
     batch.data_keys().find_map(|key| {
         concurrency
             .blocked()
-            .home_of(&key)
+            .forwarding_range_of(&key)
             .or_else(|| home_behind(&key))
             .map(|home| (Bytes::copy_from_slice(&key), home))
     })
@@ -250,7 +257,7 @@ pub(super) fn is_home_of_script(batch: &Batch, proposals: &Proposals) -> bool {
     work.runs_script() && work.commands().iter().all(|command| command.data_keys().all(|key| is_own(&key)))
 }
 
-/// The keys of a part on which the cross-range batch of `node` has overtaken a blocked client.
+/// The keys of a Prepare from `node` on which its cross-range batch would overtake a blocked client.
 fn awaited_keys(node: NodeId, part: &Part, concurrency: &ConcurrencyManager) -> Vec<Bytes> {
     let is_of_node = |token| concurrency.blocked().remote(token).is_some_and(|(subject, ..)| subject.id.node == node);
     let is_forwarded_by_it = |token| is_of_node(token) && concurrency.blocked().home(token) == part.home.map(RangeId);
@@ -259,8 +266,8 @@ fn awaited_keys(node: NodeId, part: &Part, concurrency: &ConcurrencyManager) -> 
     reused.chain(part.served.iter().filter(has_others)).cloned().collect()
 }
 
-/// Stores the request records of a committed part.
-pub(super) fn remember_forwarded(
+/// Stores the deduplication records of a committed transaction's forwarded requests.
+pub(super) fn store_request_records(
     now: Now,
     forwarded_requests: &[ForwardedRequest],
     proposals: &mut Proposals,
@@ -269,9 +276,9 @@ pub(super) fn remember_forwarded(
     for ForwardedRequest { origin, end, record, .. } in forwarded_requests {
         let Some(value) = record.clone().filter(|_| !planted!(replica, ForgetGuests)) else { continue };
         let key = request_record::key(replica.id(), *origin);
-        // The client got its reply before this Finish, so a later request may already have stored a newer record.
+        // The client got its reply before this commit is logged, so a later request may already have stored a newer record.
         let stored = proposals.view(IoMode::Blocking, replica).get(&key)?;
-        if stored.is_none_or(|stored| RequestRecord::first_of(&stored) < Some(*end)) {
+        if stored.is_none_or(|stored| RequestRecord::first_sequence_number(&stored) < Some(*end)) {
             proposals.make_room_for_cleanup(replica);
             proposals.put(now, WriteOp::Put { key, value }, replica);
         }

@@ -1,7 +1,7 @@
-//! [`Gateways`]: rejects stale requests of the nodes that forward commands to a leader (gateways), and deletes their obsolete
-//! deduplication records (request records).
+//! [`GatewayTable`]: rejects stale requests of the nodes that forward commands to a leader (gateways), and deletes their
+//! obsolete deduplication records.
 //!
-//! Request records of earlier gateway starts and of removed nodes are deleted one by one, a limited number at a time. A
+//! The deduplication records of restarted and removed nodes are deleted one by one, a limited number at a time. A
 //! single range delete would be simpler, but the record cache would then search all its records for stale ones.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,30 +20,32 @@ use crate::eval::view::IoMode;
 use crate::format::request_record;
 use crate::format::shape::Shape;
 use crate::replica::Replica;
-use crate::scheduler::{Life, Resume, Task};
+use crate::scheduler::{GatewayEpoch, Resume, Task};
 
-/// Request records of one node deleted per second. More than most gateways have connections.
-const PORTION: usize = 1000;
+/// Deduplication records of one node deleted per second. More than most gateways have connections.
+const DELETES_PER_SECOND: usize = 1000;
 
-/// The latest `Life` of each gateway (its process incarnation and connection epoch), and the progress of deleting its old request records.
+/// The latest `GatewayEpoch` of each gateway (its process incarnation and connection epoch), and the progress of deleting its
+/// old deduplication records.
 #[derive(Debug, Default)]
-pub(crate) struct Gateways {
-    /// Gateways heard in the current term.
-    lives: BTreeMap<NodeId, Life>,
-    /// Gateways that restarted: their earlier starts may have left request records.
+pub(crate) struct GatewayTable {
+    /// The latest epoch of each gateway that was heard in the current term.
+    lives: BTreeMap<NodeId, GatewayEpoch>,
+    /// The gateways that have restarted. Their earlier processes may have left deduplication records.
     restarted: BTreeMap<NodeId, Incarnation>,
-    /// Removed nodes whose request records are all deleted.
+    /// Removed nodes whose deduplication records are all deleted.
     forgotten: BTreeSet<NodeId>,
 }
 
-impl Gateways {
-    /// The resume state for a write batch that is parked now. It holds a remote gateway's `Life`, to detect a restart or reconnect during the wait.
+impl GatewayTable {
+    /// The state with which a waiting write batch will resume. It has a remote gateway's incarnation and connection
+    /// epoch, to detect a restart or reconnect during the wait.
     pub(super) fn resume(&self, task: &Task) -> Resume {
         Resume::Write(self.lives.get(&task.origin().node).copied().filter(|_| !task.is_local()))
     }
 
     /// Records a gateway's incarnation and connection epoch. False if later ones are known, so that the request is stale, unless `accepts_stale`.
-    pub(super) fn hear(&mut self, node: NodeId, life: Life, accepts_stale: bool) -> bool {
+    pub(super) fn record_epoch(&mut self, node: NodeId, life: GatewayEpoch, accepts_stale: bool) -> bool {
         let known = self.lives.get(&node).copied();
         if known == Some(life) {
             return true;
@@ -54,14 +56,14 @@ impl Gateways {
         }
         self.lives.insert(node, life);
         if known.is_none_or(|known| known.incarnation < life.incarnation) {
-            // No requests from earlier starts of that node will be retried.
+            // The node has restarted, so the requests of its earlier processes will never be retried.
             self.restarted.insert(node, life.incarnation);
         }
         true
     }
 
-    /// Deletes the request records that gateways left before they restarted.
-    pub(crate) fn forget_earlier_starts(
+    /// Deletes the deduplication records that gateways left before they restarted.
+    pub(crate) fn forget_old_incarnations(
         &mut self,
         now: Now,
         proposals: &mut Proposals,
@@ -77,7 +79,7 @@ impl Gateways {
         Ok(())
     }
 
-    /// Deletes the request records of a removed node. It sends no new requests, so this repeats until no record is found.
+    /// Deletes the deduplication records of a removed node. It sends no new requests, so this repeats until no record is found.
     pub(crate) fn forget_node(
         &mut self,
         now: Now,
@@ -92,7 +94,7 @@ impl Gateways {
     }
 }
 
-/// Deletes the request records of closed connections.
+/// Deletes the deduplication records of closed connections.
 pub(crate) fn forget_connections(
     now: Now,
     origins: impl Iterator<Item = Origin>,
@@ -112,7 +114,7 @@ pub(crate) fn forget_connections(
     Ok(())
 }
 
-/// Deletes up to `PORTION` request records of a node's incarnations before `start`. False if there were none.
+/// Deletes up to `DELETES_PER_SECOND` deduplication records of a node's incarnations before `start`. False if there were none.
 fn forget_requests(
     now: Now,
     node: NodeId,
@@ -123,7 +125,7 @@ fn forget_requests(
     let [first, end] = [0, start.0].map(|start| local::request_bound(replica.id(), node.0, start));
     let mut keys = Vec::new();
     let mut cursor = replica.state().engine().scan(&first..&end, Direction::Forward)?;
-    while let Some((key, _)) = cursor.entry().filter(|_| keys.len() < PORTION) {
+    while let Some((key, _)) = cursor.entry().filter(|_| keys.len() < DELETES_PER_SECOND) {
         keys.push(Bytes::copy_from_slice(key));
         cursor.advance()?;
     }
@@ -140,10 +142,10 @@ mod tests {
 
     #[test]
     fn a_request_from_an_earlier_start_or_connection_is_stale() {
-        let mut gateways = Gateways::default();
+        let mut gateways = GatewayTable::default();
         let heard = [(2, 5), (2, 5), (2, 4), (3, 0), (2, 9)]
-            .map(|(start, epoch)| Life { incarnation: Incarnation(start), epoch })
-            .map(|life| gateways.hear(NodeId(7), life, false));
+            .map(|(start, epoch)| GatewayEpoch { incarnation: Incarnation(start), epoch })
+            .map(|life| gateways.record_epoch(NodeId(7), life, false));
         assert_eq!(heard, [true, true, false, true, false]);
         assert_eq!(gateways.restarted, [(NodeId(7), Incarnation(3))].into());
     }

@@ -21,14 +21,14 @@ use crate::job::{JobPurpose, Read, Reading, Token};
 use crate::output::Output;
 use crate::replica::Replica;
 
-/// The I/O budget of a step, in multiples of `portion_bytes_max`: about a tenth of a second of work.
-const STEP_PORTIONS: u64 = 4;
+/// The I/O budget of one indexing job, in multiples of `portion_bytes_max`: about a tenth of a second of work.
+const STEP_BUDGET_FACTOR: u64 = 4;
 /// An idle indexer is polled again after this time, or with the next expiry sweep.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
-/// The poll interval grows by `POLL_INTERVAL` for every N index sections.
-const SECTIONS_A_POLL: u32 = 200;
-/// The pause after a step has found a damaged section, because the rebuilt section may fail in the same way.
-const DAMAGE_PAUSE: Duration = Duration::from_secs(1);
+/// The poll interval grows by `POLL_INTERVAL` for every N index sections (the parts of search indexes, one for each key span).
+const SECTIONS_PER_POLL: u32 = 200;
+/// The pause after indexing has found corrupt index data, because the rebuilt data may fail in the same way.
+const CORRUPTION_BACKOFF: Duration = Duration::from_secs(1);
 /// Index definitions are reread when the cluster metadata changes, and also at this interval, because the node may learn of
 /// a change before it has stored it.
 const CATALOG_INTERVAL: Duration = Duration::from_secs(30);
@@ -42,11 +42,12 @@ pub(super) struct Indexing {
     polls_at: Time,
     /// The executor's count of metadata changes when the index definitions were last read, and the time at which to reread them.
     catalog: Option<(u64, Time)>,
-    /// Whether no step was attempted since the definitions were read. Metadata that keeps changing must not starve the steps.
+    /// Whether no indexing was attempted since the index definitions were read. Constant metadata changes must not
+    /// starve indexing.
     is_catalog_new: bool,
 }
 
-/// The indexer of a new leader.
+/// Loads the state of the range's search indexes, for a new leader.
 pub(super) fn read_sections(replica: &Replica<impl Engine>) -> Result<Indexer, ViewError> {
     if !has_documents(replica) {
         return Ok(Indexer::default());
@@ -75,7 +76,7 @@ impl Indexing {
                     let range = context.replica.id();
                     tracing::error!("range {range}: a section of an index cannot be read, and is built again");
                     context.replica.counts_mut().sections_rebuilt += 1;
-                    self.polls_at = context.now.mono + DAMAGE_PAUSE;
+                    self.polls_at = context.now.mono + CORRUPTION_BACKOFF;
                 }
                 indexer.accept(*done);
             }
@@ -83,7 +84,7 @@ impl Indexing {
         }
     }
 
-    /// Discards wrong index sections. Searches scan the documents until new sections are built.
+    /// Discards the parts of search indexes that were found wrong. Searches scan the documents until these are rebuilt.
     pub(super) fn rebuild(
         &mut self,
         sections: &[SectionId],
@@ -136,7 +137,7 @@ impl Indexing {
         let (now, settings) = (context.now.mono, context.executor.settings().clone());
         self.is_catalog_new = false;
         let Some(step) = indexer.next_step(now.since(Time::default()).as_millis() as u64) else {
-            self.polls_at = now + POLL_INTERVAL * (1 + indexer.len() as u32 / SECTIONS_A_POLL);
+            self.polls_at = now + POLL_INTERVAL * (1 + indexer.len() as u32 / SECTIONS_PER_POLL);
             return;
         };
         #[cfg(feature = "marks")]
@@ -147,7 +148,9 @@ impl Indexing {
         };
         self.spawn(purpose, context, move |view| {
             let (limits, cache) = (&settings.limits, settings.state.segments.clone());
-            Ok(Read::Indexed(step.run(view, STEP_PORTIONS * limits.portion_bytes_max, &limits.commands, cache)?.into()))
+            Ok(Read::Indexed(
+                step.run(view, STEP_BUDGET_FACTOR * limits.portion_bytes_max, &limits.commands, cache)?.into(),
+            ))
         });
     }
 
@@ -184,7 +187,7 @@ impl Leader {
 
     /// Advances index maintenance, at the end of an event loop iteration.
     #[inline]
-    pub(super) fn keep_indexes(&mut self, context: &mut Context<'_, impl Engine>) {
+    pub(super) fn maintain_indexes(&mut self, context: &mut Context<'_, impl Engine>) {
         if context.executor.settings().state.shared.has_indexes || !self.proposals.indexer.is_empty() {
             self.step_indexing(context);
         }
@@ -201,7 +204,7 @@ impl Leader {
         if waits || !serves || !has_documents(context.replica) || !context.executor.has_sections() {
             return;
         }
-        // A new leader must not discard the sections that were built for a split whose plan it has not seen yet.
+        // A new leader must not discard the index data that was built for a split whose plan it has not seen yet.
         let lacks_split_key = reshaper.split_key().is_none()
             && state.shape().is_some_and(|it| matches!(it.phase, Some(Phase::Dividing(_))));
         if indexing.log_portion(proposals, context) || indexing.read_catalog(context) {
@@ -216,15 +219,15 @@ impl Leader {
         }
     }
 
-    /// Whether a batch writes a key whose index does not keep up.
+    /// Whether a batch writes a key whose search index lags too far behind the writes.
     #[inline]
-    pub(super) fn is_index_outrun_by(&self, batch: &Batch) -> bool {
+    pub(super) fn index_lags_for(&self, batch: &Batch) -> bool {
         let indexer = &self.proposals.indexer;
         !indexer.is_empty() && batch.writes() && batch.data_keys().any(|key| indexer.is_outrun_at(&key))
     }
 
-    /// Whether a transaction's Prepare writes a key whose index does not keep up.
-    pub(crate) fn is_index_outrun_by_step(&self, step: &Step) -> bool {
+    /// Whether a transaction's Prepare writes a key whose search index lags too far behind the writes.
+    pub(crate) fn index_lags_for_step(&self, step: &Step) -> bool {
         let (indexer, Some(Action::Prepare(part))) = (&self.proposals.indexer, &step.action) else { return false };
         !indexer.is_empty() && part.changes.iter().any(|change| indexer.is_outrun_at(&change.key))
     }

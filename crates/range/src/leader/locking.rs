@@ -16,7 +16,7 @@ use super::proposals::Proposals;
 use super::steps::{CONFLICT, Response, answer, refusal};
 use super::{Leader, validation};
 use crate::blocking::{Awaited, Found};
-use crate::concurrency::{Blocker, ConcurrencyManager, LockOwner, LockStatus, RemoteWait, Served};
+use crate::concurrency::{Blocker, ConcurrencyManager, LockOwner, LockStatus, RemoteWait, WakeOutcome};
 use crate::context::Context;
 use crate::eval::view::IoMode;
 use crate::job::Token;
@@ -53,7 +53,7 @@ impl Leader {
             Some(Blocker::LongWork(_)) | None => {}
         }
         if request.invites && subject.id.node == context.replica.raft().id() {
-            self.forwarded_requests.invite(subject.id);
+            self.forwarded_requests.set_joinable_batch(subject.id);
         }
         let tells_wait = blocker.is_some() || (request.is_parallel && self.concurrency.waits_for_holder(&locks));
         let writes_wait =
@@ -100,7 +100,7 @@ fn grant(
 ) -> Grant {
     // A metadata change that is left in doubt blocks all later ones. So its coordinator first waits for a new entry, which proves a quorum.
     let new_entry = locks.writes.covers(&KeySet::everything()).then(|| {
-        proposals.keep_time(now, replica);
+        proposals.log_timestamp(now, replica);
         proposals.stamp(now, replica)
     });
     let needs = concurrency.grant(subject.id, locks, replica.state().applied().stamp, new_entry);
@@ -150,7 +150,7 @@ pub(super) fn wait(
     let remote = RemoteWait { keys: wait.keys.clone(), kind, claim_interval, home: wait.home.map(RangeId) };
     concurrency.block_remote(context.now.mono, (arrived, token), subject, remote);
     for key in wait.keys.iter().filter(|_| is_unchecked) {
-        // If a prepared part writes the key, its Finish signals the key too.
+        // If a prepared transaction writes the key, its commit will wake the client too.
         if !matches!(proposals.view(IoMode::NonBlocking, context.replica).get(key), Ok(None)) {
             concurrency.blocked_mut().signal(key);
         }
@@ -164,12 +164,12 @@ pub(super) fn offer(
     proposals: &mut Proposals,
     concurrency: &mut ConcurrencyManager,
     context: &mut Context<'_, impl Engine>,
-) -> Result<Served, ViewError> {
+) -> Result<WakeOutcome, ViewError> {
     let (subject, kind, keys) = concurrency.blocked().remote(token).expect("it waits at a coordinator");
     if kind == Awaited::Feed {
         concurrency.unlock(subject.id);
         context.scheduler.push(answer(subject.id.node, subject, Verdict::CONFLICT));
-        return Ok(Served::Done);
+        return Ok(WakeOutcome::Done);
     }
     let (mut offered, mut are_absent) = (KeySet::default(), true);
     for key in keys {
@@ -183,11 +183,11 @@ pub(super) fn offer(
     let locks = Locks { reads: offered, writes };
     if locks.reads.is_empty() {
         let is_last = are_absent && kind.writes();
-        return Ok(Served::Found(if is_last { Found::Nothing } else { Found::NothingForItself }));
+        return Ok(WakeOutcome::Found(if is_last { Found::Nothing } else { Found::NothingForItself }));
     } else if !concurrency.try_wake_remote(token, &locks) {
-        return Ok(Served::Locked);
+        return Ok(WakeOutcome::Locked);
     }
     let granted = Verdict::Granted(grant(context.now, subject, locks, proposals, concurrency, context.replica));
     context.scheduler.push(answer(subject.id.node, subject, granted));
-    Ok(Served::Done)
+    Ok(WakeOutcome::Done)
 }

@@ -1,7 +1,7 @@
 //! [`LongWrites`]: writes that are too long for the event loop. Each is an optimistic transaction whose only participant is this range.
 //!
 //! ```text
-//!  the log is applied ──> evaluated over frozen data, on another thread ──> validated ──> portions ──> one entry
+//!  the log is applied ──> evaluated over a snapshot, on another thread ───> validated ──> portions ──> one entry
 //!          ^                                                                    │ conflict
 //!          └───────────────── granted <── a lock waits in the queue <───────────┘
 //! ```
@@ -13,8 +13,8 @@
 //! Invariants:
 //!
 //! 1. The result is as if the work had run at the moment its changes are logged. So nothing that it read may have
-//!    changed or expired between the frozen state and that moment.
-//! 2. No starvation. The second attempt locks the keys of the first, and the [third](LOCKS_ALL_FROM) locks all keys.
+//!    changed or expired between its snapshot and that time.
+//! 2. No starvation. The second attempt locks the keys of the first, and the [third](LOCK_ALL_AFTER_ATTEMPTS) locks all keys.
 //! 3. Only the first write has an unreplicated lock, and it never waits for long: the others wait behind it. It goes to a coordinator instead.
 //! 4. All of this is only in the leader's memory. When leadership is lost, gateways send their batches to the next leader.
 //! 5. The work ends when its client no longer waits for it (`Range::leave`: CLIENT KILL, or a closed connection).
@@ -33,7 +33,7 @@ use dstore_wire::{Batch, Claim, Done, Refused, Work, planted};
 use super::proposals::Proposals;
 use super::{waking, watch};
 use crate::blocking::{Found, timeout_reply};
-use crate::concurrency::{ConcurrencyManager, Holder, LockStatus, Validation};
+use crate::concurrency::{ConcurrencyManager, LockHolder, LockStatus, Validation};
 use crate::context::Context;
 use crate::eval::refusals::{EXPIRES_TOO_FAST, nothing_done};
 use crate::eval::staged::Staged;
@@ -47,22 +47,22 @@ use crate::replica::tracking::Author;
 use crate::scheduler::{Reason, Resume, Scheduler, Task};
 
 /// After this many failed attempts, a long write locks all keys of the range.
-const LOCKS_ALL_FROM: u32 = 2;
+const LOCK_ALL_AFTER_ATTEMPTS: u32 = 2;
 
 /// A long write gives up after this many attempts: the keys that it reads expire faster than it can run, or it keeps meeting locks.
 const TRIES_MAX: u32 = 8;
 
-/// The sweep deletes a partly staged value if no further portion or commit follows within this many request timeouts.
-const STAGED_FOR: u32 = 2;
+/// A partly logged large value is garbage collected if no further chunk or commit follows within this many request timeouts.
+const STAGED_TTL_TIMEOUTS: u32 = 2;
 
 /// The queue of the batches that wait with [`Reason::LongWrite`], and the progress of the first.
 #[derive(Default)]
 pub(super) struct LongWrites {
-    /// In order; only the first is in progress.
+    /// The long writes in order. Only the first is in progress.
     queue: VecDeque<LongWrite>,
     /// The phase of the first write in the queue.
     phase: Phase,
-    /// The current attempt reads a state that has all changes up to this stamp.
+    /// The current attempt reads a state that has all changes up to this timestamp.
     since: Stamp,
 }
 
@@ -81,11 +81,12 @@ struct LongWrite {
 enum Phase {
     #[default]
     Idle,
-    /// Starts once everything up to this entry is applied.
+    /// The write waits until the log is applied up to this index.
     Draining(LogIndex),
     /// Running on another thread, which stops when this is dropped.
     Running { _handle: CancelOnDrop },
-    /// Evaluated, and being logged in portions. The next portion is logged once it is loaded and the entry with this index is applied.
+    /// The write is evaluated, and its large values are being logged in chunks. The next chunk follows once it is
+    /// loaded and this index is applied.
     Staging(Box<Written>, LogIndex),
 }
 
@@ -140,7 +141,7 @@ impl LongWrites {
     ) -> Task {
         if self.first() == Some(token) {
             self.phase = Phase::Idle;
-            concurrency.unlock(Holder::LongWrite(token));
+            concurrency.unlock(LockHolder::LongWrite(token));
         }
         self.queue.retain(|write| write.token != token);
         scheduler.take(Reason::LongWrite, token).expect("a long write is in the table").task
@@ -154,7 +155,7 @@ impl LongWrites {
         context: &mut Context<'_, impl Engine>,
     ) -> Result<Step, ViewError> {
         if matches!(self.phase, Phase::Idle) {
-            let next = match concurrency.status(Holder::LongWrite(self.queue[0].token)) {
+            let next = match concurrency.status(LockHolder::LongWrite(self.queue[0].token)) {
                 LockStatus::Waiting(Some(_)) => return Ok(Step::Return(Refused::Locked)),
                 LockStatus::Waiting(None) => None,
                 LockStatus::Granted(_) => self.queue[0].claim.try_grant().then_some(0),
@@ -212,7 +213,8 @@ impl LongWrites {
         Ok(Step::Wait)
     }
 
-    /// Checks that the first write's reads are still valid. If so, logs its next portion or lets it commit; otherwise retries the write.
+    /// Checks that the first write's reads are still valid. If so, logs its next chunk or lets it commit; otherwise
+    /// retries the write.
     pub(super) fn validate(
         &mut self,
         mut written: Box<Written>,
@@ -221,7 +223,7 @@ impl LongWrites {
         context: &mut Context<'_, impl Engine>,
     ) -> Result<Step, ViewError> {
         self.phase = Phase::Idle;
-        let (holder, write) = (Holder::LongWrite(self.queue[0].token), &mut self.queue[0]);
+        let (holder, write) = (LockHolder::LongWrite(self.queue[0].token), &mut self.queue[0]);
         if write.claim.waits() {
             mark!(ReplyWaitsForMemory);
             concurrency.unlock(holder);
@@ -232,7 +234,7 @@ impl LongWrites {
         let Some(Outcome { versions_used, .. }) = written.outcome else {
             return Ok(refusal(why_too_long(&write.batch.items[0].work)));
         };
-        // The write gets a log entry of its own, with the full size available and a later timestamp than the open entry.
+        // The write gets a log entry of its own, with the full size available and a later timestamp than the current log entry.
         proposals.seal(context.replica);
         let next_ms = context.replica.next_stamp(context.now).ms();
         let is_current = write.is_current(&written, self.since, proposals, concurrency, context);
@@ -255,7 +257,7 @@ impl LongWrites {
         if matches!(portion.reply, Reply::Error(_)) {
             return Ok(Step::Refuse(Done::Reply(portion.reply)));
         }
-        let timeout = STAGED_FOR * context.executor.settings().limits.request_timeout;
+        let timeout = STAGED_TTL_TIMEOUTS * context.executor.settings().limits.request_timeout;
         for op in staged.keep(context.replica.id(), next_ms, timeout) {
             proposals.put(context.now, op, context.replica);
         }
@@ -295,7 +297,7 @@ impl LongWrites {
 }
 
 impl LongWrite {
-    /// Evaluates the write on another thread, over the data as it is now.
+    /// Evaluates the write on another thread, over a snapshot of the current data.
     fn spawn(&self, context: &mut Context<'_, impl Engine>) -> CancelOnDrop {
         mark!(LongWriteElsewhere);
         let Context { now, replica, executor, scheduler } = context;
@@ -355,14 +357,15 @@ impl LongWrite {
         concurrency: &mut ConcurrencyManager,
         context: &Context<'_, impl Engine>,
     ) -> bool {
-        // From its first portion on, the write locks all its keys.
+        // No validation is needed between chunks: the write has held locks on all its keys since the first one.
         if staged.portions.has_begun() && !staged.portions.is_empty() {
             return true;
         }
         let Validation { is_unchanged, was_locked } =
-            concurrency.validate(Holder::LongWrite(self.token), &locks.reads, since, &[]);
+            concurrency.validate(LockHolder::LongWrite(self.token), &locks.reads, since, &[]);
         let is_free = if staged.portions.is_empty() {
-            // The commit takes no locks, so it obeys others' locks like a plain command. But a write that held a lock ignores `Turn` locks.
+            // The commit takes no locks, so it obeys those of others like any command. But a write that held a lock
+            // ignores the reservations of woken clients.
             let is_forbidden = outcome.as_ref().is_some_and(|outcome| concurrency.forbids(&outcome.changes));
             (!is_forbidden || (was_locked && concurrency.may_lock(locks, was_locked)))
                 && !proposals.ownership().is_some_and(|own| own.locked().meets(&locks.reads))
@@ -373,8 +376,8 @@ impl LongWrite {
         is_free && (is_unchanged || staged.portions.has_begun() || planted!(context.replica, MissChangesMeanwhile))
     }
 
-    /// The locks to request for these keys. They are read locks, so that transactions can still read the keys, until a transaction's
-    /// lock has made an attempt fail.
+    /// The locks to request for the next attempt. They are only read locks, so that transactions can still read the
+    /// keys, unless a transaction's lock has already failed an attempt.
     fn wanted(&self, mut locks: Locks) -> Locks {
         if !self.has_met_lock {
             locks.reads.join(&std::mem::take(&mut locks.writes));
@@ -391,11 +394,11 @@ impl LongWrite {
             // Each attempt wrote different keys, which transactions had read. So the write is rerun as a transaction at a coordinator.
             TRIES_MAX.. if self.has_met_lock => return Step::Return(Refused::Locked),
             TRIES_MAX.. => return refusal(EXPIRES_TOO_FAST),
-            LOCKS_ALL_FROM.. => KeySet::everything(),
+            LOCK_ALL_AFTER_ATTEMPTS.. => KeySet::everything(),
             _ => locks.reads,
         };
         concurrency.request_for_long_write(self.token, self.wanted(Locks { reads, writes: locks.writes }));
-        if let LockStatus::Waiting(_) = concurrency.status(Holder::LongWrite(self.token)) {
+        if let LockStatus::Waiting(_) = concurrency.status(LockHolder::LongWrite(self.token)) {
             // Release the memory reservation: the work ahead in the lock queue may need it.
             self.claim = executor.pool().replies.claim();
         }

@@ -9,7 +9,7 @@ use crate::error::NodeError;
 use crate::format::spans::METADATA_RANGE;
 
 /// Logs this node's metadata version as the range's, if the range's is lower.
-pub(super) fn follow_metadata(
+pub(super) fn catch_up_metadata(
     proposals: &mut Proposals,
     context: &mut Context<'_, impl Engine>,
 ) -> Result<(), NodeError> {
@@ -17,7 +17,7 @@ pub(super) fn follow_metadata(
         return Ok(());
     };
     context.executor.load_metadata(context.executor.pool().latest_metadata(), context.replica)?;
-    // The metadata range must get a new version together with the changed records, from the transaction's Finish.
+    // The metadata range itself must get the new version together with the changed records, when their transaction commits.
     let lacks_records = context.replica.id() == METADATA_RANGE && own.is_metadata_changing();
     if own.metadata_version() < context.executor.metadata_version() && !lacks_records {
         let (key, value) = (

@@ -1,13 +1,12 @@
 //! [`Leader`]: the state that only the leader of a range has, for one term.
 //!
-//! It is created once this node leads and has applied the first entry of its term. [`Leader::step_down`] consumes it, so nothing of
-//! one term reaches the next. This file passes timeouts and finished jobs between the parts; `execute.rs` runs batches,
-//! and `steps.rs` the steps of transactions.
+//! It is created once this node leads and has applied the first entry of its term. [`Leader::step_down`] consumes it,
+//! so nothing of one term reaches the next. This file passes timeouts and finished jobs between its components;
+//! `execute.rs` runs batches, and `steps.rs` handles transaction messages.
 
 mod access_stats_sync;
-mod size_counter;
-mod deferred_finishes;
 pub(crate) mod check;
+mod deferred_finishes;
 pub(crate) mod eviction;
 mod execute;
 mod feeds;
@@ -27,6 +26,7 @@ pub(crate) mod proposals;
 mod reads;
 pub(crate) mod reshape;
 pub(crate) mod results;
+mod size_counter;
 mod sizes;
 pub(crate) mod steps;
 mod sweep;
@@ -45,19 +45,19 @@ use dstore_transaction::PreparedPart;
 use dstore_transaction::messages::Id;
 use dstore_wire::{Now, Refused, planted};
 
-use self::access_stats_sync::Briefing;
-use self::deferred_finishes::Chains;
+use self::access_stats_sync::AccessStatsSync;
 use self::check::CheckStatus;
+use self::deferred_finishes::DeferredFinishes;
 use self::eviction::Eviction;
 use self::forwarded_requests::ForwardedRequests;
-use self::gateways::Gateways;
+use self::gateways::GatewayTable;
 use self::index_check::IndexChecker;
 use self::indexing::Indexing;
 use self::long_writes::{LongWrites, Step};
 use self::participant::ParticipantState;
 use self::proposals::Proposals;
-use self::reshape::Reshaper;
-use self::results::Unresolved;
+use self::reshape::SplitMergeDriver;
+use self::results::InDoubtResults;
 use self::sizes::Sizes;
 use self::sweep::Sweeper;
 use crate::concurrency::ConcurrencyManager;
@@ -67,7 +67,7 @@ use crate::executor::Executor;
 use crate::job::{Read, Token};
 use crate::pool::absent_keys::AbsentKeys;
 use crate::replica::Replica;
-use crate::scheduler::{Life, ParkedTask, Reason, Scheduler};
+use crate::scheduler::{GatewayEpoch, ParkedTask, Reason, Scheduler};
 
 /// The in-memory state of a range's leader for one Raft term: its proposals, locks, transactions and background jobs.
 pub(crate) struct Leader {
@@ -75,16 +75,16 @@ pub(crate) struct Leader {
     concurrency: ConcurrencyManager,
     participant: ParticipantState,
     long_writes: LongWrites,
-    gateways: Gateways,
+    gateways: GatewayTable,
     forwarded_requests: ForwardedRequests,
-    chains: Chains,
+    deferred_finishes: DeferredFinishes,
     /// While the log has unapplied entries: the applied index, and the time since which it has not advanced.
     stall: Option<(LogIndex, Time)>,
     sweeper: Sweeper,
     eviction: Eviction,
-    briefing: Briefing,
+    access_stats_sync: AccessStatsSync,
     indexing: Indexing,
-    reshaper: Reshaper,
+    reshaper: SplitMergeDriver,
     /// The running or last consistency check of the replicas.
     check: Option<CheckStatus>,
     /// Compares the search indexes with their documents. Set from the start of a consistency check until that comparison ends.
@@ -107,7 +107,7 @@ impl Leader {
         }
         *proposals.sizes_mut() = Sizes::read(replica)?;
         proposals.indexer = indexing::read_sections(replica)?;
-        let history = unsplit::follow_ownership(&mut proposals, replica);
+        let history = unsplit::track_ownership(&mut proposals, replica);
         let absent = AbsentKeys::new(pool.key_turnover.clone(), term).with(replica.state().creations().cloned());
         let (mut concurrency, mut participant) =
             (ConcurrencyManager::new(history, absent), ParticipantState::default());
@@ -117,23 +117,23 @@ impl Leader {
             concurrency,
             participant,
             long_writes: LongWrites::default(),
-            gateways: Gateways::default(),
+            gateways: GatewayTable::default(),
             forwarded_requests: ForwardedRequests::new(term),
-            chains: Chains::default(),
+            deferred_finishes: DeferredFinishes::default(),
             stall: None,
             sweeper: Sweeper::new(now),
             eviction: Eviction::default(),
-            briefing: Briefing::default(),
+            access_stats_sync: AccessStatsSync::default(),
             indexing: Indexing::default(),
-            reshaper: Reshaper::new(now, replica),
+            reshaper: SplitMergeDriver::new(now, replica),
             check: None,
             index_checker: None,
             _log_cache_share: (!replica.is_system()).then(|| pool.log_cache.take_share()),
         })
     }
 
-    /// Ends the term. No result is sent for an unapplied entry: see [`Unresolved`].
-    pub(crate) fn step_down(self, unresolved: &mut Unresolved, scheduler: &mut Scheduler) {
+    /// Ends the leader's term. The results of unapplied entries are not sent, because they are now in doubt: see [`InDoubtResults`].
+    pub(crate) fn step_down(self, unresolved: &mut InDoubtResults, scheduler: &mut Scheduler) {
         scheduler.cancel_writes();
         self.proposals.into_results().abandon(unresolved, scheduler);
     }
@@ -172,10 +172,11 @@ impl Leader {
         &mut self.eviction
     }
 
-    /// The connection to another node is lost.
+    /// Handles a lost connection to a node: its forwarded requests may no longer commit, and it needs the access
+    /// statistics again.
     pub(crate) fn peer_lost(&mut self, peer: NodeId) {
-        self.briefing.peer_lost(peer);
-        self.forwarded_requests.dismiss_node(peer);
+        self.access_stats_sync.peer_lost(peer);
+        self.forwarded_requests.revoke_node_tickets(peer);
     }
 
     pub(crate) fn prepared(&self) -> impl Iterator<Item = PreparedPart<'_>> {
@@ -196,7 +197,7 @@ impl Leader {
         self.check.as_mut().filter(|check| !check.finished)
     }
 
-    /// Starts a comparison of the replicas, unless one is running. Returns its id.
+    /// Starts a consistency check of the replicas, unless one is running. Returns its id.
     pub(crate) fn begin_check(&mut self, now: Now, replica: &mut Replica<impl Engine>) -> Option<u64> {
         if self.check.as_ref().is_none_or(CheckStatus::has_ended) && self.serves(replica) {
             self.check = Some(CheckStatus::begin(now, &mut self.proposals, replica));
@@ -205,23 +206,23 @@ impl Leader {
         self.check.as_ref().filter(|check| !check.has_ended()).map(|check| check.id)
     }
 
-    /// Borrows the gateway table together with the proposals, through which it deletes request records.
-    pub(crate) fn gateways(&mut self) -> (&mut Gateways, &mut Proposals) {
+    /// Borrows the gateway table together with the proposals, through which it deletes deduplication records.
+    pub(crate) fn gateways(&mut self) -> (&mut GatewayTable, &mut Proposals) {
         (&mut self.gateways, &mut self.proposals)
     }
 
-    /// Checks that another node's request is meant for this term, and is not from an earlier process or connection (`Life`) of its gateway.
+    /// Checks that another node's request is meant for this term, and is not from an earlier process or connection (`GatewayEpoch`) of its gateway.
     pub(crate) fn admit(
         &mut self,
         term: Term,
         node: NodeId,
-        life: Life,
+        life: GatewayEpoch,
         replica: &Replica<impl Engine>,
     ) -> Result<(), Refused> {
         if term != self.proposals.term() || !self.serves(replica) {
             return Err(Refused::NotLeader);
         }
-        self.gateways.hear(node, life, planted!(replica, AcceptStale)).then_some(()).ok_or(Refused::Stale)
+        self.gateways.record_epoch(node, life, planted!(replica, AcceptStale)).then_some(()).ok_or(Refused::Stale)
     }
 
     /// Checks that a parked batch may still run: the leader serves, and the batch's gateway has neither restarted nor reconnected.
@@ -267,10 +268,10 @@ impl Leader {
         self.proposals.apply(replica)
     }
 
-    /// Ends an event loop iteration (a turn): sends the results of applied entries, and advances long writes and background jobs. True
-    /// if there is more work for this turn.
+    /// Ends an event loop iteration: sends the results of applied entries, and advances long writes and background
+    /// jobs. True if more work can be done at once.
     pub(crate) fn end_turn(&mut self, context: &mut Context<'_, impl Engine>) -> Result<bool, NodeError> {
-        self.keep_census(context)?;
+        self.maintain_size_counter(context)?;
         self.proposals.results().note_waits(context.now.mono, context.replica);
         self.proposals.release(context.replica, context.scheduler);
         self.participant.release(context.now.mono, context.replica, context.scheduler);
@@ -278,14 +279,14 @@ impl Leader {
             let step = self.long_writes.poll(&mut self.proposals, &mut self.concurrency, context)?;
             self.step_long_write(step, context)?;
         }
-        self.keep_indexes(context);
+        self.maintain_indexes(context);
         if self.index_checker.is_some() {
             self.check_indexes(context);
         }
         if self.reshaper.is_busy() {
             self.reshape(context)?;
         }
-        // Reads that were confirmed meanwhile may have written: the next turn must not use their stamp.
+        // Reads that a quorum has confirmed meanwhile may have opened an entry. The next iteration must not reuse its timestamp.
         self.proposals.keep_open();
         Ok(self.concurrency.has_released() || self.can_wake(context.replica, context.executor))
     }
@@ -306,11 +307,11 @@ impl Leader {
         self.concurrency.blocked().deadline().map_or(sweep, |deadline| deadline.min(sweep))
     }
 
-    /// Runs the leader's timers: expires locks, tickets and keys, and answers blocked clients that have timed out. `holds_sweeps`
-    /// suspends the expiry sweep and eviction.
+    /// Runs the leader's timers: expires locks, commit permissions and keys, and answers blocked clients that have
+    /// timed out. `suspends_sweeps` suspends the expiry sweep and eviction.
     pub(crate) fn handle_timeout(
         &mut self,
-        holds_sweeps: bool,
+        suspends_sweeps: bool,
         context: &mut Context<'_, impl Engine>,
     ) -> Result<(), NodeError> {
         context.replica.raft_mut().set_log_cache_bytes_max(context.executor.pool().log_cache.share_bytes());
@@ -322,9 +323,9 @@ impl Leader {
         );
         self.forwarded_requests.expire(context.now.mono, context.executor.settings().limits.request_timeout);
         self.check_stall(context.now.mono, context.replica, context.executor);
-        metadata::follow_metadata(&mut self.proposals, context)?;
-        self.eviction.hold(holds_sweeps);
-        let is_held_up = holds_sweeps || context.replica.state().is_behind();
+        metadata::catch_up_metadata(&mut self.proposals, context)?;
+        self.eviction.hold(suspends_sweeps);
+        let is_held_up = suspends_sweeps || context.replica.state().is_behind();
         if !context.replica.is_system()
             && self.sweeper.is_due(context.now.mono)
             && !is_held_up
@@ -332,13 +333,14 @@ impl Leader {
         {
             self.proposals.make_room_for_cleanup(context.replica);
             let has_more = self.sweeper.sweep_feeds(&mut self.proposals, context)?;
-            // Under the unreplicated lock of a long write, the sweep may have skipped records that eviction counts as freed.
+            // Under the unreplicated lock of a long write, the expiry sweep may have skipped records that eviction
+            // counts as freed.
             if !self.concurrency.is_locked_by_long_write() {
-                self.eviction.swept(context.now.mono, is_sweeping);
+                self.eviction.record_sweep(context.now.mono, is_sweeping);
             }
-            self.briefing.step(context);
+            self.access_stats_sync.step(context);
             if has_more || is_sweeping {
-                self.sweeper.hurry(context.now.mono);
+                self.sweeper.schedule_soon(context.now.mono);
             }
         }
         self.concurrency.blocked_mut().signal_claimers(context.now.mono);
@@ -362,7 +364,7 @@ impl Leader {
         self.reshaper.prefetch_ended(token);
         let is_long_write = self.long_writes.first() == Some(token);
         match read {
-            Read::Tally(tally) => self.proposals.sizes_mut().counted(token, *tally),
+            Read::KeyStats(tally) => self.proposals.sizes_mut().add_snapshot_counts(token, *tally),
             Read::EvictionSample(sampled) => self.eviction.take_sample(context.now.mono, token, *sampled),
             Read::Catalog(_) | Read::Indexed(_) => {
                 self.indexing.handle_read(token, read, &mut self.proposals.indexer, context)
@@ -372,7 +374,7 @@ impl Leader {
                     checker.handle_step(token, *checked);
                 }
             }
-            Read::Uses(known, next) => self.briefing.send(token, (known, next), context),
+            Read::Uses(known, next) => self.access_stats_sync.send(token, (known, next), context),
             Read::Refused(why) if is_long_write => self.step_long_write(Step::Return(why), context)?,
             Read::Written(written) if is_long_write => self.step_long_write(Step::Validate(written), context)?,
             _ => {}

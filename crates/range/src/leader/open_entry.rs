@@ -1,6 +1,7 @@
 //! [`OpenEntry`]: the log entry that commands currently write to, before it is proposed.
 //!
-//! It may stay open for several event loop iterations (turns). Each gets a timestamp above all earlier timestamps and key versions.
+//! The entry may stay open for several event loop iterations. Each gets a timestamp above all earlier timestamps and
+//! key versions.
 
 use dstore_storage::WriteOp;
 use dstore_storage::layout::Stamp;
@@ -23,7 +24,7 @@ pub(super) struct OpenEntry {
     /// Messages to publish once the entry is applied.
     pub(super) messages: Vec<Outgoing>,
     /// The number of trailing `messages` that come from the last command and are not yet tagged with their request.
-    pub(super) unsigned: usize,
+    pub(super) untagged: usize,
     /// The positions of the operations that evict keys.
     pub(super) evictions: Vec<std::ops::Range<u64>>,
 }
@@ -39,13 +40,13 @@ impl OpenEntry {
         (self.next_version, self.is_kept) = (self.stamp.as_u64(), false);
     }
 
-    /// The highest stamp or version so far.
+    /// The highest timestamp or version so far.
     pub(super) fn last_stamp(&self) -> Stamp {
         Stamp::from_u64(self.next_version - 1).max(self.stamp)
     }
 
     /// Whether the entry must be logged: it has operations or messages, or a reply depends on its time.
-    pub(super) fn matters(&self) -> bool {
+    pub(super) fn must_be_logged(&self) -> bool {
         !self.ops.is_empty() || self.carries_time || !self.messages.is_empty()
     }
 }

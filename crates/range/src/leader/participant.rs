@@ -1,7 +1,8 @@
 //! [`ParticipantState`]: a leader's side of two-phase commit. It tracks the logged *parts* (a transaction's reads and changes in this
 //! range), the transaction ids that can no longer be prepared, and the answers that wait for a Raft commit.
 //!
-//! It answers the steps that follow a Prepare: Probe, Revoke, Confirm, Finish and Forget.
+//! It answers the coordinator's messages that follow a Prepare: Probe (ask for the vote), Revoke (abort), Confirm
+//! (forbid that abort), Finish (apply the outcome) and Forget (delete the record).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -34,9 +35,9 @@ use crate::scheduler::{Scheduler, Task};
 /// The maximum number of coordinators in `vote_floors`. No term sees this many, so a peer that names more is faulty.
 const VOTE_FLOORS_MAX: usize = 100_000;
 
-/// An answer that waits until the entry with its stamp is applied.
+/// An answer that waits until the entry with its timestamp is applied.
 #[derive(Debug)]
-struct HeldAnswer {
+struct DeferredAnswer {
     stamp: Stamp,
     since: Time,
     to: NodeId,
@@ -49,23 +50,25 @@ pub(super) struct ParticipantState {
     /// The range's transaction records, including unapplied ones, each with the time at which its recovery is due.
     records: BTreeMap<Id, (Record, Time)>,
     /// The prepared transactions that contain requests forwarded by this range.
-    hosting: Vec<Id>,
-    /// The forwarded requests of aborted parts, kept until the abort's entry, with this stamp, is applied. A deposed leader may abort
-    /// a transaction that its successor has committed.
+    with_forwarded: Vec<Id>,
+    /// The forwarded requests of aborted transactions, kept until the abort's entry, with this timestamp, is applied. A
+    /// deposed leader may abort a transaction that its successor has committed.
     aborting: VecDeque<(Stamp, ForwardedRequest)>,
-    /// The stamp of the last Finish that has woken blocked clients. No reader may see its changes without also seeing those clients' pops.
+    /// The timestamp of the last commit that has woken blocked clients. No reader may see its changes without also
+    /// seeing those clients' pops.
     woke_at: Stamp,
-    /// The highest id of each node that was voted on in this term. No Prepare up to it is accepted any more. A Prepare is valid in one term
-    /// only, so a No is final without being logged.
+    /// For each coordinator, the highest transaction id that was voted on in this term. No Prepare up to it is accepted
+    /// any more. A Prepare is valid in one term only, so a No is final without being logged.
     vote_floors: BTreeMap<NodeId, Id>,
-    /// Answers that clients wait for. Each is sent when the entry with its stamp is applied.
-    answers: VecDeque<HeldAnswer>,
-    /// Answers to Finish and Forget that no client waits for. Each is sent when the entry with its stamp is applied.
-    receipts: VecDeque<HeldAnswer>,
+    /// Answers that clients wait for. Each is sent when the entry with its timestamp is applied.
+    answers: VecDeque<DeferredAnswer>,
+    /// Acknowledgements of commit and cleanup messages that no client waits for. Each is sent when the entry with its
+    /// timestamp is applied.
+    receipts: VecDeque<DeferredAnswer>,
 }
 
 impl ParticipantState {
-    /// Takes over the records of earlier terms, and rebuilds their locks.
+    /// Loads the transaction records of earlier terms, and rebuilds their locks.
     pub(super) fn inherit(
         &mut self,
         now: Time,
@@ -82,7 +85,7 @@ impl ParticipantState {
         Ok(())
     }
 
-    /// Carries the vote floors over when the leader's state is rebuilt within a term, after a split or merge.
+    /// Keeps each coordinator's highest voted id when the leader's state is rebuilt within a term, after a split or merge.
     pub(super) fn keep_vote_floors(&mut self, before: ParticipantState) {
         self.vote_floors = before.vote_floors;
     }
@@ -106,21 +109,23 @@ impl ParticipantState {
     }
 
     fn put(&mut self, id: Id, record: Record, overdue_at: Time) {
-        self.hosting.extend((!record.part.forwarded_requests.is_empty()).then_some(id));
+        self.with_forwarded.extend((!record.part.forwarded_requests.is_empty()).then_some(id));
         self.records.insert(id, (record, overdue_at));
     }
 
-    /// Whether a prepared part has a request of this connection, with the item of this number or a later one.
+    /// Whether a prepared or aborting transaction has a forwarded request of this connection that reaches sequence
+    /// number `number`.
     #[inline]
     fn has_forwarded(&self, origin: Origin, number: u64) -> bool {
-        let prepared = self.hosting.iter().flat_map(|id| &self.records[id].0.part.forwarded_requests);
+        let prepared = self.with_forwarded.iter().flat_map(|id| &self.records[id].0.part.forwarded_requests);
         let mut forwarded_requests = prepared.chain(self.aborting.iter().map(|(_, forwarded)| forwarded));
         forwarded_requests.any(|forwarded| forwarded.origin == origin && number < forwarded.end)
     }
 
-    /// A connection is closed, so the Finish of its prepared request need not store a record that nobody would delete.
+    /// Drops the deduplication records of a closed connection from the prepared transactions. Nobody would delete them
+    /// once stored.
     pub(super) fn forget_forwarded(&mut self, origin: Origin) {
-        for id in &self.hosting {
+        for id in &self.with_forwarded {
             let forwarded_requests =
                 self.records.get_mut(id).into_iter().flat_map(|(record, _)| &mut record.part.forwarded_requests);
             forwarded_requests
@@ -129,7 +134,7 @@ impl ParticipantState {
         }
     }
 
-    /// Keeps the forwarded requests of an aborted part until the entry with this stamp is applied.
+    /// Keeps the forwarded requests of an aborted transaction until the entry with this timestamp is applied.
     fn note_aborted(&mut self, stamp: Stamp, forwarded_requests: Vec<ForwardedRequest>) {
         self.aborting.extend(forwarded_requests.into_iter().map(|forwarded| (stamp, forwarded)));
     }
@@ -143,12 +148,12 @@ impl ParticipantState {
         self.woke_at = stamp;
     }
 
-    /// Whether a Finish after this stamp has woken blocked clients.
-    pub(super) fn has_woken_behind(&self, stamp: Stamp) -> bool {
+    /// Whether a transaction that committed after this timestamp has woken blocked clients.
+    pub(super) fn has_woken_after(&self, stamp: Stamp) -> bool {
         self.woke_at > stamp
     }
 
-    /// Restores a record whose Finish has failed. The transaction is in doubt at once.
+    /// Restores the record of a transaction whose commit could not be logged. The transaction is in doubt at once.
     fn put_back(&mut self, now: Time, id: Id, record: Record) {
         self.put(id, record, now);
     }
@@ -156,7 +161,7 @@ impl ParticipantState {
     /// Removes and returns a transaction's record, if its state matches `is_committed`.
     fn take(&mut self, id: Id, is_committed: bool) -> Option<Record> {
         self.records.get(&id).filter(|(record, _)| record.is_committed == is_committed)?;
-        self.hosting.retain(|hosting| *hosting != id);
+        self.with_forwarded.retain(|with_forwarded| *with_forwarded != id);
         self.records.remove(&id).map(|(record, _)| record)
     }
 
@@ -194,8 +199,8 @@ impl ParticipantState {
         Some(RefusalReason::InDoubt(InDoubt { id, participants: self.get(id)?.part.participants.clone() }))
     }
 
-    /// Counts the answers that clients wait for as writers in `load`, for group commit. `sealed` is the stamp of the last proposed
-    /// entry. True if the open entry has a Finish or a Forget that no client waits for.
+    /// Adds the answers that clients wait for to the group commit counters in `load`. `sealed` is the timestamp of the
+    /// last proposed entry. True if the unproposed entry has a commit or cleanup that no client waits for.
     pub(super) fn count(&self, sealed: Stamp, load: &mut Uncommitted) -> bool {
         let sealed_answers = self.answers.partition_point(|held| held.stamp <= sealed);
         load.sealed_writers += sealed_answers;
@@ -267,9 +272,9 @@ impl ParticipantState {
         proposals: &mut Proposals,
         replica: &Replica<impl Engine>,
     ) {
-        proposals.keep_time(now, replica);
+        proposals.log_timestamp(now, replica);
         let answer = Box::new(Answer::new(subject, verdict));
-        let held = HeldAnswer { stamp: proposals.stamp(now, replica), since: now.mono, to, answer };
+        let held = DeferredAnswer { stamp: proposals.stamp(now, replica), since: now.mono, to, answer };
         if is_awaited { &mut self.answers } else { &mut self.receipts }.push_back(held);
     }
 
@@ -281,7 +286,7 @@ impl ParticipantState {
         Response::AfterCommit(if self.has(id) { Verdict::YES } else { Verdict::CONFLICT })
     }
 
-    /// Aborts a part, unless recovery may have decided to commit it.
+    /// Aborts a prepared transaction at its coordinator's request, unless recovery may have decided to commit it.
     pub(super) fn revoke(
         &mut self,
         id: Id,
@@ -301,7 +306,7 @@ impl ParticipantState {
         Ok(Response::AfterCommit(Verdict::CONFLICT))
     }
 
-    /// Logs that a part can no longer be revoked.
+    /// Logs that the coordinator can no longer abort a prepared transaction, so that recovery may commit it.
     pub(super) fn confirm(
         &mut self,
         id: Id,
@@ -336,7 +341,7 @@ impl ParticipantState {
         Response::Receipt(Verdict::Forgotten(()))
     }
 
-    /// Writes or drops the changes of a prepared part, and releases its locks.
+    /// Writes or drops the changes of a prepared transaction, and releases its locks.
     pub(super) fn finish(
         &mut self,
         id: Id,
@@ -369,8 +374,13 @@ impl ParticipantState {
         let part = record.part;
         concurrency.release_prepared(id);
         if commits {
-            proposals.name_writers(&part.writers, context.replica);
-            forwarded_requests::remember_forwarded(context.now, &part.forwarded_requests, proposals, context.replica)?;
+            proposals.attribute_writes(&part.writers, context.replica);
+            forwarded_requests::store_request_records(
+                context.now,
+                &part.forwarded_requests,
+                proposals,
+                context.replica,
+            )?;
             let view = proposals.view(IoMode::Blocking, context.replica);
             let op = transaction_record::add_to_balance(context.replica.id(), id, &part.participants, &view)?;
             proposals.put(context.now, op, context.replica);
@@ -398,7 +408,7 @@ impl ParticipantState {
         })
     }
 
-    /// Logs the record of a part, or its deletion.
+    /// Logs a transaction's record, or its deletion.
     pub(super) fn store(
         &mut self,
         now: Now,

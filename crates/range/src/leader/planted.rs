@@ -8,12 +8,13 @@ use dstore_storage::layout::{Stamp, chunk, collection, key, local};
 use dstore_storage::{RangeId, WriteOp};
 use dstore_wire::{Batch, Planted, Work};
 
-/// Applies a planted bug to the effects of a piece of work.
-pub(crate) fn spoil(bug: Planted, range: RangeId, stamp: Stamp, effects: &mut Vec<WriteOp>) {
+/// Applies an injected bug to the effects of a command or MULTI block.
+pub(crate) fn inject_bug(bug: Planted, range: RangeId, stamp: Stamp, effects: &mut Vec<WriteOp>) {
     match bug {
         Planted::SweepLiving | Planted::SweepMembers => {
             let of_strings = bug == Planted::SweepLiving;
-            let wrong = effects.iter().filter_map(|op| living(range, stamp, op, of_strings)).collect::<Vec<_>>();
+            let wrong =
+                effects.iter().filter_map(|op| orphan_live_records(range, stamp, op, of_strings)).collect::<Vec<_>>();
             effects.extend(wrong);
         }
         Planted::LoseMembers | Planted::ForgetDetachedPages => {
@@ -23,8 +24,8 @@ pub(crate) fn spoil(bug: Planted, range: RangeId, stamp: Stamp, effects: &mut Ve
         Planted::KeepMergedPage => {
             effects.retain(|op| !matches!(op, WriteOp::Delete { key } if table_of(key) == Some(MEMBER_PAGES)));
         }
-        Planted::OrphansUnnamed => effects.retain(|op| !names_orphans(op) && !removes_chunk(op)),
-        Planted::LoseLateCounts => effects.iter_mut().for_each(lose_late_counts),
+        Planted::OrphansUnnamed => effects.retain(|op| !schedules_orphans(op) && !removes_chunk(op)),
+        Planted::LoseLateCounts => effects.iter_mut().for_each(drop_deferred_counts),
         _ => {}
     }
 }
@@ -32,7 +33,7 @@ pub(crate) fn spoil(bug: Planted, range: RangeId, stamp: Stamp, effects: &mut Ve
 /// The size of a large sorted set's head fields, which precede its deferred count updates (late changes): see `dstore_kv`.
 const SORTED_SET_BYTES: usize = 14;
 
-fn lose_late_counts(op: &mut WriteOp) {
+fn drop_deferred_counts(op: &mut WriteOp) {
     if let WriteOp::Put { key, value } = op
         && let Some(head) = head_of(key, value).filter(|head| head.kind == Kind::SortedSet && head.generation.is_some())
     {
@@ -55,8 +56,8 @@ fn table_of(key: &[u8]) -> Option<u8> {
     collection::decode(key::decode(key).ok()?.sub).map(|(_, table, _)| table)
 }
 
-/// A write that hands the live parts of a partially changed value to the sweep: chunks of a string, or members of a collection.
-fn living(range: RangeId, stamp: Stamp, op: &WriteOp, of_strings: bool) -> Option<WriteOp> {
+/// An injected bug: a write that schedules the live chunks of a string, or members of a collection, for garbage collection.
+fn orphan_live_records(range: RangeId, stamp: Stamp, op: &WriteOp, of_strings: bool) -> Option<WriteOp> {
     let WriteOp::Put { key, value } = op else { return None };
     let head = head_of(key, value).filter(|head| (head.kind == Kind::String) == of_strings)?;
     let living = head.sub_records().filter(|_| head.generation != Some(head.version))?;
@@ -69,7 +70,7 @@ fn removes_chunk(op: &WriteOp) -> bool {
     key::is_users(key) && key::decode(key).is_ok_and(|decoded| chunk::decode(decoded.sub).is_some())
 }
 
-fn names_orphans(op: &WriteOp) -> bool {
+fn schedules_orphans(op: &WriteOp) -> bool {
     let WriteOp::Put { key, .. } = op else { return false };
     let named = local::decode_expiry(key).and_then(|(_, data_key)| key::decode(data_key).ok());
     named.is_some_and(|decoded| !decoded.sub.is_empty())

@@ -39,12 +39,13 @@ use crate::format::stored_size::SIZES_BYTES_MAX;
 use crate::replica::Replica;
 use crate::replica::validator::STAMP_MAX;
 
-/// The builder of expiry index records for a transaction's staged values. The records are due at once.
+/// The builder of the garbage collection records for large values that are logged before a Prepare. The records are due at once.
 fn orphans(range: RangeId, assumptions: &Assumptions) -> Orphans {
     Orphans { range, due_ms: Stamp::from_u64(assumptions.stamp).ms() }
 }
 
-/// The operations that remove the staged values which `changes` refer to from the expiry index. They must be logged with these changes.
+/// The operations that cancel the garbage collection of the large values which `changes` refer to. They must be logged
+/// with these changes.
 pub(super) fn adoptions(range: RangeId, part: &Part, changes: &[WireChange]) -> Vec<WriteOp> {
     let changes = if part.portions > 0 { changes } else { &[] };
     let names = changes
@@ -53,8 +54,8 @@ pub(super) fn adoptions(range: RangeId, part: &Part, changes: &[WireChange]) -> 
     names.map(|name| orphans(range, &part.assumptions).withdraw(&name)).collect()
 }
 
-/// The range's out-of-space restrictions, if they are stricter than the transaction has assumed. With `has_staged`, full databases are
-/// ignored, because the transaction's own staged records may have filled them.
+/// The range's out-of-space restrictions, if they are stricter than the transaction has assumed. With `has_staged`,
+/// full databases are ignored, because the large values that the transaction has already logged may have filled them.
 pub(super) fn stricter_quota_state(
     assumptions: &Assumptions,
     has_staged: bool,
@@ -71,7 +72,7 @@ fn bytes_of(change: &Change) -> usize {
 }
 
 /// Rereads the previous head (`was`) of each changed key, because an earlier leader may already have written some of the changes.
-fn read_replaced(changes: &mut Changes, view: &dyn View) -> Result<(), ViewError> {
+fn reread_previous_heads(changes: &mut Changes, view: &dyn View) -> Result<(), ViewError> {
     for change in changes {
         if let Change::Key { key, was, .. } = change {
             *was = view.get(key)?.and_then(|stored| Head::decode(&stored).ok());
@@ -80,8 +81,8 @@ fn read_replaced(changes: &mut Changes, view: &dyn View) -> Result<(), ViewError
     Ok(())
 }
 
-/// An upper bound for the bytes that Finish will log for the changes of a part, and for its records in feeds.
-/// None if no correct coordinator sends such changes.
+/// An upper bound for the bytes that a transaction's commit will log in this range, for its changes and for change
+/// feeds. None if the changes are invalid.
 pub(super) fn effect_bytes(
     part: &Part,
     locked: &KeySet,
@@ -100,7 +101,8 @@ pub(super) fn effect_bytes(
         return Ok(None);
     };
     let (view, mut effects) = (proposals.view(IoMode::Blocking, replica), adoptions(replica.id(), part, &part.changes));
-    // Until the Finish only the range's key counts can change: the deletion of a count may become a write. Finish also adds the sizes.
+    // Leave room for the size records, and for key counts: a count that would be deleted now may need a write by the
+    // time of the commit.
     let spare = 256 * size_of::<u64>() + SIZES_BYTES_MAX;
     match dstore_kv::settle(changes, replica.state().owner(), Stamp::ZERO, &view, &mut effects) {
         Err(ViewError::Corrupt { .. }) => Ok(None),
@@ -112,7 +114,7 @@ pub(super) fn effect_bytes(
     }
 }
 
-/// Handles Stage: logs the next portion of a transaction's large values, under its unreplicated lock.
+/// Handles Stage: logs the next chunk of a transaction's large values, under its unreplicated lock.
 pub(super) fn stage(
     lock_id: Id,
     portion: &Portion,
@@ -141,7 +143,7 @@ pub(super) fn stage(
     proposals.seal(context.replica);
     proposals.pass(context.now, Stamp::from_u64(assumptions.end()), context.replica);
     let mut outcome = Outcome { changes, ..Outcome::unchanged(Reply::OK) };
-    if proposals.append_unseen(&mut outcome, IoMode::Blocking, concurrency, context.replica)? != Some(true) {
+    if proposals.append_without_notifying(&mut outcome, IoMode::Blocking, concurrency, context.replica)? != Some(true) {
         return Ok(Response::Now(RefusalReason::TooLarge(()).into()));
     }
     mark!(PortionStaged);
@@ -151,7 +153,8 @@ pub(super) fn stage(
     Ok(Response::AfterCommit(Verdict::Staged(logged + 1)))
 }
 
-/// The records of a portion and the names of their generations. None unless the unreplicated lock has their keys, unchanged since the evaluation.
+/// Validates a chunk of large values, and returns its records and the names of those values. None unless the
+/// unreplicated lock covers their keys, unchanged since the evaluation.
 fn check_portion(
     lock_id: Id,
     portion: &Portion,
@@ -172,7 +175,8 @@ fn check_portion(
         .then_some((changes, names))
 }
 
-/// Logs the changes of a committed part. False if one of them alone exceeds an entry: then the part must stay prepared.
+/// Logs the changes of a committed transaction. False if one of them alone exceeds a log entry: then the transaction
+/// must stay prepared.
 pub(super) fn write_changes(
     now: Now,
     part: &Part,
@@ -197,7 +201,7 @@ pub(super) fn write_changes(
         let (portion, rest) = left.split_at(count_max.min(if flushes > 0 { flushes } else { left.len() }));
         let mut changes: Changes = portion.iter().filter_map(WireChange::to_change).collect();
         if is_inherited {
-            read_replaced(&mut changes, &proposals.view(IoMode::Blocking, replica))?;
+            reread_previous_heads(&mut changes, &proposals.view(IoMode::Blocking, replica))?;
         }
         let mut outcome = Outcome { changes, ..Outcome::unchanged(Reply::OK) };
         proposals.set_prepared_versions(Some(versions.clone()));

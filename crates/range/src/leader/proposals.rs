@@ -43,7 +43,7 @@ use crate::replica::commits::Uncommitted;
 use crate::replica::tracking::Author;
 use crate::replica::validator::STAMP_MAX;
 use crate::scheduler::{Scheduler, Task};
-use crate::tally::{Delta, Tally};
+use crate::tally::{Delta, KeyStats};
 
 /// A leader's write pipeline: the open log entry, the overlay of unapplied effects, and the results that wait for their entries.
 #[derive(Debug)]
@@ -58,13 +58,13 @@ pub(crate) struct Proposals {
     effects: Vec<WriteOp>,
     /// The connection whose command is being evaluated.
     writer: Option<Author>,
-    /// The watched prefixes; see [`Feeds::add`].
+    /// The key prefixes that have change feeds; see [`Feeds::add`].
     feeds: Feeds,
     /// The range's span and prepared locks, including unapplied entries. None in an unsplit range.
     shard: Option<Box<Ownership>>,
-    /// If the key space is split: no key, change in a feed or prepared part has a higher version.
+    /// An upper bound for the versions of all keys, change feed records and prepared transactions. Kept only if the key space is split.
     last_version: u64,
-    /// Set while the changes of a prepared part are appended.
+    /// The change feed versions that a Prepare has reserved. Set only while that transaction's changes are appended.
     prepared_versions: Option<FeedVersions>,
     sizes: Sizes,
     pub(super) indexer: Indexer,
@@ -95,7 +95,7 @@ impl Proposals {
         self.term
     }
 
-    /// Starts to track the range's ownership, from that of the applied state. `last` is the last stamp of the log.
+    /// Starts to track the range's span and prepared locks, beginning with those of the applied state. `last` is the log's last timestamp.
     pub(super) fn follow(&mut self, ownership: Ownership, last: Stamp) {
         self.last_version = last.as_u64();
         self.shard = Some(Box::new(ownership));
@@ -106,22 +106,22 @@ impl Proposals {
         self.shard.as_deref()
     }
 
-    /// The range's ownership, for handlers of transaction messages. Panics in an unsplit range, which handles none.
+    /// The range's span and prepared locks, for handlers of transaction messages. Panics in an unsplit range, which handles none.
     pub(super) fn shard(&self) -> &Ownership {
         self.shard.as_ref().expect("only a range with a span takes steps")
     }
 
-    /// Whether the open entry must be logged.
+    /// Whether there is an unproposed entry that must be logged.
     pub(crate) fn has_open(&self) -> bool {
-        self.open.as_ref().is_some_and(OpenEntry::matters)
+        self.open.as_ref().is_some_and(OpenEntry::must_be_logged)
     }
 
-    /// Bytes of operations in the open entry.
+    /// Bytes of operations in the current log entry.
     pub(crate) fn open_bytes(&self) -> usize {
         self.open.as_ref().map_or(0, |open| open.bytes)
     }
 
-    /// Keeps the open entry for the commands of later turns.
+    /// Leaves the current log entry unproposed, so that commands of later event loop iterations can join it.
     pub(crate) fn keep_open(&mut self) {
         self.open.iter_mut().for_each(|open| open.is_kept = true);
     }
@@ -132,7 +132,7 @@ impl Proposals {
         let sealed_entries = (replica.raft().last_index().0 - replica.raft().commit().0) as usize;
         Uncommitted {
             open_entries: self.has_open().into(),
-            patient_entries: 0,
+            unawaited_entries: 0,
             open_bytes: self.open_bytes(),
             open_writers,
             sealed_entries,
@@ -140,7 +140,7 @@ impl Proposals {
         }
     }
 
-    /// The data in log order: with the effects that are not applied yet.
+    /// A view of the data that includes the leader's unapplied writes.
     pub(crate) fn view<'a, E: Engine>(&'a self, io: IoMode, replica: &'a Replica<E>) -> OverlayView<'a, Cached<E>> {
         OverlayView { overlay: Some(&self.overlay), ..replica.state().view(io) }
     }
@@ -158,18 +158,18 @@ impl Proposals {
         self.open(now, replica).stamp
     }
 
-    /// The time of the next command, with its first version.
+    /// The evaluation mode for the next write command: its timestamp, and the offset of its first key version.
     pub(super) fn mode(&mut self, now: Now, replica: &Replica<impl Engine>) -> Mode {
         let open = self.open(now, replica);
         Mode::Write { stamp: open.stamp, ordinal: open.next_version - open.stamp.as_u64() }
     }
 
-    /// Logs the open entry's time even without effects: after a client has seen a key as expired, it must never reappear.
-    pub(crate) fn keep_time(&mut self, now: Now, replica: &Replica<impl Engine>) {
+    /// Logs the current log entry's time even without effects: after a client has seen a key as expired, it must never reappear.
+    pub(crate) fn log_timestamp(&mut self, now: Now, replica: &Replica<impl Engine>) {
         self.open(now, replica).carries_time = true;
     }
 
-    /// Makes the time and the versions of all later commands greater than `stamp`, and logs that.
+    /// Advances the range's hybrid logical clock beyond `stamp`, and ensures that the new time is logged.
     pub(super) fn pass(&mut self, now: Now, stamp: Stamp, replica: &Replica<impl Engine>) {
         let open = self.open(now, replica);
         open.carries_time = true;
@@ -179,27 +179,27 @@ impl Proposals {
         }
     }
 
-    /// Opens an entry whose first stamp is above `stamp`. There must be no open entry.
-    pub(super) fn begin_above(&mut self, now: Now, stamp: Stamp, replica: &Replica<impl Engine>) {
+    /// Opens an entry whose first timestamp is above `stamp`. The previous entry must already be proposed.
+    pub(super) fn open_entry_after(&mut self, now: Now, stamp: Stamp, replica: &Replica<impl Engine>) {
         assert!(!self.has_open(), "the open entry was sealed");
         let used = replica.state().last_stamp().max(stamp);
         self.open = Some(OpenEntry::at(Stamp::next(used.as_u64(), replica.date_ms(now))));
     }
 
-    /// A stamp below the next key version, which the log has reached or will reach.
+    /// A timestamp below the next key version, which the log has reached or will reach.
     pub(super) fn before_next_version(&self, replica: &Replica<impl Engine>) -> Stamp {
-        let open = self.open.as_ref().filter(|open| open.matters());
+        let open = self.open.as_ref().filter(|open| open.must_be_logged());
         open.map_or(replica.state().last_stamp(), |open| Stamp::from_u64(open.next_version - 1))
     }
 
-    /// [`Proposals::pass`] for a stamp from another range, unless the log has reached it.
+    /// Advances the range's clock beyond a timestamp from another range, unless the log has already reached it.
     pub(crate) fn catch_up(&mut self, now: Now, stamp: u64, replica: &Replica<impl Engine>) {
         if replica.state().last_stamp().as_u64() < stamp && stamp < STAMP_MAX {
             self.pass(now, Stamp::from_u64(stamp), replica);
         }
     }
 
-    /// Allocates `count` consecutive versions, and ensures that the open entry is logged. Returns the first version.
+    /// Allocates `count` consecutive versions, and ensures that the current log entry is logged. Returns the first version.
     pub(super) fn reserve(&mut self, now: Now, count: u64, replica: &Replica<impl Engine>) -> u64 {
         let open = self.open(now, replica);
         let first = open.next_version;
@@ -216,13 +216,13 @@ impl Proposals {
         &self.feeds
     }
 
-    /// Sets the feed versions that a Prepare has reserved for the effects that are appended next.
+    /// Sets the change feed versions that a Prepare has reserved for the effects that are appended next.
     pub(super) fn set_prepared_versions(&mut self, versions: Option<FeedVersions>) {
         self.prepared_versions = versions;
     }
 
     /// For client tracking: attributes these keys to the connections on whose behalf the current writer has changed them.
-    pub(super) fn name_writers(&self, writers: &[Writer], replica: &mut Replica<impl Engine>) {
+    pub(super) fn attribute_writes(&self, writers: &[Writer], replica: &mut Replica<impl Engine>) {
         let index = replica.state().last().next();
         for Writer { origin, key } in writers {
             replica.state_mut().tracking().replace_writer((index, key.clone()), self.writer, *origin);
@@ -234,7 +234,7 @@ impl Proposals {
         self.writer = writer;
     }
 
-    /// Moves the changes and messages of an outcome to the open entry. Returns whether there were any; none if they need a new entry.
+    /// Moves a command's changes and Pub/Sub messages into the current log entry. Returns whether there were any, or none if the entry is too full.
     /// If they exceed the size of any entry, the reply becomes an error. Unless it returns true, nothing has changed.
     #[inline]
     pub(super) fn append(
@@ -248,11 +248,11 @@ impl Proposals {
         if !outcome.changes.is_empty() {
             concurrency.note_changes(&outcome.changes, self.stamp(now, replica), replica.state().applied().stamp);
         }
-        self.append_unseen(outcome, io, concurrency, replica)
+        self.append_without_notifying(outcome, io, concurrency, replica)
     }
 
     /// [`Proposals::append`] without telling WATCH and the clients that are blocked on the keys.
-    pub(super) fn append_unseen(
+    pub(super) fn append_without_notifying(
         &mut self,
         outcome: &mut Outcome,
         io: IoMode,
@@ -270,7 +270,7 @@ impl Proposals {
         )?;
         #[cfg(feature = "planted")]
         if let Some(bug) = replica.planted {
-            super::planted::spoil(bug, replica.id(), stamp, &mut effects);
+            super::planted::inject_bug(bug, replica.id(), stamp, &mut effects);
         }
         let mut delta = None;
         self.add_sizes(&mut effects, &mut delta, replica)?;
@@ -288,7 +288,7 @@ impl Proposals {
         concurrency.note_effects(stamp, &effects);
         let open = self.add(effects.drain(..), versions, replica);
         open.carries_time |= outcome.needs_time;
-        open.unsigned = outcome.messages.len();
+        open.untagged = outcome.messages.len();
         if !outcome.messages.is_empty() {
             open.messages.extend(outcome.messages.drain(..).map(Outgoing::from));
         }
@@ -299,7 +299,7 @@ impl Proposals {
         Ok(Some(has_changed))
     }
 
-    /// Appends validated work that another thread evaluated as of `done_at`. There must be no open entry.
+    /// Appends validated work that another thread evaluated as of `done_at`. The previous entry must already be proposed.
     pub(super) fn append_evaluated(
         &mut self,
         now: Now,
@@ -309,12 +309,14 @@ impl Proposals {
         replica: &mut Replica<impl Engine>,
     ) -> Result<bool, ViewError> {
         assert!(!self.has_open(), "work that was done elsewhere has an entry of its own");
-        // Versions in this entry must be above those used by this work. The replica's stamp must not advance: without changes there is no entry.
+        // This entry's versions must be above those that the evaluation used. Do not advance the replica's clock for that: without changes no entry
+        // is logged.
         let used =
             replica.state().last_stamp().as_u64().max(done_at.as_u64() + std::mem::take(&mut outcome.versions_used));
         self.open = Some(OpenEntry::at(Stamp::next(used, replica.date_ms(now))));
-        let has_changed =
-            self.append_unseen(outcome, IoMode::Blocking, concurrency, replica)?.expect("a new entry has room");
+        let has_changed = self
+            .append_without_notifying(outcome, IoMode::Blocking, concurrency, replica)?
+            .expect("a new entry has room");
         if has_changed {
             self.last_version = self.last_version.max(used);
         }
@@ -327,22 +329,22 @@ impl Proposals {
     /// result: a client gets its own messages after the reply, and a blocking command may have no reply for a long time.
     #[inline]
     pub(super) fn sign_messages(&mut self, task: &Task, at: usize) {
-        if let Some(open) = self.open.as_mut().filter(|open| open.unsigned > 0) {
-            let first = open.messages.len() - std::mem::take(&mut open.unsigned);
+        if let Some(open) = self.open.as_mut().filter(|open| open.untagged > 0) {
+            let first = open.messages.len() - std::mem::take(&mut open.untagged);
             task.request.sign(at, &mut open.messages[first..]);
         }
     }
 
-    /// Adds Pub/Sub messages that are already tagged with their request to the open entry.
+    /// Adds Pub/Sub messages that are already tagged with their request to the current log entry.
     pub(super) fn publish(&mut self, now: Now, messages: Vec<Outgoing>, replica: &Replica<impl Engine>) {
         if !messages.is_empty() {
             let open = self.open(now, replica);
             open.messages.extend(messages);
-            open.unsigned = 0;
+            open.untagged = 0;
         }
     }
 
-    /// Adds the effects and messages of a sweep to an empty open entry. False if they exceed its size.
+    /// Adds the effects and messages of an expiry sweep to the current log entry, which is empty. False if they exceed its size.
     pub(super) fn append_swept(
         &mut self,
         mut effects: Vec<WriteOp>,
@@ -377,13 +379,13 @@ impl Proposals {
         delta: &mut Option<Delta>,
         replica: &Replica<impl Engine>,
     ) -> Result<(), ViewError> {
-        if self.sizes.are_followed() {
+        if self.sizes.are_tracked() {
             *delta = Some(self.sizes.add_to(effects, replica.id(), &self.view(IoMode::Blocking, replica))?);
         }
         Ok(())
     }
 
-    /// Updates the sizes and the indexer for the current effects, once these are known to fit into the open entry.
+    /// Updates the sizes and the indexer for the current effects, once these are known to fit into the current log entry.
     #[inline]
     fn commit_derived(&mut self, delta: Option<&Delta>) {
         self.sizes.note_delta(delta);
@@ -400,19 +402,19 @@ impl Proposals {
         &mut self.sizes
     }
 
-    /// Adds an operation that does not come from a command to the open entry.
+    /// Adds an operation that does not come from a command to the current log entry.
     pub(crate) fn put(&mut self, now: Now, op: WriteOp, replica: &mut Replica<impl Engine>) {
         debug_assert!(op.key().is_none_or(|key| name_of(key).is_none()), "validation would miss {op:?}");
         self.open(now, replica);
         self.add(std::iter::once(op), 0, replica);
     }
 
-    /// The number of operations in the open entry.
+    /// The number of operations in the current log entry.
     pub(super) fn open_ops(&self) -> u64 {
         self.open.as_ref().map_or(0, |open| open.ops.len() as u64)
     }
 
-    /// Marks the open entry's operations from position `first` on as evictions, so that the backup archive does not show them as deletions.
+    /// Marks the current log entry's operations from position `first` on as evictions, so that the backup archive does not show them as deletions.
     pub(super) fn mark_evictions(&mut self, now: Now, first: u64, replica: &mut Replica<impl Engine>) {
         let open = self.open(now, replica);
         open.evictions.push(first..open.ops.len() as u64);
@@ -423,7 +425,7 @@ impl Proposals {
         }
     }
 
-    /// Adds records for the change feeds and for the journals of indexes to the effects. Returns the versions and the bytes that all of them use.
+    /// Adds the records for change feeds and for pending search index updates to `effects`. Returns the versions and the bytes that all effects use.
     #[inline]
     fn feed(
         &mut self,
@@ -485,20 +487,20 @@ impl Proposals {
         open
     }
 
-    /// Reads which prefixes are watched.
+    /// Reloads the key prefixes that have change feeds.
     pub(super) fn read_feeds(&mut self, replica: &Replica<impl Engine>) -> Result<(), ViewError> {
         let view = &self.view(IoMode::Blocking, replica);
         self.feeds = Feeds::read(&LocalFeeds { view, range: unsplit::range_of_feeds(replica) })?;
         Ok(())
     }
 
-    /// Ends the open entry and proposes it. Returns its position, if it had to be logged.
+    /// Ends the current log entry and proposes it. Returns its position, if it had to be logged.
     pub(crate) fn seal(&mut self, replica: &mut Replica<impl Engine>) -> Option<Position> {
         if !replica.leads_in(self.term) {
             return None;
         }
         self.adopt_own_entries(replica);
-        let open = self.open.take().filter(OpenEntry::matters)?;
+        let open = self.open.take().filter(OpenEntry::must_be_logged)?;
         self.overlay.end_entry();
         let entry = Entry { stamp: open.first_stamp, last_stamp: open.last_stamp(), ops: open.ops };
         let position = replica.propose(entry, open.bytes);
@@ -506,10 +508,10 @@ impl Proposals {
         Some(position)
     }
 
-    /// At the end of an event loop iteration: proposes the open entry if the node's group commit says so (`seals`), or keeps it open.
+    /// At the end of an event loop iteration: proposes the current log entry if the node's group commit says so (`seals`), or keeps it open.
     pub(crate) fn seal_or_keep(&mut self, seals: bool, replica: &mut Replica<impl Engine>) {
         if !seals && self.has_open() && replica.leads_in(self.term) {
-            // Entries that Raft has appended by itself may be committed before the open entry is sealed.
+            // Entries that Raft has appended by itself may be committed before the current log entry is proposed.
             self.adopt_own_entries(replica);
             self.keep_open();
         } else {
@@ -517,7 +519,7 @@ impl Proposals {
         }
     }
 
-    /// Seals an open entry that is half full. The effects of commands are checked against its limit; those of a cleanup are not.
+    /// Proposes the current log entry if it is half full. Cleanup writes need this, because they are not checked against the entry's size limit.
     pub(super) fn make_room_for_cleanup(&mut self, replica: &mut Replica<impl Engine>) {
         if self.open_bytes() > self.entry_bytes_max / 2 {
             self.seal(replica);
@@ -528,7 +530,7 @@ impl Proposals {
     fn adopt_own_entries(&mut self, replica: &mut Replica<impl Engine>) {
         while let Some(index) = replica.adopt_own_entry() {
             if self.open.is_some() && !planted!(replica, KeepPlaceOfOpenEntry) {
-                // Consensus took the open entry's index, so the open entry moves up by one.
+                // Raft has used the index that the unproposed entry expected, so that entry moves up by one.
                 mark!(OwnEntryBeforeOpen);
                 self.overlay.move_entry(index, index.next());
             }
@@ -551,11 +553,11 @@ impl Proposals {
     }
 
     /// The change in key counts and sizes that the unapplied effects will make. None while a database flush is unapplied.
-    pub(super) fn unapplied(&self, replica: &Replica<impl Engine>) -> Result<Option<Tally>, EngineError> {
-        self.overlay.user_records().map(|records| Tally::of_changes(records, replica.state().engine())).transpose()
+    pub(super) fn unapplied(&self, replica: &Replica<impl Engine>) -> Result<Option<KeyStats>, EngineError> {
+        self.overlay.user_records().map(|records| KeyStats::of_changes(records, replica.state().engine())).transpose()
     }
 
-    /// Sends the result of a batch, or holds it until the open entry is applied.
+    /// Sends the result of a batch, or holds it until the current log entry is applied.
     #[inline]
     pub(super) fn answer(&mut self, mut result: Pending, context: &mut Context<'_, impl Engine>) {
         let is_applied = !self.has_open() && !context.replica.state().has_unapplied();
@@ -564,8 +566,8 @@ impl Proposals {
         {
             return context.scheduler.finish(result.task, result.done);
         }
-        // The result must wait for an entry that is proposed after its evaluation: invariant 2 of this module.
-        self.keep_time(context.now, context.replica);
+        // Wait for an entry that is proposed after the evaluation. Only its commit proves that this node was still the leader.
+        self.log_timestamp(context.now, context.replica);
         let bytes = result.done.iter().map(Done::bytes).sum();
         if !self.replies.is_small(bytes) {
             result.task.charge = Some(self.replies.charge(bytes).into());
@@ -573,7 +575,7 @@ impl Proposals {
         self.results.push(result);
     }
 
-    /// Answers only the first item of a batch, and logs its request record if it `has_changed` anything.
+    /// Answers only the first item of a batch, and logs its deduplication record if it `has_changed` anything.
     pub(super) fn answer_one(
         &mut self,
         task: Task,
@@ -587,7 +589,7 @@ impl Proposals {
         self.answer(Pending { begun: None, task, done }, context);
     }
 
-    /// Writes the request record for the finished part of a batch into the entry with its effects.
+    /// Writes the deduplication record for the finished part of a batch into the entry with its effects.
     #[inline]
     pub(super) fn remember(&mut self, now: Now, task: &Task, done: &[Done], replica: &mut Replica<impl Engine>) {
         // A read gets here if it raised a keyspace event. Store no record for it: its gateway would never ask for the deletion.
@@ -614,7 +616,7 @@ impl Proposals {
         self.results
     }
 
-    /// Moves the overlay into an otherwise empty `Proposals`, for the planted bug [`Planted::KeepOverlay`](dstore_wire::Planted).
+    /// Moves the overlay into an otherwise empty `Proposals`, for the injected bug [`Planted::KeepOverlay`](dstore_wire::Planted).
     #[cfg(feature = "planted")]
     pub(crate) fn leak_overlay(&mut self) -> Proposals {
         Proposals { overlay: std::mem::take(&mut self.overlay), ..Proposals::new(self.term, 0, self.replies.clone()) }
@@ -637,7 +639,7 @@ mod tests {
     use crate::pool::absent_keys::AbsentKeys;
     use crate::replica::start::RangeParts;
 
-    /// Otherwise the leader's stamp would be ahead of the log, and it would refuse the entries of the next leader.
+    /// A write without changes must not advance the leader's clock beyond the log, or the replica would refuse the next leader's entries.
     #[test]
     fn work_without_changes_leaves_the_stamp_as_the_log_has_it() {
         let (now, limits) = (Now { wall_us: 1_000_000, mono: Time::from_millis(1) }, NodeLimits::default());

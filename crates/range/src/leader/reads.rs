@@ -30,7 +30,7 @@ use crate::eval::view::IoMode;
 const BYTES_MAX: usize = 256 << 10;
 
 /// The keys that a command must not read: those that a prepared transaction writes, or that have changed since the request's timestamp.
-struct Unsteady<'a> {
+struct ConflictingKeys<'a> {
     locked: &'a KeyBag,
     /// The keys changed since the request's timestamp. None if the history does not reach back that far.
     changed: Option<ChangedKeys<'a>>,
@@ -39,11 +39,11 @@ struct Unsteady<'a> {
 }
 
 /// A view that fails on keys which have expired since the request's timestamp.
-struct Expiring<'a> {
+struct ExpiryCheckView<'a> {
     below: &'a dyn View,
     /// The expiry times after the request's timestamp, up to and including the applied timestamp.
     lately_ms: Range<u64>,
-    unsteady: &'a Unsteady<'a>,
+    conflicting: &'a ConflictingKeys<'a>,
 }
 
 /// Parses a forwarded read into an item and its `wants_elements` flag. None unless it is a read-only command that names all its keys.
@@ -64,7 +64,7 @@ fn item_of(now: Now, Read { args, db, is_resp3, no_touch, wants_elements }: Read
     item.work.only_reads().then_some((item, wants_elements))
 }
 
-impl Unsteady<'_> {
+impl ConflictingKeys<'_> {
     fn note(&self, is_locked: bool, has_changed: impl FnOnce(&ChangedKeys<'_>) -> bool) -> bool {
         let is_outdated = !is_locked && self.changed.as_ref().is_none_or(has_changed);
         self.is_outdated.update(|was| was || is_outdated);
@@ -72,7 +72,7 @@ impl Unsteady<'_> {
     }
 }
 
-impl Barrier for Unsteady<'_> {
+impl Barrier for ConflictingKeys<'_> {
     fn has(&self, data_key: &[u8]) -> bool {
         self.note(self.locked.has(data_key), |changed| changed.has(data_key))
     }
@@ -82,7 +82,7 @@ impl Barrier for Unsteady<'_> {
     }
 }
 
-impl View for Expiring<'_> {
+impl View for ExpiryCheckView<'_> {
     fn get(&self, data_key: &[u8]) -> Result<Option<Bytes>, ViewError> {
         let found = self.below.get(data_key)?;
         let head = found.as_ref().filter(|_| key::is_head(data_key) == Ok(true)).and_then(|it| Head::decode(it).ok());
@@ -91,7 +91,7 @@ impl View for Expiring<'_> {
         if members_expire_from_ms.is_some_and(|at| at < self.lately_ms.end) {
             return Err(ViewError::Locked);
         } else if expires_at_ms.is_some_and(|at| self.lately_ms.contains(&at)) {
-            self.unsteady.is_outdated.set(true);
+            self.conflicting.is_outdated.set(true);
             return Err(ViewError::Locked);
         }
         Ok(found)
@@ -124,7 +124,7 @@ pub(super) fn read(
     executor.note_batch(now, &batch, replica);
     executor.begin_batch(&batch, replica);
     let changed = concurrency.changed_keys(if planted!(replica, ReadWithoutStamp) { applied } else { since }, &[]);
-    let unsteady = Unsteady { locked: ownership.locked(), changed, is_outdated: Cell::new(false) };
+    let conflicting = ConflictingKeys { locked: ownership.locked(), changed, is_outdated: Cell::new(false) };
     let (mut replies, mut data, read_before) = (Replies::default(), Vec::new(), executor.pool().turn.read_bytes());
     for (item, wants_elements) in batch.items.iter().zip(elements) {
         let spent = executor.pool().turn.read_bytes() - read_before;
@@ -134,16 +134,16 @@ pub(super) fn read(
         }
         let tried = executor.metered(now, &item.work, replica, |executor, replica, meter| {
             let (state, lately_ms) = (replica.state().view(IoMode::NonBlocking), since.ms() + 1..applied.ms() + 1);
-            let below = &Expiring { below: &state, lately_ms, unsteady: &unsteady };
+            let below = &ExpiryCheckView { below: &state, lately_ms, conflicting: &conflicting };
             executor.read_over(
                 now,
                 &item.work,
-                (&Guarded { below, ownership, barrier: &unsteady }, meter),
+                (&Guarded { below, ownership, barrier: &conflicting }, meter),
                 None,
                 replica,
             )
         })?;
-        let (has_events, is_outdated) = (executor.take_read_events().is_some(), unsteady.is_outdated.take());
+        let (has_events, is_outdated) = (executor.take_read_events().is_some(), conflicting.is_outdated.take());
         let pieces = match &tried {
             Tried::Done(done, _) if has_events || done.bytes() > BYTES_MAX => &[],
             Tried::Done(Done::Reply(Reply::Array(elements)), _) if wants_elements => &elements[..],

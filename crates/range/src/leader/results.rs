@@ -1,4 +1,4 @@
-//! [`PendingResults`]: results that wait until their log entries are applied. [`Unresolved`]: results that a step-down leaves in doubt.
+//! [`PendingResults`]: results that wait until their log entries are applied. [`InDoubtResults`]: results that a step-down leaves in doubt.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -17,7 +17,7 @@ const STALL_MIN: Duration = Duration::from_secs(1);
 /// The result of a batch that has run.
 #[derive(Debug)]
 pub(super) struct Pending {
-    /// The batch's first entry, if it has several.
+    /// The batch's first log entry, if its writes span several.
     pub(super) begun: Option<Position>,
     pub(super) task: Task,
     pub(super) done: Vec<Done>,
@@ -26,9 +26,9 @@ pub(super) struct Pending {
 /// Results and messages in the order of their entries.
 #[derive(Debug, Default)]
 pub(crate) struct PendingResults {
-    /// The results of the proposed entries, followed by those of the open entry.
+    /// The results of the proposed entries, followed by those of the current log entry.
     results: VecDeque<Pending>,
-    /// The number of trailing `results` that belong to the open entry.
+    /// The number of trailing `results` that belong to the current log entry.
     open: usize,
     sealed: VecDeque<SealedEntry>,
 }
@@ -44,24 +44,24 @@ struct SealedEntry {
 }
 
 impl PendingResults {
-    /// Holds a result until the open entry is applied.
+    /// Holds a result until the current log entry is applied.
     #[inline]
     pub(super) fn push(&mut self, result: Pending) {
         self.results.push_back(result);
         self.open += 1;
     }
 
-    /// Notes that the open entry was proposed at `position`.
+    /// Notes that the current log entry was proposed at `position`.
     pub(super) fn seal(&mut self, position: Position, messages: Vec<Outgoing>) {
         self.sealed.push_back(SealedEntry { position, results: std::mem::take(&mut self.open), messages });
     }
 
-    /// How many results wait for the open entry, and how many for sealed ones.
+    /// How many results wait for the unproposed entry, and how many for proposed ones.
     pub(super) fn counts(&self) -> (usize, usize) {
         (self.open, self.results.len() - self.open)
     }
 
-    /// For each slow request whose entry is applied, records the causes of the commit's latency in its stopwatch.
+    /// For each slow request whose entry is applied, adds the causes of the commit's delay to its latency breakdown.
     #[inline]
     pub(super) fn note_waits(&self, now: Time, replica: &Replica<impl Engine>) {
         let (applied, commits) = (replica.state().applied().position.index, &replica.commits().waits);
@@ -103,8 +103,9 @@ impl PendingResults {
         }
     }
 
-    /// Leadership is lost. Remote gateways ask the next leader; for local clients the log will tell the result.
-    pub(super) fn abandon(mut self, unresolved: &mut Unresolved, scheduler: &mut Scheduler) {
+    /// Handles a step-down. Remote gateways retry at the next leader; the results for local clients wait until the log
+    /// shows whether they committed.
+    pub(super) fn abandon(mut self, unresolved: &mut InDoubtResults, scheduler: &mut Scheduler) {
         for SealedEntry { position, results, .. } in self.sealed {
             for result in self.results.drain(..results) {
                 if result.task.is_local() {
@@ -123,9 +124,9 @@ impl PendingResults {
 
 /// Results for local clients whose entries were logged in a term that this node no longer leads, each with its last entry.
 #[derive(Debug, Default)]
-pub(crate) struct Unresolved(Vec<(Position, Pending)>);
+pub(crate) struct InDoubtResults(Vec<(Position, Pending)>);
 
-impl Unresolved {
+impl InDoubtResults {
     /// Attributes each request's wait until `now` to the change of leader.
     pub(crate) fn note_waits(&self, now: Time) {
         for (_, result) in &self.0 {

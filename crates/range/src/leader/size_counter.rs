@@ -1,4 +1,4 @@
-//! [`Census`]: counts the keys and bytes of a leader's data, including the writes that are not applied yet.
+//! [`SizeCounter`]: counts the keys and bytes of a leader's data, including the writes that are not applied yet.
 //!
 //! A background thread counts a snapshot of the applied data once. The event loop adds the changes of each later command. So the
 //! counts are exact, and cost nothing while no leader needs them.
@@ -8,26 +8,26 @@ use std::sync::Arc;
 use dstore_kv::DatabaseSet;
 
 use crate::job::Token;
-use crate::tally::{Delta, Tally};
+use crate::tally::{Delta, KeyStats};
 
 /// Key counts and sizes per database: a one-time scan of a snapshot, plus the deltas of all later writes.
 #[derive(Debug)]
-pub(super) struct Census {
+pub(super) struct SizeCounter {
     /// The token of the job that scans the snapshot, and a handle that cancels the job when dropped. None once the job is done.
     counting: Option<(Token, Arc<()>)>,
     /// The databases that were flushed after the snapshot. The job's counts for them are discarded.
     emptied: DatabaseSet,
-    tally: Tally,
+    tally: KeyStats,
 }
 
-impl Census {
+impl SizeCounter {
     /// Starts a count. `unapplied` is the delta of the writes that the leader has logged but the snapshot lacks.
-    pub(super) fn new(token: Token, wanted: Arc<()>, unapplied: Tally) -> Census {
-        Census { counting: Some((token, wanted)), emptied: DatabaseSet::NONE, tally: unapplied }
+    pub(super) fn new(token: Token, wanted: Arc<()>, unapplied: KeyStats) -> SizeCounter {
+        SizeCounter { counting: Some((token, wanted)), emptied: DatabaseSet::NONE, tally: unapplied }
     }
 
-    /// Adds the counts of the snapshot. Ignores them unless `token` is that of this census's job.
-    pub(super) fn counted(&mut self, token: Token, mut frozen: Tally) {
+    /// Adds the counts of the snapshot. Ignores them unless `token` is that of this counter's job.
+    pub(super) fn add_snapshot_counts(&mut self, token: Token, mut frozen: KeyStats) {
         if self.counting.take_if(|(counting, _)| *counting == token).is_some() {
             frozen.empty(self.emptied);
             self.tally.add(&frozen);
@@ -41,7 +41,7 @@ impl Census {
     }
 
     /// The counts, or None while the snapshot is still being scanned.
-    pub(super) fn tally(&self) -> Option<&Tally> {
+    pub(super) fn tally(&self) -> Option<&KeyStats> {
         self.counting.is_none().then_some(&self.tally)
     }
 }

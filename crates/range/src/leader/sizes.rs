@@ -1,7 +1,7 @@
 //! [`Sizes`]: the size of each database in a leader's range, including unapplied writes.
 //!
 //! The ranges of a split key space store their sizes. An unsplit range does not, so that a cluster without a limit pays nothing for
-//! them. Its leader counts the data in a [`Census`] when a limit is set. A leader also does so if its range has not yet counted its
+//! them. Its leader counts the data in a [`SizeCounter`] when a limit is set. A leader also does so if its range has not yet counted its
 //! keys with an expiry.
 
 use dstore_kv::{PerDatabase, View, ViewError};
@@ -9,21 +9,21 @@ use dstore_storage::layout::local;
 use dstore_storage::{Caching, Engine, RangeId, WriteOp};
 
 use super::Leader;
-use super::size_counter::Census;
+use super::size_counter::SizeCounter;
 use crate::context::Context;
 use crate::error::NodeError;
 use crate::eval::view::IoMode;
 use crate::format::stored_size::StoredSize;
 use crate::job::{Read, Token};
 use crate::replica::Replica;
-use crate::tally::{Delta, Tally};
+use crate::tally::{Delta, KeyStats};
 
 /// A leader's view of the database sizes: from the range's stored sizes, or from a count of its data.
 #[derive(Debug, Default)]
 pub(crate) struct Sizes {
-    /// None if the key space is not split.
+    /// The sizes that the range stores. None if the key space is not split.
     stored: Option<Box<StoredSize>>,
-    census: Option<Box<Census>>,
+    size_counter: Option<Box<SizeCounter>>,
     /// Whether the range stores its count of keys with an expiry.
     has_expiring: bool,
 }
@@ -33,17 +33,17 @@ impl Sizes {
     pub(super) fn read(replica: &Replica<impl Engine>) -> Result<Sizes, ViewError> {
         let state = replica.state();
         let has_expiring = dstore_kv::expiring_counts(&state.view(IoMode::Blocking), replica.id())?.is_some();
-        Ok(Sizes { stored: state.span().map(|_| state.stored_size().clone().into()), census: None, has_expiring })
+        Ok(Sizes { stored: state.span().map(|_| state.stored_size().clone().into()), size_counter: None, has_expiring })
     }
 
     /// The sizes, if they are known.
     pub(crate) fn bytes(&self) -> Option<PerDatabase> {
-        self.stored.as_ref().map(|stored| stored.0).or_else(|| Some(self.census.as_ref()?.tally()?.bytes()))
+        self.stored.as_ref().map(|stored| stored.0).or_else(|| Some(self.size_counter.as_ref()?.tally()?.bytes()))
     }
 
     #[inline]
-    pub(super) fn are_followed(&self) -> bool {
-        self.stored.is_some() || self.census.is_some()
+    pub(super) fn are_tracked(&self) -> bool {
+        self.stored.is_some() || self.size_counter.is_some()
     }
 
     /// Returns the change in counts and sizes that the effects make to `view`. Appends the new sizes to the effects, if the range stores them.
@@ -62,11 +62,11 @@ impl Sizes {
         Ok(delta)
     }
 
-    /// Adds the delta of newly logged effects to the census, if there is one.
+    /// Adds the delta of newly logged writes to the in-memory size count, if there is one.
     #[inline]
     pub(super) fn note_delta(&mut self, delta: Option<&Delta>) {
-        if let Some((delta, census)) = delta.zip(self.census.as_mut()) {
-            census.note(delta);
+        if let Some((delta, size_counter)) = delta.zip(self.size_counter.as_mut()) {
+            size_counter.note(delta);
         }
     }
 
@@ -76,33 +76,33 @@ impl Sizes {
         self.stored.iter_mut().for_each(|stored| stored.note(op));
     }
 
-    pub(super) fn counted(&mut self, token: Token, frozen: Tally) {
-        if let Some(census) = &mut self.census {
-            census.counted(token, frozen);
+    pub(super) fn add_snapshot_counts(&mut self, token: Token, frozen: KeyStats) {
+        if let Some(size_counter) = &mut self.size_counter {
+            size_counter.add_snapshot_counts(token, frozen);
         }
     }
 }
 
 impl Leader {
-    /// Starts or stops counting the data (the census) as needed, and stores the number of keys with an expiry once it is known.
+    /// Starts or stops counting the data as needed, and stores the number of keys with an expiry once it is known.
     #[inline]
-    pub(super) fn keep_census(&mut self, context: &mut Context<'_, impl Engine>) -> Result<(), NodeError> {
+    pub(super) fn maintain_size_counter(&mut self, context: &mut Context<'_, impl Engine>) -> Result<(), NodeError> {
         let (sizes, state) = (self.proposals.sizes_mut(), &context.executor.settings().state);
         let lacks_expiring = !sizes.has_expiring && state.features.has_quotas && !context.replica.is_system();
         if lacks_expiring || (state.shared.has_limit() && sizes.stored.is_none()) {
-            return self.take_census(lacks_expiring, context);
+            return self.count_sizes(lacks_expiring, context);
         }
-        sizes.census = None;
+        sizes.size_counter = None;
         Ok(())
     }
 
     #[inline(never)]
-    fn take_census(&mut self, lacks_expiring: bool, context: &mut Context<'_, impl Engine>) -> Result<(), NodeError> {
-        let (range, census) = (context.replica.id(), self.proposals.sizes().census.as_ref());
+    fn count_sizes(&mut self, lacks_expiring: bool, context: &mut Context<'_, impl Engine>) -> Result<(), NodeError> {
+        let (range, size_counter) = (context.replica.id(), self.proposals.sizes().size_counter.as_ref());
         if lacks_expiring && self.serves(context.replica) {
-            let counted = match census {
-                Some(census) => census.tally().map(Tally::expiring),
-                // An empty expiry index, as in a new cluster, needs no census: all counts are zero.
+            let counted = match size_counter {
+                Some(size_counter) => size_counter.tally().map(KeyStats::expiring),
+                // An empty expiry index, as in a new cluster, needs no scan: all counts are zero.
                 None => dstore_kv::next_deadline(&self.proposals.view(IoMode::Blocking, context.replica), range, 0)?
                     .is_none()
                     .then(PerDatabase::default)
@@ -112,18 +112,18 @@ impl Leader {
                 let op = WriteOp::Put { key: local::expiring_key(range), value: local::encode_counts(&counts) };
                 self.proposals.put(context.now, op, context.replica);
                 self.proposals.sizes_mut().has_expiring = true;
-                return self.keep_census(context);
+                return self.maintain_size_counter(context);
             }
         }
-        if census.is_none()
+        if size_counter.is_none()
             && let Some(unapplied) = self.proposals.unapplied(context.replica)?
         {
             let (state, token) = (context.replica.state(), context.scheduler.next_token());
-            let (wanted, count) = Tally::count(state.engine().freeze(Caching::Pass), state.owner().span.clone());
+            let (wanted, count) = KeyStats::count(state.engine().freeze(Caching::Pass), state.owner().span.clone());
             context
                 .scheduler
-                .spawn(range, token, || Ok(count()?.map_or(Read::Nothing, |tally| Read::Tally(tally.into()))));
-            self.proposals.sizes_mut().census = Some(Census::new(token, wanted, unapplied).into());
+                .spawn(range, token, || Ok(count()?.map_or(Read::Nothing, |tally| Read::KeyStats(tally.into()))));
+            self.proposals.sizes_mut().size_counter = Some(SizeCounter::new(token, wanted, unapplied).into());
         }
         Ok(())
     }

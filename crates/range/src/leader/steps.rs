@@ -30,24 +30,24 @@ use crate::replica::commits::Uncommitted;
 use crate::replica::tracking::Author;
 use crate::scheduler::{Reason, Scheduler};
 
-/// No coordinator asks for a longer timeout before recovery.
+/// The cap on the time for which a coordinator may ask a participant to wait before recovery.
 const TIMEOUT_MS_MAX: u64 = 600_000;
 
 /// The maximum number of keys that a refusal lists.
-const NAMED_KEYS_MAX: usize = 128;
+const REFUSAL_KEYS_MAX: usize = 128;
 
-/// An answer, and when it may be sent.
+/// A leader's answer to a transaction message, and when it may be sent.
 pub(super) enum Response {
     Nothing,
     Now(Verdict),
     AfterCommit(Verdict),
-    /// An answer after the commit, which no client waits for.
+    /// An acknowledgement that is sent after the Raft commit, and that no client waits for.
     Receipt(Verdict),
 }
 
 pub(super) const CONFLICT: Response = Response::Now(Verdict::CONFLICT);
 
-/// The answer to a step for which this node is not the leader.
+/// The answer to a transaction message for a range that this node does not lead.
 pub(crate) fn not_leader(to: NodeId, subject: Subject) -> Output {
     answer(to, subject, Verdict::NotLeader(()))
 }
@@ -57,7 +57,7 @@ pub(super) fn answer(to: NodeId, subject: Subject, verdict: Verdict) -> Output {
 }
 
 pub(super) fn refusal(why: Option<RefusalReason>, keys: impl IntoIterator<Item = Bytes>) -> Response {
-    Response::Now(Verdict::No(Refusal { why, keys: keys.into_iter().take(NAMED_KEYS_MAX).collect() }))
+    Response::Now(Verdict::No(Refusal { why, keys: keys.into_iter().take(REFUSAL_KEYS_MAX).collect() }))
 }
 
 fn author_of(subject: Subject) -> Author {
@@ -104,7 +104,7 @@ impl Leader {
             Action::Read(reads) => reads::read(reads, proposals, concurrency, context)?,
             Action::Stage(portion) => portions::stage(id, &portion, sweeper, proposals, concurrency, context)?,
             Action::KeepTurn(keys) => {
-                concurrency.keep_turn(now.mono, subject, KeySet::from(&*keys));
+                concurrency.keep_priority(now.mono, subject, KeySet::from(&*keys));
                 Response::Nothing
             }
             Action::Followers(()) => Response::Now(Verdict::Followers(followers(context.replica))),
@@ -115,7 +115,7 @@ impl Leader {
             Action::FeedWait(wait) if concurrency.accepts(id) => {
                 feeds::wait_for_feed(subject, &wait, proposals, concurrency, context)?
             }
-            Action::FeedEnd(prefix) => feeds::feed_end(now, &prefix, proposals, context.replica)?,
+            Action::FeedEnd(prefix) => feeds::last_feed_version(now, &prefix, proposals, context.replica)?,
             Action::Pass(stamp) => {
                 proposals.catch_up(now, stamp, context.replica);
                 Response::Nothing
@@ -129,14 +129,14 @@ impl Leader {
             }
         };
         self.participant.respond((from, subject), send, &mut self.proposals, context);
-        for sender in self.chains.take_ended(context.now.mono, &self.concurrency) {
+        for sender in self.deferred_finishes.take_ended(context.now.mono, &self.concurrency) {
             let finished = Response::AfterCommit(Verdict::Finished(()));
             self.participant.respond(sender, finished, &mut self.proposals, context);
         }
         Ok(())
     }
 
-    /// Commits or aborts a prepared part, and serves the clients that are blocked on its keys.
+    /// Commits or aborts a prepared transaction, and serves the clients that are blocked on its keys.
     fn finish_and_wake(
         &mut self,
         sender @ (_, subject): (NodeId, Subject),
@@ -145,8 +145,8 @@ impl Leader {
     ) -> Result<Response, ViewError> {
         let mut chained = Vec::new();
         if let Some(Record { part, is_committed: false, .. }) = self.participant.get(subject.id).filter(|_| commits) {
-            chained = deferred_finishes::chained_keys(part, &self.concurrency);
-            // The deadlines that the part sets may have passed since its evaluation.
+            chained = deferred_finishes::chained_wakeup_keys(part, &self.concurrency);
+            // The expiry times that the transaction sets may have passed since its evaluation.
             self.sweeper.rewind(Stamp::from_u64(part.assumptions.stamp).ms());
         }
         self.proposals.set_writer(Some(author_of(subject)));
@@ -157,12 +157,13 @@ impl Leader {
         if chained.is_empty() || matches!(response, Response::Nothing) {
             return Ok(response);
         }
-        self.chains.push(context.now.mono, sender, chained);
+        self.deferred_finishes.push(context.now.mono, sender, chained);
         Ok(Response::Nothing)
     }
 
-    /// Sheds load on a congested node: returns a refusal for a message that would add writes or lead to them. If the range
-    /// `is_stalled`, it also refuses transactions that would wait for this range while they lock keys of other ranges.
+    /// Sheds load on an overloaded node: returns a refusal for a message that would add writes or lead to them. If the
+    /// range `is_stalled`, it also refuses transactions that would wait for this range while they lock keys of other
+    /// ranges.
     pub(crate) fn refuse_for_load(&mut self, from: NodeId, step: &Step, is_stalled: bool) -> Option<Output> {
         let Step { subject: subject @ Subject { id, range, .. }, term, ref action } = *step;
         let is_refused = match action.as_ref().filter(|_| term == self.proposals.term().0 && from == id.node)? {
@@ -171,7 +172,8 @@ impl Leader {
                 self.concurrency.unlock(Id { number: part.lock_number, ..id });
                 self.participant.raise_vote_floor(id)
             }
-            // A part with an unreplicated lock was already admitted with that lock. Raising the vote floor makes the No final.
+            // A Prepare under an unreplicated lock was already admitted with that lock. Recording the id as voted makes
+            // the No final.
             Action::Prepare(part) => {
                 part.lock_number == 0 && !part.changes.is_empty() && self.participant.raise_vote_floor(id)
             }
@@ -189,10 +191,10 @@ impl Leader {
             let sealed = replica.state().last_stamp();
             let has_endings = self.participant.count(sealed, &mut load);
             let is_awaited = load.open_writers > 0
-                || self.participant.has_woken_behind(sealed)
-                || self.concurrency.awaits_entry_behind(sealed)
+                || self.participant.has_woken_after(sealed)
+                || self.concurrency.awaits_entry_after(sealed)
                 || !scheduler.waiting(Reason::Lock).is_empty();
-            load.patient_entries = if has_endings && !is_awaited { load.open_entries } else { 0 };
+            load.unawaited_entries = if has_endings && !is_awaited { load.open_entries } else { 0 };
         }
         load
     }
@@ -201,7 +203,8 @@ impl Leader {
         let (now, Leader { proposals, concurrency, participant, forwarded_requests, reshaper, .. }) =
             (context.now, self);
         if participant.has(id) || !participant.raise_vote_floor(id) {
-            // A repeated or late Prepare is answered like a Probe, after a commit: an uncommitted entry may have revoked its part.
+            // Answer a repeated or late Prepare only after a Raft commit, like a Probe: an uncommitted entry may have
+            // aborted the transaction.
             concurrency.unlock(Id { number: part.lock_number, ..id });
             return Ok(participant.probe(id, context.replica));
         }
@@ -220,7 +223,7 @@ impl Leader {
         {
             return Ok(validation::conflict(&part, &locks, participant, proposals, concurrency));
         }
-        if let Some(refusal) = forwarded_requests.check_members(id, &part, concurrency, context.replica) {
+        if let Some(refusal) = forwarded_requests.check_forwarded_requests(id, &part, concurrency, context.replica) {
             return Ok(refusal);
         }
         if let Some(quota_state) = stricter_quota_state(&part.assumptions, part.assumptions.is_staged, context.executor)
@@ -228,20 +231,21 @@ impl Leader {
         {
             return Ok(Response::Now(RefusalReason::OverQuota(quota_state).into()));
         }
-        if versions::is_overtaken(&part, proposals) {
+        if versions::has_stale_versions(&part, proposals) {
             return Ok(Response::Now(RefusalReason::Overtaken(()).into()));
         }
-        feeds::keep_feeds(now, &part, proposals, concurrency, context.replica)?;
+        feeds::renew_feeds(now, &part, proposals, concurrency, context.replica)?;
         let Some((effect_bytes, feed_records)) =
             portions::effect_bytes(&part, &locks.writes, proposals, context.replica)?
         else {
             return Ok(CONFLICT);
         };
-        // A feed has each command of a pipeline, in order; an evaluation has only the last change of each key.
+        // Refuse a pipeline on watched keys: a change feed must show each command, but the transaction has only each
+        // key's last change.
         if part.assumptions.is_pipeline && feed_records > 0 {
             return Ok(Response::Now(RefusalReason::Observed(()).into()));
         }
-        let continues_chain = !deferred_finishes::chained_keys(&part, concurrency).is_empty();
+        let continues_chain = !deferred_finishes::chained_wakeup_keys(&part, concurrency).is_empty();
         let mut record = record_of(part, continues_chain);
         let (bytes, bytes_max) = (record.encoded_len(), context.executor.settings().limits.entry_bytes_max);
         if bytes.max(effect_bytes) > bytes_max {
@@ -265,7 +269,7 @@ impl Leader {
     }
 }
 
-/// The record to store for a prepared part, without the fields that only the vote needed.
+/// The record to store for a prepared transaction, without the fields that only the vote needed.
 fn record_of(part: Part, continues_chain: bool) -> Record {
     let (watched, after, reused, served, home, used_code) = Default::default();
     let timeout_ms = part.timeout_ms.min(TIMEOUT_MS_MAX);

@@ -1,4 +1,4 @@
-//! [`Sweeper`]: removes expired keys, and outdated changes of watched keys, through the log.
+//! [`Sweeper`]: active expiry. It deletes expired keys and old change feed records, through the Raft log.
 
 use std::cell::Cell;
 use std::ops::{ControlFlow, Range};
@@ -23,19 +23,19 @@ use crate::pool::removals::expired_by;
 /// Interval between sweeps for expired keys; as in Redis.
 pub(super) const SWEEP_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The sweep interval while more keys are expired than one sweep removes. A sweep takes about half of this time.
+/// The expiry sweep interval while more keys are expired than one sweep removes. An expiry sweep takes about half of this time.
 const SWEEP_BULK_INTERVAL: Duration = Duration::from_millis(2);
 
 /// `SWEEP_BULK_INTERVAL` applies only up to this many uncommitted entries, so that sweeps do not outrun replication.
 const BULK_ENTRIES_MAX: usize = 4;
 
-/// The sweep interval while expired keys remain but replication lags, and while other cleanups have a backlog.
+/// The expiry sweep interval while expired keys remain but replication lags, and while other cleanups have a backlog.
 const SWEEP_BACKLOG_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Expiry index records read per sweep. Bounds how long it blocks the loop.
+/// Expiry index records read per sweep. Bounds how long it blocks the event loop.
 const SWEEP_RECORDS_MAX: usize = 500;
 
-/// Interval between sweeps for outdated changes of watched keys, which are kept for an hour.
+/// The interval between cleanups of change feed records, which are kept for an hour.
 const FEED_SWEEP_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The maximum number of outdated feed records that one sweep deletes.
@@ -44,7 +44,7 @@ const FEED_RECORDS_MAX: usize = 500;
 /// An upper estimate of the bytes that an operation takes besides its key.
 const SWEEP_RECORD_OVERHEAD_BYTES: usize = 64;
 
-/// The schedule and position of a leader's active expiry (the sweep), and of its cleanup of change feeds.
+/// The schedule and position of a leader's expiry sweep, and of its cleanup of change feeds.
 #[derive(Debug, Default)]
 pub(super) struct Sweeper {
     deadline: Time,
@@ -64,7 +64,7 @@ impl Sweeper {
         self.deadline
     }
 
-    /// Whether it is time for a sweep. If so, the next one is scheduled.
+    /// Whether it is time for an expiry sweep. If so, the next one is scheduled.
     pub(super) fn is_due(&mut self, now: Time) -> bool {
         if now < self.deadline {
             return false;
@@ -74,11 +74,11 @@ impl Sweeper {
     }
 
     /// Schedules the next sweep sooner, because there is a backlog.
-    pub(super) fn hurry(&mut self, now: Time) {
+    pub(super) fn schedule_soon(&mut self, now: Time) {
         self.deadline = self.deadline.min(now + SWEEP_BACKLOG_INTERVAL);
     }
 
-    /// Moves the sweep's position back, because expiry times from `from_ms` on may have been written.
+    /// Moves the expiry sweep's position back, because expiry times from `from_ms` on may have been written.
     pub(super) fn rewind(&mut self, from_ms: u64) {
         if from_ms <= self.from.ms {
             self.from = from_ms.into();
@@ -104,7 +104,7 @@ impl Sweeper {
         let (from, io, records_max) = (self.from.clone(), self.prefetches.io(), records_max(&settings.limits));
         let mut resume = from.clone();
         for records in [records_max, 1] {
-            let view = Unlocked {
+            let view = UnlockedKeysView {
                 view: &proposals.view(io, context.replica),
                 concurrency,
                 end: &context.replica.state().owner().span.end,
@@ -118,7 +118,7 @@ impl Sweeper {
                     self.prefetches.start(context.replica, context.scheduler, move |view| {
                         dstore_kv::sweep(view, &owner, stamp, from, records_max).map(drop)
                     });
-                    self.hurry(context.now.mono);
+                    self.schedule_soon(context.now.mono);
                     return Ok(None);
                 }
                 sweep => sweep?,
@@ -145,13 +145,13 @@ impl Sweeper {
              raise value_bytes_max to what it was",
             context.replica.id()
         );
-        proposals.keep_time(context.now, context.replica);
+        proposals.log_timestamp(context.now, context.replica);
         self.prefetches.succeeded();
         self.from = resume.max((from.ms + 1).into());
         Ok(None)
     }
 
-    /// Deletes outdated changes of watched keys, if it is time. True if there may be more.
+    /// Deletes old change feed records, if it is time. True if there may be more.
     pub(super) fn sweep_feeds(
         &mut self,
         proposals: &mut Proposals,
@@ -182,8 +182,8 @@ impl Sweeper {
     }
 }
 
-/// A view whose expiry index hides the locked keys, so that a sweep skips them.
-struct Unlocked<'a> {
+/// A view whose expiry index hides the locked keys, so that an expiry sweep skips them.
+struct UnlockedKeysView<'a> {
     view: &'a dyn View,
     concurrency: &'a ConcurrencyManager,
     /// The end of the range's span. Just after a split, the expiry index still has keys beyond it.
@@ -192,7 +192,7 @@ struct Unlocked<'a> {
     skipped_ms: Cell<u64>,
 }
 
-impl View for Unlocked<'_> {
+impl View for UnlockedKeysView<'_> {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ViewError> {
         self.view.get(key)
     }

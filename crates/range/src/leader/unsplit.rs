@@ -1,7 +1,7 @@
 //! What differs for the leader of an *unsplit* range: the system range, and the only range of a cluster that was never split.
 //!
-//! Such a range keeps the storage format of older releases, and its writes pay nothing for transactions. It stores no span and no
-//! size, holds the cluster metadata itself, and keeps its feeds under node-wide keys.
+//! Such a range keeps the storage format of older releases, and its writes pay nothing for transactions. It stores no
+//! span and no size, holds the cluster metadata itself, and keeps its change feeds under node-wide keys.
 
 use std::sync::Arc;
 
@@ -24,7 +24,7 @@ use crate::replica::Replica;
 
 /// Makes a new leader's proposals track the range's span, if it has one. Returns the change history for validation, which in an
 /// unsplit range records only on demand.
-pub(super) fn follow_ownership(proposals: &mut Proposals, replica: &Replica<impl Engine>) -> History {
+pub(super) fn track_ownership(proposals: &mut Proposals, replica: &Replica<impl Engine>) -> History {
     let Some(ownership) = replica.state().ownership() else { return History::on_demand() };
     let (mut ownership, last) = (Arc::unwrap_or_clone(ownership.clone()), replica.state().last_stamp());
     if planted!(replica, ServeOldSpan)
@@ -37,7 +37,7 @@ pub(super) fn follow_ownership(proposals: &mut Proposals, replica: &Replica<impl
     History::new(if planted!(replica, HistoryFromZero) { Stamp::ZERO } else { last })
 }
 
-/// The id under which the range stores its feeds.
+/// The id under which the range stores its change feeds.
 pub(super) fn range_of_feeds(replica: &Replica<impl Engine>) -> RangeId {
     if replica.state().span().is_some() { replica.id() } else { UNSHARDED }
 }
@@ -56,7 +56,7 @@ fn own_size(eviction: &Eviction, proposals: &Proposals) -> DataSize {
     DataSize { bytes: proposals.sizes().bytes().unwrap_or_default(), exhausted: eviction.exhausted().collect() }
 }
 
-/// The size of the cluster's databases, with all that this leader has logged. Data of unknown size counts as empty.
+/// The size of the cluster's databases, including this leader's unapplied writes. Data of unknown size counts as empty.
 pub(super) fn data_size(
     eviction: &Eviction,
     proposals: &Proposals,

@@ -1,5 +1,5 @@
-//! Optimistic validation of a transaction's part: checks its read set, its clock, the range's span and its watched keys. Validate,
-//! Prepare and Wait begin with these checks.
+//! Optimistic validation of a transaction in one range: checks its read set, its clock, the range's span and its
+//! watched keys. The handlers of Validate, Prepare and Wait begin with these checks.
 
 use std::ops::RangeInclusive;
 
@@ -22,9 +22,10 @@ use crate::replica::validator::STAMP_MAX;
 
 /// The tolerated offset of a transaction's wall-clock time from the leader's, in milliseconds. An earlier time shortens the TTLs that
 /// the transaction sets; a later one makes all keys of the range expire early.
-const DATE_ERROR_MS: RangeInclusive<i64> = -100..=5;
+const CLOCK_OFFSET_MS: RangeInclusive<i64> = -100..=5;
 
-/// Validates a part's reads, and releases its unreplicated lock. None if validation fails; otherwise whether the part still held the lock.
+/// Validates a transaction's reads in this range, and releases its unreplicated lock. None if validation fails;
+/// otherwise whether it still held the lock.
 pub(super) fn check_reads(
     now: Now,
     id: Id,
@@ -48,7 +49,7 @@ pub(super) fn check_reads(
         && !assumptions.needs_time;
     let is_on_time = is_timeless
         || part.lock_number != 0
-        || DATE_ERROR_MS.contains(&assumptions.date_ms.wrapping_sub(replica.date_ms(now)).cast_signed());
+        || CLOCK_OFFSET_MS.contains(&assumptions.date_ms.wrapping_sub(replica.date_ms(now)).cast_signed());
     let is_current = is_unchanged
         && is_on_time
         && assumptions.end() < STAMP_MAX
@@ -58,13 +59,14 @@ pub(super) fn check_reads(
         && KeySet::from(ownership.span().clone()).covers(reads)
         && (!ownership.locked().meets(reads) || planted!(replica, ValidatePastPrepared));
     if is_current && assumptions.needs_time && !part.watched.is_empty() {
-        // A watched key that has expired for the evaluation must count as changed, though this clock is behind.
+        // Advance this range's clock, so that a watched key which the coordinator saw as expired counts as changed here too.
         proposals.pass(now, Stamp::from_u64(assumptions.stamp), replica);
     }
     is_current.then_some(was_locked)
 }
 
-/// The metadata records, such as scripts and functions, that a part relies on. No prepared transaction may have locked them.
+/// The metadata records, such as scripts and functions, that a transaction relies on. No prepared transaction may have
+/// locked them.
 fn used_code(part: &Part) -> KeySet {
     part.used_code.as_ref().map_or_else(KeySet::metadata_version, KeySet::from)
 }
@@ -104,7 +106,7 @@ pub(super) fn has_expired(
     assumptions.expires_at_ms.is_some_and(|at_ms| at_ms <= proposals.stamp(now, replica).ms())
 }
 
-/// Looks up the watched keys of a part. Returns the versions that it asks for, or the refusal.
+/// Checks a transaction's WATCH keys in this range. Returns the versions that it asks for, or the refusal.
 pub(super) fn check_watched(
     now: Now,
     part: &Part,
@@ -118,7 +120,8 @@ pub(super) fn check_watched(
             match watch::with_versions(now, (IoMode::Blocking, &unmetered()), proposals, concurrency, replica, |all| {
                 match version {
                     Some(version) => all.since(*db as u8, name, *version),
-                    // The answer does not wait for the open entry. The key is unchanged since the evaluation.
+                    // Use the version as of the evaluation, since which the key is unchanged. The answer does not wait
+                    // for unapplied entries.
                     None => crate::eval::Versions { seen: Stamp::from_u64(part.since), ..all }.of(*db as u8, name),
                 }
             }) {
@@ -153,7 +156,7 @@ pub(super) fn validate(
     if checked.is_none_or(|was_locked| !was_locked && has_expired(now, &part.assumptions, proposals, replica)) {
         return Ok(conflict(part, &locks, participant, proposals, concurrency));
     }
-    feeds::keep_feeds(now, part, proposals, concurrency, replica)?;
+    feeds::renew_feeds(now, part, proposals, concurrency, replica)?;
     if part.assumptions.needs_time {
         proposals.pass(now, Stamp::from_u64(part.assumptions.stamp), replica);
     } else if replica.is_latest(now, proposals.term()) {

@@ -1,6 +1,7 @@
 //! Assigns versions to the keys that a transaction writes in this range, and to its records in change feeds.
 //!
-//! Versions are fixed at Prepare, since the client is answered before Finish. So any write that begins after the answer gets higher versions.
+//! Versions are fixed at Prepare, since the client is answered before the commit is applied. So any write that begins
+//! after the answer gets higher versions.
 
 use bytes::Bytes;
 use dstore_kv::{Change, Feeds};
@@ -26,7 +27,7 @@ pub(super) struct FeedVersions {
 }
 
 impl FeedVersions {
-    /// For work on one range, which empties no database.
+    /// The feed versions for a single-range write, which never flushes a database.
     pub(super) fn starting_at(first: u64) -> FeedVersions {
         FeedVersions { first, ..FeedVersions::default() }
     }
@@ -49,7 +50,7 @@ impl FeedVersions {
         self.first += feeds.add(&mut changes.iter().filter(is_head).cloned().map(op).collect(), self.first).0;
     }
 
-    /// Adds the records for the feeds to effects. Returns their number, and the prefixes with new changes in the form of keys.
+    /// Appends change feed records for `effects`. Returns their number, and the keys on which readers of the changed feeds block.
     pub(super) fn add(&self, feeds: &Feeds, range: RangeId, effects: &mut Vec<WriteOp>) -> (u64, Vec<Bytes>) {
         if feeds.is_empty() {
             return (0, Vec::new());
@@ -73,15 +74,16 @@ fn flushed(part: &Part) -> impl Iterator<Item = &Bytes> {
     part.changes.iter().filter(empties).map(|wire| &wire.key)
 }
 
-/// Whether a part must be refused: its versions are visible and cannot be renumbered, but the range has already allocated later ones.
-pub(super) fn is_overtaken(part: &Part, proposals: &Proposals) -> bool {
+/// Whether a Prepare must be refused: its key versions are visible to clients and cannot be renumbered, but the range
+/// has already allocated later ones.
+pub(super) fn has_stale_versions(part: &Part, proposals: &Proposals) -> bool {
     let is_watched = |start: &Bytes| !part.feeds.is_empty() || proposals.feeds().flushes(start, 0).next().is_some();
     let is_late = !part.changes.is_empty() && part.assumptions.stamp <= proposals.last_version();
     is_late && (part.assumptions.shows_versions || flushed(part).any(is_watched))
 }
 
-/// Allocates versions for a part's keys and its `feed_records` feed records, above all earlier ones of the range. Renumbers the keys
-/// if needed; the generations of their values do not change.
+/// Allocates versions for a transaction's keys and its `feed_records` change feed records, above all earlier ones of
+/// the range. Renumbers the keys if needed; the storage ids (generations) of their large values stay.
 pub(super) fn assign(
     now: Now,
     part: &mut Part,

@@ -9,7 +9,7 @@ use dstore_wire::{Command, Done, Refused, Work, planted};
 use super::proposals::Proposals;
 use super::{Leader, locking};
 use crate::blocking::{Found, is_move};
-use crate::concurrency::{ConcurrencyManager, Served};
+use crate::concurrency::{ConcurrencyManager, WakeOutcome};
 use crate::context::Context;
 use crate::eval::Tried;
 use crate::eval::view::IoMode;
@@ -27,13 +27,13 @@ impl Leader {
         }
     }
 
-    /// Whether blocked clients can be served now. Not if consensus knows that this node no longer leads.
+    /// Whether blocked clients can be served now. Not if Raft knows that this node no longer leads.
     pub(super) fn can_wake(&self, replica: &Replica<impl Engine>, executor: &Executor) -> bool {
         self.concurrency.blocked().can_wake() && self.serves(replica) && !executor.pool().turn.is_spent_on_waking()
     }
 
-    /// Serves blocked clients whose keys were written, in order. Does not seal the open entry: clients whose effects do
-    /// not fit are served again after it is sealed.
+    /// Serves blocked clients whose keys were written, in order. Does not propose the current log entry: clients whose
+    /// effects do not fit are served again after it is proposed.
     pub(crate) fn wake_blocked(&mut self, context: &mut Context<'_, impl Engine>) -> Result<(), ViewError> {
         while self.can_wake(context.replica, context.executor)
             && let Some(key) = self.concurrency.blocked_mut().pop_ready()
@@ -42,26 +42,26 @@ impl Leader {
             while let Some(place @ (_, token)) = self.concurrency.blocked().next(&key, behind) {
                 behind = Some(place);
                 let served = match self.concurrency.blocked().found(token) {
-                    Some(found) => Served::Found(found),
-                    None if context.executor.pool().turn.is_spent_on_waking() => Served::NotYet,
+                    Some(found) => WakeOutcome::Found(found),
+                    None if context.executor.pool().turn.is_spent_on_waking() => WakeOutcome::NotYet,
                     None if self.concurrency.blocked().remote(token).is_some() => {
                         locking::offer(token, &mut self.proposals, &mut self.concurrency, context)?
                     }
                     None => self.wake(token, context)?,
                 };
                 match served {
-                    Served::Done => {}
-                    Served::Found(found) => {
-                        self.concurrency.blocked_mut().note_found(token, found);
+                    WakeOutcome::Done => {}
+                    WakeOutcome::Found(found) => {
+                        self.concurrency.blocked_mut().cache_empty_result(token, found);
                         if found == Found::Nothing {
                             break;
                         }
                     }
-                    Served::Locked => {
+                    WakeOutcome::Locked => {
                         self.concurrency.blocked_mut().wait_for_locks(key);
                         break;
                     }
-                    Served::NotYet => {
+                    WakeOutcome::NotYet => {
                         self.concurrency.blocked_mut().put_back(key);
                         return Ok(());
                     }
@@ -72,7 +72,7 @@ impl Leader {
     }
 
     /// Evaluates a blocked client's command again.
-    fn wake(&mut self, token: Token, context: &mut Context<'_, impl Engine>) -> Result<Served, ViewError> {
+    fn wake(&mut self, token: Token, context: &mut Context<'_, impl Engine>) -> Result<WakeOutcome, ViewError> {
         let task = context.scheduler.waiting(Reason::Key)[&token].task.clone();
         let (item, io) = (&task.batch().items[0], self.concurrency.blocked_mut().prefetches().io());
         let before = context.executor.pool().turn.read_bytes();
@@ -86,7 +86,7 @@ impl Leader {
                 if let Some(found) = Found::of(&item.work, &done, true)
                     && (found != Found::WrongType || !self.has_wrong_destination(&task, context)?) =>
             {
-                Served::Found(found)
+                WakeOutcome::Found(found)
             }
             Tried::Done(done, has_changed) => {
                 mark!(ClientServedInLine);
@@ -95,31 +95,31 @@ impl Leader {
                     self.concurrency.blocked_mut().take(token, context.scheduler);
                 }
                 self.proposals.answer_one(task, (done, has_changed), context);
-                Served::Done
+                WakeOutcome::Done
             }
             // Too much work for the event loop: rerun the command as a long write. If that finds no data, the client blocks again.
             Tried::TooMuch => {
                 self.concurrency.blocked_mut().take(token, context.scheduler);
                 self.park(task, Reason::LongWrite, context);
-                Served::Done
+                WakeOutcome::Done
             }
             Tried::NotInMemory => {
                 mark!(ColdLine);
                 let read = prefetch::of_batch(context.now, &task, context.replica, context.executor);
                 self.concurrency.blocked_mut().prefetches().start(context.replica, context.scheduler, read);
-                Served::NotYet
+                WakeOutcome::NotYet
             }
             Tried::NotHere => {
                 self.concurrency.blocked_mut().take(token, context.scheduler);
                 context.scheduler.refuse(task, Refused::WrongRange);
-                Served::Done
+                WakeOutcome::Done
             }
-            Tried::Locked => Served::Locked,
-            Tried::EntryFull | Tried::NeedsTime => Served::NotYet,
+            Tried::Locked => WakeOutcome::Locked,
+            Tried::EntryFull | Tried::NeedsTime => WakeOutcome::NotYet,
         })
     }
 
-    /// Whether a move failed because the destination has the wrong type: the client gets the error and stops waiting.
+    /// Whether a BLMOVE failed because its destination has the wrong type: the client gets the error and stops waiting.
     fn has_wrong_destination(
         &mut self,
         task: &Task,

@@ -46,7 +46,7 @@ pub(super) fn are_unchanged(
             if is_absent(current) {
                 mark!(WatchedKeyExpired);
                 // The key may have expired. Log the time, so that it never reappears.
-                proposals.keep_time(now, replica);
+                proposals.log_timestamp(now, replica);
             }
             return Ok(false);
         }

@@ -28,7 +28,7 @@ use crate::pool::creations::Creations;
 const ABSENT: u64 = 1 << 63;
 /// The version of an absent key on a node that does not lead. It cannot prove that the key is unchanged.
 pub(crate) const UNKNOWN_VERSION: u64 = ABSENT;
-/// Bits for the count; the bits above hold the term.
+/// The number of low bits of an absent key's version that hold the change count. The bits above hold the Raft term.
 const COUNT_BITS: u32 = 40;
 
 /// Whether a version stands for an absent key.
@@ -38,30 +38,31 @@ pub(crate) fn is_absent(version: u64) -> bool {
 
 /// Counts the key creations and deletions of all leaders on a node.
 #[derive(Debug, Default)]
-pub(crate) struct KeyTurnover {
+pub(crate) struct KeyChurn {
     count: AtomicU64,
     /// By key hash: the value of `count` when the key was last created or deleted.
     last: KeyTable,
 }
 
-/// Assigns versions to absent keys for WATCH during one leader's term, from the node's [`KeyTurnover`] or the range's `Creations`.
+/// Assigns versions to absent keys for WATCH during one leader's term, from the node's [`KeyChurn`] or the range's `Creations`.
 #[derive(Debug)]
 pub(crate) struct AbsentKeys {
-    turnover: Arc<KeyTurnover>,
+    turnover: Arc<KeyChurn>,
     term: Term,
-    /// The count when the term began.
+    /// The node's count of key creations and deletions when the term began.
     base: u64,
-    /// The entries that may not be applied yet, each with the count before it.
+    /// The entries that may not be applied yet, each with the count of key creations and deletions before it.
     logged: VecDeque<(Stamp, u64)>,
     creations: Option<Arc<Creations>>,
 }
 
 impl AbsentKeys {
-    pub(crate) fn new(turnover: Arc<KeyTurnover>, term: Term) -> AbsentKeys {
+    pub(crate) fn new(turnover: Arc<KeyChurn>, term: Term) -> AbsentKeys {
         AbsentKeys { base: turnover.count.load(Relaxed), turnover, term, logged: VecDeque::new(), creations: None }
     }
 
-    /// Uses `creations` instead of the count. A range has them if the key space is split.
+    /// Derives versions from key creation times instead of the per-leader count. A range has these times if the key
+    /// space is split.
     pub(crate) fn with(self, creations: Option<Arc<Creations>>) -> AbsentKeys {
         AbsentKeys { creations, ..self }
     }
@@ -70,7 +71,7 @@ impl AbsentKeys {
         self.turnover.count.load(Relaxed)
     }
 
-    /// Begins to record the changes of the entry with this stamp. Everything up to `applied` is applied.
+    /// Begins to record the changes of the entry with this timestamp. Everything up to `applied` is applied.
     pub(crate) fn begin(&mut self, entry: Stamp, applied: Stamp) {
         while self.logged.front().is_some_and(|(stamp, _)| *stamp <= applied) {
             self.logged.pop_front();
@@ -83,7 +84,7 @@ impl AbsentKeys {
     /// Records that a command has created a key with this head, or deleted it.
     pub(crate) fn note(&mut self, data_key: &[u8], record: Option<&[u8]>) {
         if let Some(creations) = &self.creations {
-            // A transaction or a long write has its versions long before its entry.
+            // Use the entry's timestamp if it is later: a transaction or a long write gets its versions long before it is logged.
             let entry = self.logged.back().map_or(0, |(stamp, _)| stamp.as_u64());
             let head = record.and_then(|record| Head::decode(record).ok());
             return head.into_iter().for_each(|head| creations.note(data_key, head.version.max(entry)));
@@ -94,7 +95,7 @@ impl AbsentKeys {
     }
 
     /// Records that one command of a batch across ranges has created a key, and a later one has deleted it.
-    pub(crate) fn note_passing(&mut self, data_key: &[u8]) {
+    pub(crate) fn record_transient_key(&mut self, data_key: &[u8]) {
         if let Some((creations, (entry, _))) = self.creations.as_ref().zip(self.logged.back()) {
             creations.note(data_key, entry.as_u64());
         }
@@ -109,10 +110,10 @@ impl AbsentKeys {
     /// Whether a key that is absent now has certainly stayed absent since WATCH saw `version`. Always false if the key space is not split.
     pub(crate) fn has_stayed(&self, data_key: &[u8], version: u64) -> bool {
         is_absent(version)
-            && self.creations.as_ref().is_some_and(|all| all.has_none_behind(data_key, version & !ABSENT))
+            && self.creations.as_ref().is_some_and(|all| all.is_not_created_after(data_key, version & !ABSENT))
     }
 
-    /// The version of a key that is absent in the state after the entry with the stamp `seen`.
+    /// The version of a key that is absent in the state after the entry with the timestamp `seen`.
     pub(crate) fn version(&self, data_key: &[u8], seen: Stamp) -> u64 {
         if self.creations.is_some() {
             return ABSENT | seen.as_u64();
@@ -127,13 +128,13 @@ impl AbsentKeys {
 mod tests {
     use super::*;
 
-    /// A stamp above that of every entry.
+    /// A timestamp above that of every entry.
     fn now() -> Stamp {
         Stamp::from_u64(u64::MAX)
     }
 
     #[test]
-    fn a_key_that_came_and_went_is_another_nothing() {
+    fn a_created_and_deleted_key_gets_a_new_absent_version() {
         let mut absent = AbsentKeys::new(Arc::default(), Term(3));
         let before = (absent.version(b"a", now()), absent.version(b"b", now()));
         assert!(is_absent(before.0));
@@ -149,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_logged_and_not_applied_makes_an_older_state_another_one() {
+    fn an_unapplied_change_outdates_the_absent_version_of_the_applied_state() {
         let mut absent = AbsentKeys::new(Arc::default(), Term(3));
         let [first, second, third] = [1, 2, 3].map(Stamp::from_ms);
         absent.begin(first, Stamp::ZERO);

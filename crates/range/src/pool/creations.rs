@@ -1,8 +1,8 @@
 //! [`Creations`]: when keys were last created, so that WATCH of an absent key outlives changes of leader, splits and merges.
 //!
-//! If the key space is split, the version of an absent key is the stamp at which WATCH saw it. The key is unchanged if it is still
-//! absent and was not created since. A leader records the keys that it creates. Followers cannot tell creations from other writes, and
-//! record every written key. A false positive only makes a transaction fail.
+//! If the key space is split, the version of an absent key is the timestamp at which WATCH saw it. The key is unchanged
+//! if it is still absent and was not created since. A leader records the keys that it creates. Followers cannot tell
+//! creations from other writes, and record every written key. A false positive only makes a transaction fail.
 
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
@@ -16,7 +16,7 @@ const SLOTS: usize = 1 << 13;
 /// An upper bound on each key's last creation time, by key hash. Only the event loop writes the table.
 #[derive(Debug)]
 pub(crate) struct Creations {
-    /// By key hash: no key of the slot was created after this stamp.
+    /// By key hash: no key of the slot was created after this timestamp.
     slots: Box<[AtomicU64]>,
 }
 
@@ -58,7 +58,7 @@ impl Creations {
     }
 
     /// Whether the key was certainly not created after `stamp`.
-    pub(crate) fn has_none_behind(&self, data_key: &[u8], stamp: u64) -> bool {
+    pub(crate) fn is_not_created_after(&self, data_key: &[u8], stamp: u64) -> bool {
         self.slot(data_key).load(Relaxed) <= stamp
     }
 }

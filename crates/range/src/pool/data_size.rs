@@ -4,10 +4,10 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use dstore_kv::{DatabaseSet, PerDatabase, Policy, Quota, Shared};
 
-/// Writes wait for eviction once the data exceeds its limit by 1/N of the limit and by `OVER_BYTES_MIN`. Writes that are already
+/// Writes wait for eviction once the data exceeds its limit by 1/N of the limit and by `THROTTLE_EXCESS_BYTES_MIN`. Writes that are already
 /// admitted add to the excess, which should stay below an eighth of the limit.
-const OVER_SHARE: u64 = 16;
-const OVER_BYTES_MIN: u64 = 64 << 10;
+const THROTTLE_EXCESS_DIVISOR: u64 = 16;
+const THROTTLE_EXCESS_BYTES_MIN: u64 = 64 << 10;
 
 /// The size of a cluster's databases, and which of them have no keys left to evict.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -19,7 +19,7 @@ pub struct DataSize {
 }
 
 impl DataSize {
-    /// Replaces one range's share of the sum.
+    /// Updates the total after one range's size has changed from `old` to `new`.
     pub fn replace(&mut self, old: &PerDatabase, new: &PerDatabase) {
         for (db, sum) in self.bytes.iter_mut().enumerate() {
             *sum = sum.wrapping_sub(old[db]).wrapping_add(new[db]);
@@ -38,8 +38,9 @@ impl DataSize {
 
     /// The databases in which eviction does not keep up with the writes.
     pub(crate) fn outrun(&self, shared: &Shared) -> DatabaseSet {
-        let is_far_over =
-            |quota: &Quota| quota.excess(&self.bytes, 0) > (quota.bytes_max / OVER_SHARE).max(OVER_BYTES_MIN);
+        let is_far_over = |quota: &Quota| {
+            quota.excess(&self.bytes, 0) > (quota.bytes_max / THROTTLE_EXCESS_DIVISOR).max(THROTTLE_EXCESS_BYTES_MIN)
+        };
         shared
             .quotas()
             .filter(|quota| self.can_evict(quota) && is_far_over(quota))
@@ -50,29 +51,29 @@ impl DataSize {
 
 /// The size of all ranges of a cluster that is split.
 #[derive(Debug, Default)]
-pub struct ClusterSize(Mutex<Judged>);
+pub struct ClusterSize(Mutex<SizeStatus>);
 
 /// The cluster's size, and the databases whose writes are rejected (`full`) or delayed (`outrun`) under the metadata range's settings.
 #[derive(Clone, Copy, Debug, Default)]
-struct Judged {
+struct SizeStatus {
     size: DataSize,
     full: DatabaseSet,
     outrun: DatabaseSet,
 }
 
 impl ClusterSize {
-    /// Applies `change` to the size, and checks the quotas in `shared` again. True if that changes which writes are admitted: then
-    /// every range needs a turn.
+    /// Applies `change` to the size, and checks the quotas in `shared` again. True if that changes which writes are
+    /// admitted: then every range must be polled.
     pub fn update(&self, shared: &Shared, change: impl FnOnce(&mut DataSize)) -> bool {
-        let mut judged = self.lock();
-        let before = (judged.full, judged.outrun);
-        change(&mut judged.size);
-        (judged.full, judged.outrun) = if shared.has_limit() {
-            (judged.size.full(shared), judged.size.outrun(shared))
+        let mut status = self.lock();
+        let before = (status.full, status.outrun);
+        change(&mut status.size);
+        (status.full, status.outrun) = if shared.has_limit() {
+            (status.size.full(shared), status.size.outrun(shared))
         } else {
             Default::default()
         };
-        before != (judged.full, judged.outrun)
+        before != (status.full, status.outrun)
     }
 
     /// The size that was last set.
@@ -85,7 +86,7 @@ impl ClusterSize {
         self.lock().outrun
     }
 
-    fn lock(&self) -> MutexGuard<'_, Judged> {
+    fn lock(&self) -> MutexGuard<'_, SizeStatus> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -17,14 +17,14 @@ use dstore_kv::{SegmentCache, UseTable};
 use dstore_transaction::messages::{Id, Part};
 use dstore_wire::{NodeLimits, ReplyBudget};
 
-use self::absent_keys::KeyTurnover;
+use self::absent_keys::KeyChurn;
 use self::data_size::ClusterSize;
 use self::removals::Removals;
 
 use crate::scratch::{MemoryScratch, Scratch};
 
-/// The read budget of one event loop iteration, in multiples of `portion_bytes_max`, the limit for one read on the loop.
-const PORTIONS_A_TURN: u64 = 4;
+/// The read budget of one event loop iteration, in multiples of `portion_bytes_max`, the limit for one read on the event loop.
+const READ_BUDGET_FACTOR: u64 = 4;
 
 /// Slots of a [`KeyTable`]. Enough for few collisions while 100,000 keys are created per second; takes 512 KiB.
 const SLOTS: usize = 1 << 16;
@@ -32,7 +32,7 @@ const SLOTS: usize = 1 << 16;
 /// A handle to what the ranges of a node share. The node creates one, and gives each range a clone.
 #[derive(Clone, Debug)]
 pub struct NodePool {
-    /// The memory for replies. While it is used up, the loop builds only small ones.
+    /// The memory for replies. While it is used up, the event loop builds only small ones.
     pub replies: ReplyBudget,
     /// The size of all ranges, if the key space is split. The node keeps it current.
     pub size: Arc<ClusterSize>,
@@ -48,7 +48,7 @@ pub struct NodePool {
     /// The remaining work budget of this event loop iteration.
     pub turn: Arc<TurnBudget>,
     pub(crate) log_cache: Arc<LogCacheBudget>,
-    pub(crate) key_turnover: Arc<KeyTurnover>,
+    pub(crate) key_turnover: Arc<KeyChurn>,
 }
 
 /// A committed change of the cluster metadata (scripts, functions, users and settings) that is still only prepared in
@@ -69,7 +69,7 @@ impl UnfinishedMetadata {
 impl NodePool {
     /// Creates the pool of a node. The ranges share `replies` with the gateway.
     pub fn new(limits: &NodeLimits, replies: ReplyBudget) -> NodePool {
-        let turn = TurnBudget { bytes_max: PORTIONS_A_TURN * limits.portion_bytes_max, ..TurnBudget::default() };
+        let turn = TurnBudget { bytes_max: READ_BUDGET_FACTOR * limits.portion_bytes_max, ..TurnBudget::default() };
         let log_cache = LogCacheBudget { bytes_max: limits.log_cache_bytes_max, shares: Arc::default() };
         NodePool {
             replies,
@@ -111,14 +111,15 @@ impl NodePool {
         self.unfinished_metadata.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Renews the budget for client work. Call it once in each turn, before [`Range::begin_turn`](crate::Range::begin_turn).
+    /// Renews the budget for client work. Call it once in each event loop iteration, before
+    /// [`Range::begin_turn`](crate::Range::begin_turn).
     pub fn begin_turn(&self) {
         self.turn.read_bytes.store(0, Relaxed);
         self.turn.waking_bytes.store(0, Relaxed);
     }
 }
 
-/// Limits the work for clients in one turn of the loop, by the bytes read instead of the number of commands.
+/// Limits the work for clients in one event loop iteration, by the bytes read instead of the number of commands.
 ///
 /// So no client delays heartbeats or small requests for long: neither one with a lot of work, nor many at once. No
 /// batch can silence a leader, so any batch may be resent to the next one.
@@ -165,7 +166,7 @@ pub(crate) struct LogCacheBudget {
 }
 
 impl LogCacheBudget {
-    /// Takes a share, until the result is dropped.
+    /// Registers a leader for an equal share of the log cache, until the returned handle is dropped.
     pub(crate) fn take_share(&self) -> Arc<()> {
         self.shares.clone()
     }
@@ -180,7 +181,7 @@ impl LogCacheBudget {
     }
 }
 
-/// A number for each key, by hash: keys in the same slot share it. Allocated at its first use.
+/// A fixed-size table with one number for each key hash; colliding keys share a slot. Allocated at its first use.
 #[derive(Debug, Default)]
 struct KeyTable(OnceLock<Box<[AtomicU64]>>);
 

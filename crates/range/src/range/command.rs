@@ -19,54 +19,55 @@ use crate::error::NodeError;
 use crate::format::shape::Shape;
 use crate::pool::UnfinishedMetadata;
 use crate::replica::RangeCounts;
-use crate::replica::clock_skew::Verdict;
+use crate::replica::clock_skew::ClockEstimate;
 use crate::replica::leases::Leases;
-use crate::shares::Allowance;
+use crate::shares::EvictionAllowance;
 
 /// An instruction to a replica. It owns its data and has no reply, so it can be queued for another thread. Followers ignore those marked "Leader".
 #[derive(Clone)]
 pub enum RangeCommand {
-    /// Leader: write one of the range's own records.
+    /// Leader: write a range-local metadata record.
     Put(WriteOp),
     /// Leader: record that a node was removed from the cluster, so that no later leader adds the node again.
     RecordRemoval(NodeId),
-    /// Leader: delete the request records of a node that was removed long ago.
+    /// Leader: delete the deduplication records of a node that was removed long ago.
     ForgetNode(NodeId),
     /// Leader: raise the range to this feature level of the cluster.
     FollowLevel(u32),
-    /// Leader, once a second: start a consistency check if one is due, store which replicas differ, and delete outdated request records.
+    /// Leader, once a second: start a consistency check if one is due, store which replicas differ, and delete outdated
+    /// deduplication records.
     Maintain {
         /// The cluster's feature level.
         level: u32,
     },
-    /// Leader: start a comparison of replicas, unless one is running.
+    /// Leader: start a consistency check of the replicas, unless one is running.
     BeginCheck,
     /// Leader: record a replica's checksum for the running consistency check.
-    NoteSum(NodeId, Sum),
+    RecordChecksum(NodeId, Sum),
     /// Leader: search a key at which to split. The result appears in the range's report.
     FindSplitKey {
         /// Whether to halve the requests instead of the bytes.
         by_load: bool,
-        /// Names the keys that must stay together.
+        /// The policy that says which keys a split must not separate.
         policy: Box<Policy>,
     },
     /// Leader: take the next step of a split or a merge.
     FollowPlan {
         /// The split or the merge.
         plan: Box<Plan>,
-        /// The newest known shape of the plan's left range.
+        /// The newest known descriptor of the plan's left range.
         left: Option<Shape>,
     },
     /// Leader: evict this share of the cluster's excess over a quota.
-    AllowEviction(Quota, Allowance),
+    AllowEviction(Quota, EvictionAllowance),
     /// Leader: a follower has received its snapshot.
     SnapshotSent(NodeId),
     /// Leader: a follower has not received its snapshot.
     SnapshotFailed(NodeId),
     /// Start an election, if the range has never had a leader.
-    StandFirst,
+    CampaignIfNew,
     /// Set whether this node avoids elections.
-    HoldBack {
+    AvoidElections {
         /// Start no election, because the disk is stalled.
         is_stalled: bool,
         /// Start elections later than other nodes, because this node's clock is skewed.
@@ -76,9 +77,9 @@ pub enum RangeCommand {
     DropLease,
     /// The connection to a node is lost.
     PeerLost(NodeId),
-    /// Another range's log proves that this entry is committed.
+    /// Mark this entry as committed, which another range's log has proved.
     LearnCommit(EntryId),
-    /// Metadata range: this prepared metadata change is committed, so the node may use it before its Finish is applied.
+    /// Metadata range: this prepared metadata change is committed, so the node may use it before the commit is applied.
     UseMetadataChange(Id, Box<Part>),
     /// The leader reports that no member needs the log up to this entry.
     ReleaseLog(LogIndex),
@@ -90,7 +91,7 @@ pub enum RangeCommand {
         is_archived: bool,
     },
     /// Update the estimate of this node's clock skew against the other voters.
-    SetVerdict(Verdict),
+    SetClockEstimate(ClockEstimate),
     /// Set which writes are refused because disks are full.
     SetGrowth(Option<Growth>),
     /// Set the limits of single commands. The settings of the cluster take precedence.
@@ -98,9 +99,9 @@ pub enum RangeCommand {
     /// Turn reports of changed keys on or off, for client tracking.
     ReportChanges(bool),
     /// Record which of this node's connections have changed which keys in an entry, as reported by the leader. For `NOLOOP` tracking.
-    HearWriters(Position, Vec<(Bytes, Origin)>),
+    RecordWriters(Position, Vec<(Bytes, Origin)>),
     /// Merge another node's key access statistics. All ranges of a node share one table, so any range can handle this command.
-    HearUses(Uses),
+    MergeAccessStats(Uses),
     /// From now on, publish the lease in this table for the I/O threads.
     PublishLease(Arc<Leases>),
     /// Reset the counters.
@@ -113,21 +114,21 @@ const _: () = {
 };
 
 impl<E: Engine> Range<E> {
-    /// Carries out a command. True if the range needs a turn for it.
+    /// Carries out a command. True if the range must be polled afterwards.
     ///
     /// # Errors
     ///
     /// The engine failed: the node must stop.
     pub fn handle_command(&mut self, now: Now, command: RangeCommand) -> Result<bool, NodeError> {
         use RangeCommand as C;
-        // These go to all replicas or come often, and must not wake idle ranges.
+        // These commands go to all replicas or come often, and must not wake idle ranges.
         let mut needs_turn = !matches!(
             command,
-            C::HoldBack { .. }
+            C::AvoidElections { .. }
                 | C::DropLease
                 | C::SetLimits(_)
                 | C::ReportChanges(_)
-                | C::HearUses(_)
+                | C::MergeAccessStats(_)
                 | C::PublishLease(_)
                 | C::ResetCounts
         );
@@ -139,10 +140,10 @@ impl<E: Engine> Range<E> {
             C::Maintain { level } => {
                 self.store_suspects(now, level)?;
                 self.maybe_check(now)?;
-                self.forget_earlier_starts(now)?;
+                self.forget_old_incarnations(now)?;
             }
             C::BeginCheck => _ = self.begin_check(now),
-            C::NoteSum(node, sum) => self.note_sum(node, &sum),
+            C::RecordChecksum(node, sum) => self.record_checksum(node, &sum),
             C::FindSplitKey { by_load, policy } => self.find_split_key(now, by_load, *policy),
             C::FollowPlan { plan, left } => needs_turn = self.follow_plan(now, &plan, left.as_ref())?,
             C::AllowEviction(quota, allowance) => {
@@ -153,8 +154,8 @@ impl<E: Engine> Range<E> {
             }
             C::SnapshotSent(to) => self.replica.raft_mut().snapshot_sent(to),
             C::SnapshotFailed(to) => self.replica.raft_mut().snapshot_failed(to),
-            C::StandFirst => self.stand_first(now.mono),
-            C::HoldBack { is_stalled, strays } => {
+            C::CampaignIfNew => self.campaign_if_new(now.mono),
+            C::AvoidElections { is_stalled, strays } => {
                 self.replica.raft_mut().abstain(is_stalled);
                 self.replica.raft_mut().hesitate(strays);
             }
@@ -166,19 +167,19 @@ impl<E: Engine> Range<E> {
                 *self.executor.pool().unfinished_metadata() = UnfinishedMetadata { id, part: *part };
                 self.executor.load_metadata(version, &self.replica)?;
             }
-            C::ReleaseLog(index) => needs_turn = self.replica.note_unneeded(now.mono, index),
+            C::ReleaseLog(index) => needs_turn = self.replica.set_truncatable_index(now.mono, index),
             C::Flushed { persisted, is_archived } => self.replica.handle_flushed(now.mono, persisted, is_archived),
-            C::SetVerdict(verdict) => {
+            C::SetClockEstimate(verdict) => {
                 needs_turn = self.replica.verdict().is_pending() && !verdict.is_pending();
-                self.replica.set_verdict(verdict);
+                self.replica.set_clock_estimate(verdict);
             }
             C::SetGrowth(growth) => self.executor.settings_mut().state.growth = growth,
             C::SetLimits(limits) => self.set_command_limits(&limits),
-            C::ReportChanges(wanted) => self.tell_changes(wanted),
-            C::HearWriters(entry, writers) => {
-                self.replica.state_mut().tracking().hear_writers(entry, writers.into_iter().collect())
+            C::ReportChanges(wanted) => self.set_change_reporting(wanted),
+            C::RecordWriters(entry, writers) => {
+                self.replica.state_mut().tracking().record_reported_writers(entry, writers.into_iter().collect())
             }
-            C::HearUses(uses) => self.executor.hear_uses(now, &uses, &self.replica),
+            C::MergeAccessStats(uses) => self.executor.hear_uses(now, &uses, &self.replica),
             C::PublishLease(leases) => self.publish_to(&leases),
             C::ResetCounts => *self.replica.counts_mut() = RangeCounts::default(),
         }

@@ -1,4 +1,4 @@
-//! A range's control interface for its node: consensus, snapshots, settings, consistency checks and statistics.
+//! A range's control interface for its node: Raft, snapshots, settings, consistency checks and statistics.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -19,7 +19,7 @@ use dstore_wire::messages::Sum;
 use dstore_wire::overview::KeyFigure;
 
 use super::{Range, serving};
-use crate::error::{HandOverError, NodeError};
+use crate::error::{NodeError, TransferLeaderError};
 use crate::eval::view::IoMode;
 use crate::executor::hot_keys::key_figure;
 use crate::format::level;
@@ -36,7 +36,7 @@ impl<E: Engine> Range<E> {
         self.replica.id()
     }
 
-    /// The data keys that the range owns; none if the key space is not split.
+    /// The encoded keys that the range owns; none if the key space is not split.
     pub fn span(&self) -> Option<&std::ops::Range<Bytes>> {
         self.replica.state().span()
     }
@@ -51,7 +51,7 @@ impl<E: Engine> Range<E> {
         self.replica.raft().role() == Role::Leader
     }
 
-    /// The state of consensus, with the progress of each follower. It allocates.
+    /// The state of Raft, with the progress of each follower. It allocates.
     pub fn raft_status(&self) -> Status {
         self.replica.raft().status()
     }
@@ -66,28 +66,29 @@ impl<E: Engine> Range<E> {
         self.replica.take_member_changes()
     }
 
-    /// Handles a consensus message from another replica. An invalid one is dropped: to consensus it looks lost.
-    /// `sync` is the time for which the message has waited for its sender's log.
+    /// Handles a Raft message from another replica. An invalid one is dropped: to Raft it looks lost. `sync` is the
+    /// time for which the message has waited for its sender's log.
     pub fn handle_message(&mut self, now: Now, message: Message, sync: Duration) {
         self.replica.handle_message(now, message, sync);
     }
 
-    /// Fast path after a heartbeat or its response: the messages to send, if the range has no other work. The range then needs no turn.
+    /// Fast path after a heartbeat or its response: the messages to send, if the range has no other work. The range
+    /// then need not be polled.
     pub fn messages_if_idle(&mut self) -> Option<impl Iterator<Item = Message>> {
         // A serving leader counts as idle even with waiting batches, since it has timers for them.
         let is_idle = self.serving().is_some() || (self.leader.is_none() && self.scheduler.is_idle());
         if is_idle { self.replica.raft_mut().messages_if_idle() } else { None }
     }
 
-    /// The writes up to `ticket` are durable.
+    /// Handles the report that the log writes up to number `ticket` are durable.
     pub fn handle_durable(&mut self, now: Time, ticket: u64) {
         self.replica.handle_durable(now, ticket);
     }
 
     /// Starts an election, if this range has never had a leader.
-    pub(super) fn stand_first(&mut self, now: Time) {
-        let founded = Restored::bootstrap(Configuration::default()).applied;
-        if self.replica.raft().last() == founded && self.replica.raft().leader().is_none() {
+    pub(super) fn campaign_if_new(&mut self, now: Time) {
+        let bootstrapped = Restored::bootstrap(Configuration::default()).applied;
+        if self.replica.raft().last() == bootstrapped && self.replica.raft().leader().is_none() {
             self.replica.raft_mut().campaign(now);
         }
     }
@@ -97,20 +98,20 @@ impl<E: Engine> Range<E> {
     ///
     /// # Errors
     ///
-    /// See [`HandOverError`].
-    pub fn hand_over(&mut self, now: Time, to: Option<NodeId>) -> Result<NodeId, HandOverError> {
+    /// See [`TransferLeaderError`].
+    pub fn hand_over(&mut self, now: Time, to: Option<NodeId>) -> Result<NodeId, TransferLeaderError> {
         self.seal();
         if self.replica.raft().role() != Role::Leader {
-            return Err(HandOverError::NotLeader { leader: self.replica.raft().leader().map(|leader| leader.0) });
+            return Err(TransferLeaderError::NotLeader { leader: self.replica.raft().leader().map(|leader| leader.0) });
         }
         if self.leader.as_ref().is_some_and(|leader| leader.proposals().has_open()) {
-            // The open entry belongs to a term that has ended; this node is about to notice.
-            return Err(HandOverError::Unsettled);
+            // The current log entry belongs to a term that has ended; this node is about to notice.
+            return Err(TransferLeaderError::Unsettled);
         }
         let status = self.replica.raft().status();
         let best = || status.peers.iter().filter(|peer| peer.is_voter).max_by_key(|peer| (peer.matched, peer.heard_at));
-        let to = to.or_else(|| best().map(|peer| peer.id)).ok_or(HandOverError::NobodyElse)?;
-        self.replica.raft_mut().transfer_leadership(now, to).map_err(HandOverError::Refused)?;
+        let to = to.or_else(|| best().map(|peer| peer.id)).ok_or(TransferLeaderError::NoOtherVoter)?;
+        self.replica.raft_mut().transfer_leadership(now, to).map_err(TransferLeaderError::Refused)?;
         Ok(to)
     }
 
@@ -118,7 +119,7 @@ impl<E: Engine> Range<E> {
     ///
     /// # Errors
     ///
-    /// Consensus refuses the change.
+    /// Raft refuses the change.
     pub fn change_members(&mut self, changes: &[Change]) -> Result<(), ProposalDropped> {
         self.seal();
         self.replica.raft_mut().propose_change(changes).map(drop)
@@ -136,8 +137,8 @@ impl<E: Engine> Range<E> {
     }
 
     /// Whether a snapshot is being received into this range.
-    pub fn is_being_replaced(&self) -> bool {
-        self.replica.is_being_replaced()
+    pub fn is_receiving_snapshot(&self) -> bool {
+        self.replica.is_receiving_snapshot()
     }
 
     /// Begins to receive the snapshot `id`, which contains the spans `sent` and replaces all of `spans`. Its chunks go into the
@@ -152,15 +153,15 @@ impl<E: Engine> Range<E> {
         Ok(install)
     }
 
-    /// A snapshot has arrived completely: `install` holds its data, `message` is the consensus message that announced it.
+    /// A snapshot has arrived completely: `install` holds its data, `message` is the Raft message that announced it.
     pub fn handle_snapshot(
         &mut self,
         now: Time,
-        said: (&SnapshotMeta, Option<&Shape>),
+        announced: (&SnapshotMeta, Option<&Shape>),
         message: Message,
         install: Install,
     ) {
-        self.replica.handle_snapshot(now, said, message, install);
+        self.replica.handle_snapshot(now, announced, message, install);
     }
 
     /// The snapshot has replaced the data.
@@ -205,7 +206,7 @@ impl<E: Engine> Range<E> {
         Ok(view.get(key)?)
     }
 
-    /// Writes one of the range's own records, if this node leads it.
+    /// Writes a range-local metadata record, if this node leads the range.
     pub(super) fn put(&mut self, now: Now, op: WriteOp) {
         if let Some(leader) = &mut self.leader {
             leader.proposals_mut().put(now, op, &mut self.replica);
@@ -221,19 +222,19 @@ impl<E: Engine> Range<E> {
         Ok(())
     }
 
-    /// Deletes the request records of gateways' earlier incarnations, if this node leads.
+    /// Deletes the deduplication records of gateways' earlier incarnations, if this node leads.
     ///
     /// # Errors
     ///
     /// The engine failed: the node must stop.
-    pub(super) fn forget_earlier_starts(&mut self, now: Now) -> Result<(), NodeError> {
+    pub(super) fn forget_old_incarnations(&mut self, now: Now) -> Result<(), NodeError> {
         let Some((gateways, proposals)) = serving(&mut self.leader, &self.replica).map(Leader::gateways) else {
             return Ok(());
         };
-        gateways.forget_earlier_starts(now, proposals, &mut self.replica)
+        gateways.forget_old_incarnations(now, proposals, &mut self.replica)
     }
 
-    /// Deletes the request records of a node that was removed long ago.
+    /// Deletes the deduplication records of a node that was removed long ago.
     ///
     /// # Errors
     ///
@@ -245,8 +246,8 @@ impl<E: Engine> Range<E> {
         gateways.forget_node(now, node, proposals, &mut self.replica)
     }
 
-    /// The error reply for a command that must not run for lack of space. `metadata` is the replica with the metadata, which has the
-    /// newest `maxmemory`.
+    /// The error reply for a command that must not run for lack of space. `metadata` is the replica of the metadata
+    /// range, which has the newest `maxmemory`.
     pub fn refuses(&self, spec: &CommandSpec, db: u8, metadata: &Range<E>) -> Option<String> {
         let for_disks = || self.executor.settings().state.growth.as_ref()?.refusal(spec);
         metadata.executor.settings().state.refusal(spec, db).or_else(for_disks)
@@ -254,7 +255,7 @@ impl<E: Engine> Range<E> {
 
     /// Reports which clients have written which keys in the entries proposed since the last call, for `NOLOOP` tracking.
     #[inline]
-    pub(super) fn tell_writers(&mut self) {
+    pub(super) fn report_writers(&mut self) {
         let (last, Some(leader)) = (self.replica.state().last(), &self.leader) else { return };
         while let Some((index, writers)) = self.replica.state_mut().tracking().poll_writers(last) {
             self.scheduler.tell(Told::Proposed(Position { index, term: leader.proposals().term() }, writers));
@@ -262,9 +263,9 @@ impl<E: Engine> Range<E> {
     }
 
     /// Turns reports of changed keys on or off: [`Told::Applied`](dstore_wire::Told::Applied).
-    pub(super) fn tell_changes(&mut self, wanted: bool) {
+    pub(super) fn set_change_reporting(&mut self, wanted: bool) {
         if !self.replica.is_system() {
-            self.replica.state_mut().tracking().tell_changes(wanted);
+            self.replica.state_mut().tracking().set_change_reporting(wanted);
         }
     }
 
@@ -300,7 +301,7 @@ impl<E: Engine> Range<E> {
         Ok(())
     }
 
-    /// On the leader: the last comparison of replicas.
+    /// On the leader: the last consistency check of the replicas.
     pub(super) fn check_status(&self) -> Option<&CheckStatus> {
         self.leader.as_ref()?.check()
     }
@@ -373,15 +374,15 @@ impl<E: Engine> Range<E> {
     /// The data cannot be read: the node must stop.
     pub fn handle_checksum(&mut self, result: Result<SpanSum, EngineError>) -> Result<(), NodeError> {
         if let Some((me, sum)) = self.replica.report_checksum(result?) {
-            self.note_sum(me, &sum);
+            self.record_checksum(me, &sum);
         }
         Ok(())
     }
 
     /// Records a replica's checksum for the running consistency check.
-    pub(super) fn note_sum(&mut self, node: NodeId, sum: &Sum) {
+    pub(super) fn record_checksum(&mut self, node: NodeId, sum: &Sum) {
         if let Some(check) = self.leader.as_deref_mut().and_then(Leader::running_check) {
-            check.note_sum(node, sum, &mut self.replica);
+            check.record_checksum(node, sum, &mut self.replica);
         }
     }
 
@@ -395,7 +396,7 @@ impl<E: Engine> Range<E> {
         self.executor.hot_keys().busy(now.mono).map(key_figure).collect()
     }
 
-    /// The parts of transactions that are prepared in this range, if this node leads it.
+    /// The transactions that are prepared in this range, if this node leads it.
     pub fn prepared(&self) -> impl Iterator<Item = PreparedPart<'_>> {
         self.leader.iter().flat_map(|leader| leader.prepared())
     }

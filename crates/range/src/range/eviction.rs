@@ -40,11 +40,11 @@ impl<E: Engine> Range<E> {
 
     /// Whether the oldest batch delayed by eviction or indexing may resume: the backlog has cleared, or the batch has waited for `WAIT_MAX`.
     #[inline]
-    pub(super) fn may_leave_backlog(&self, now: Now) -> bool {
+    pub(super) fn may_resume_throttled(&self, now: Now) -> bool {
         let first = self.scheduler.waiting(Reason::Backlog).first_key_value().zip(self.leader.as_ref());
         first.is_some_and(|((_, waiter), leader)| {
             now.mono.since(waiter.since) >= WAIT_MAX
-                || !leader.is_outrun_by(waiter.task.batch(), &self.replica, &self.executor)
+                || !leader.must_throttle(waiter.task.batch(), &self.replica, &self.executor)
         })
     }
 }

@@ -8,7 +8,7 @@ use crate::replica::contact::Contact;
 
 impl<E: Engine> Range<E> {
     /// If this node is the serving leader: the end of its lease, before which no other node can lead. The time may be in the past.
-    pub fn leads_until(&self) -> Option<Time> {
+    pub fn lease_expiry(&self) -> Option<Time> {
         let raft = self.replica.raft();
         let until = self.serving().and_then(|_| raft.lease_until())?;
         let is_alone = !raft.configuration().is_joint() && raft.configuration().voters() == [raft.id()];
@@ -26,9 +26,10 @@ impl<E: Engine> Range<E> {
         applied.index >= index.max(raft.commit()) && applied.term == raft.term()
     }
 
-    /// Whether `metadata`, a replica of the metadata range, has every ACL change that this range has taken part in. Such a change is a
-    /// transaction over all ranges, so each range knows the latest one, unless it is sealed or was down. A change that is only prepared
-    /// here does not count: its client gets no OK before this range has finished it.
+    /// Whether `metadata`, a replica of the metadata range, has every ACL change that this range has taken part in.
+    /// Such a change is a transaction over all ranges, so each range knows the latest one, unless it is frozen for a
+    /// merge or was down. A change that is only prepared here does not count: its client gets no OK before this range
+    /// has applied it.
     pub fn agrees_with_metadata(&self, metadata: &Range<E>) -> bool {
         self.replica.state().ownership().is_some_and(|own| {
             !own.shape().is_sealed()

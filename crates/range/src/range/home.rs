@@ -37,7 +37,7 @@ pub struct AppliedView<'a, E> {
     pub unfinished_metadata: Option<Decided>,
     /// The wall-clock time, corrected for clock skew.
     pub date_ms: u64,
-    /// The bug that the simulator has planted.
+    /// The bug that the simulator has injected.
     #[cfg(feature = "planted")]
     pub planted: Option<dstore_wire::Planted>,
 }
@@ -46,7 +46,7 @@ impl<E: Engine> Range<E> {
     /// The applied state; none while the replica has no span, or a snapshot replaces its data.
     pub fn applied_view(&self, now: Now) -> Option<AppliedView<'_, E>> {
         let state = self.replica.state();
-        let ownership = state.ownership().filter(|_| !self.replica.is_being_replaced())?;
+        let ownership = state.ownership().filter(|_| !self.replica.is_receiving_snapshot())?;
         let is_ahead = self.id() == METADATA_RANGE && ownership.metadata_version() < self.executor.metadata_version();
         Some(AppliedView {
             engine: state.engine(),
@@ -61,7 +61,8 @@ impl<E: Engine> Range<E> {
         })
     }
 
-    /// Whether clients are blocked on keys of this range; none unless this node is its serving leader at feature level `HOMES` or above.
+    /// Whether clients are blocked on keys of this range. None unless this node is its serving leader, and the cluster
+    /// supports forwarding of contended requests.
     pub fn has_blocked_clients(&self) -> Option<bool> {
         Some(self.serving_leader().filter(|_| self.executor.has_homes())?.has_blocked_clients())
     }
@@ -93,7 +94,7 @@ impl<E: Engine> Range<E> {
     ///
     /// The engine failed: the node must stop.
     pub fn take_back(&mut self, now: Now, woken: Member) -> Result<(), NodeError> {
-        if self.leader.as_mut().is_some_and(|leader| leader.forwarded_requests_mut().takes_back(&woken)) {
+        if self.leader.as_mut().is_some_and(|leader| leader.forwarded_requests_mut().reclaim(&woken)) {
             return self.handle_request(now, woken.request);
         }
         let hint = Hint { has_waited: true, ..Hint::default() };

@@ -7,22 +7,24 @@ use dstore_wire::{Command, Now, Work, planted};
 
 use super::Range;
 use crate::error::NodeError;
-use crate::replica::leases::{Leases, Listing};
+use crate::replica::leases::{LeaseRegistration, Leases};
 
 impl<E: Engine> Range<E> {
     /// Makes the range publish its lease in `leases` whenever it leads. The system range never publishes one.
     pub(super) fn publish_to(&mut self, leases: &Arc<Leases>) {
-        *self.replica.listing() = (!self.replica.is_system()).then(|| Listing::new(leases.clone()));
+        *self.replica.registration() = (!self.replica.is_system()).then(|| LeaseRegistration::new(leases.clone()));
     }
 
     /// Renews or withdraws the lease, if the node has I/O threads.
     #[inline]
     pub(super) fn publish_lease(&mut self, now: Now) -> Result<(), NodeError> {
-        if self.replica.listing().is_none() || (planted!(self.replica, ThreadKeepsLease) && self.serving().is_none()) {
+        if self.replica.registration().is_none()
+            || (planted!(self.replica, ThreadKeepsLease) && self.serving().is_none())
+        {
             return Ok(());
         }
         if self.leader.is_none() {
-            self.replica.listing().iter_mut().for_each(Listing::unlist);
+            self.replica.registration().iter_mut().for_each(LeaseRegistration::unregister);
         } else if self.is_latest(now) && self.may_run()? {
             self.replica.publish_lease(self.executor.settings().clone());
         } else {

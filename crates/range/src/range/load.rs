@@ -12,7 +12,7 @@ use dstore_wire::Now;
 use dstore_wire::placement::Policy;
 
 use super::Range;
-use super::split_key::{self, Choice};
+use super::split_key::{self, SplitKeyChooser};
 use crate::eval::view::OverlayView;
 use crate::executor::period_of;
 use crate::format::feeds::{LocalFeeds, span_of};
@@ -52,7 +52,8 @@ impl<E: Engine> Range<E> {
         groups.extend(learned.iter().cloned());
         self.scheduler.spawn(range, token, move || {
             groups.extend(LocalFeeds { view: &OverlayView::frozen(range, &*data), range }.all()?.keys().map(span_of));
-            // Ignores groups that cover the whole range: every split key divides them, and they would hide the smaller groups.
+            // Ignore groups of related keys that cover the whole range: every split key divides them, and they would
+            // hide the smaller groups.
             groups.retain(|group| span.start < group.start || group.end < span.end);
             if by_load {
                 // Only a split by size may divide a span where an earlier split proved costly.
@@ -62,7 +63,11 @@ impl<E: Engine> Range<E> {
                 return Ok(Read::SplitKey(found.filter(is_new).unwrap_or_default()));
             }
             let mut cursor = data.scan(&span.start..&span.end, Direction::Forward)?;
-            Ok(Read::SplitKey(by_bytes(&mut *cursor, Choice::new(bytes, groups).under(policy), &is_wanted)?))
+            Ok(Read::SplitKey(by_bytes(
+                &mut *cursor,
+                SplitKeyChooser::new(bytes, groups).with_policy(policy),
+                &is_wanted,
+            )?))
         });
         self.split_key_search =
             Some(SplitKeySearch { token, generation: self.generation(), _wanted: wanted, found: None });
@@ -87,7 +92,7 @@ impl<E: Engine> Range<E> {
 }
 
 /// Finds the split key that halves the bytes. Usually scans a little more than half of the records.
-fn by_bytes(cursor: &mut dyn Cursor, mut choice: Choice, is_wanted: &Weak<()>) -> Result<Bytes, EngineError> {
+fn by_bytes(cursor: &mut dyn Cursor, mut choice: SplitKeyChooser, is_wanted: &Weak<()>) -> Result<Bytes, EngineError> {
     while let Some((data_key, stored)) = cursor.entry().filter(|_| is_wanted.strong_count() > 0) {
         if has_size(data_key)
             && key::head(data_key).is_ok_and(|head| !choice.push(head, size_of_record(data_key, stored)))

@@ -1,14 +1,15 @@
 //! [`Range`]: one replicated range on this node. It passes events between its parts.
 //!
-//! This file has the work of each event loop iteration (*turn*) and the changes of leadership. `requests.rs` has the request path,
-//! `reshape.rs` splits and merges, `eviction.rs` sizes and scores, `load.rs` the planner's input, `lease.rs` reads on I/O threads,
-//! `home.rs` the interface for cross-range batches, `currency.rs` the freshness of the state, and `control.rs` consensus, snapshots and
-//! consistency checks. The cluster controller sees only `status.rs` and `command.rs`.
+//! This file has the work of each event loop iteration (*turn*) and the changes of leadership. `requests.rs` has the
+//! request path, `reshape.rs` splits and merges, `eviction.rs` sizes and scores, `load.rs` the planner's input,
+//! `lease.rs` reads on I/O threads, `home.rs` the interface for cross-range batches, `freshness.rs` the staleness
+//! checks, and `control.rs` Raft, snapshots and consistency checks. The cluster controller sees only `status.rs` and
+//! `command.rs`.
 
 pub(crate) mod command;
 mod control;
-mod freshness;
 mod eviction;
+mod freshness;
 pub(crate) mod home;
 mod lease;
 mod load;
@@ -26,7 +27,7 @@ use crate::error::NodeError;
 use crate::executor::Executor;
 use crate::executor::long_reads::LongReads;
 use crate::job::Token;
-use crate::leader::results::Unresolved;
+use crate::leader::results::InDoubtResults;
 use crate::leader::{Leader, unsplit};
 use crate::output::{Event, Output};
 use crate::replica::Replica;
@@ -45,7 +46,7 @@ pub struct Range<E> {
     executor: Executor,
     scheduler: Scheduler,
     long_reads: LongReads,
-    unresolved: Unresolved,
+    unresolved: InDoubtResults,
     split_key_search: Option<load::SplitKeySearch>,
     /// When long work that waits for memory is tried again.
     claims_at: Option<Time>,
@@ -72,7 +73,7 @@ impl<E: Engine> Range<E> {
             executor,
             scheduler: Scheduler::default(),
             long_reads: LongReads::default(),
-            unresolved: Unresolved::default(),
+            unresolved: InDoubtResults::default(),
             split_key_search: None,
             claims_at: None,
             opened_ms: now.wall_ms(),
@@ -81,8 +82,8 @@ impl<E: Engine> Range<E> {
         })
     }
 
-    /// The term that this node leads, if it serves. Reads the current state of consensus, which may be newer than what
-    /// [`Range::end_turn`] last reported.
+    /// The term that this node leads, if it may execute commands. Reads the current state of Raft, which may be newer
+    /// than what [`Range::end_turn`] last reported.
     pub fn serving(&self) -> Option<Term> {
         self.serving_leader().map(|leader| leader.proposals().term())
     }
@@ -96,14 +97,14 @@ impl<E: Engine> Range<E> {
     /// # Errors
     ///
     /// The engine failed: the node must stop.
-    pub fn handle_timeout(&mut self, now: Now, holds_sweeps: bool) -> Result<(), NodeError> {
+    pub fn handle_timeout(&mut self, now: Now, suspends_sweeps: bool) -> Result<(), NodeError> {
         if self.replica.raft().deadline() <= now.mono {
             self.replica.raft_mut().tick(now.mono);
         }
         let Range { replica, leader, executor, scheduler, .. } = self;
         if let Some(leader) = serving(leader, replica) {
             leader.proposals().results().note_stall(now.mono, replica);
-            leader.handle_timeout(holds_sweeps, &mut Context { now, replica, executor, scheduler })?;
+            leader.handle_timeout(suspends_sweeps, &mut Context { now, replica, executor, scheduler })?;
         }
         self.long_reads.cancel_overdue(now.mono, &mut self.scheduler);
         Ok(())
@@ -121,7 +122,7 @@ impl<E: Engine> Range<E> {
             .fold(deadline, Time::min)
     }
 
-    /// Resumes the batches that earlier turns of the event loop have deferred, as far as this turn's budget allows.
+    /// Resumes the batches that earlier event loop iterations have deferred, as far as this iteration's budget allows.
     ///
     /// # Errors
     ///
@@ -137,8 +138,8 @@ impl<E: Engine> Range<E> {
         Ok(())
     }
 
-    /// Proposes the open entry if the node `seals` in this turn. Then applies and answers committed entries. True if there is more
-    /// work for this turn.
+    /// Ends an event loop iteration: proposes the collected writes if `seals` is set, then applies and answers
+    /// committed entries. True if more work can be done at once.
     ///
     /// # Errors
     ///
@@ -152,8 +153,8 @@ impl<E: Engine> Range<E> {
             leader.evict(context)?;
             leader.proposals_mut().seal_or_keep(seals, replica);
         }
-        self.tell_writers();
-        let mut has_more = self.pump(now)?;
+        self.report_writers();
+        let mut has_more = self.process_ready(now)?;
         let pumped = self.replica.raft().last_index();
         let Range { replica, leader, executor, scheduler, long_reads, .. } = self;
         executor.refresh_settings(replica)?;
@@ -164,16 +165,16 @@ impl<E: Engine> Range<E> {
         }
         replica.note_released();
         executor.tell_uses(now, replica, scheduler);
-        tell_applied(replica, scheduler);
+        report_applied(replica, scheduler);
         self.unresolved.note_waits(now.mono);
         self.unresolved.resolve(replica, scheduler);
         let waits_for_memory = long_reads.waits_for_memory() || leader.as_deref().is_some_and(Leader::waits_for_memory);
         self.claims_at = waits_for_memory.then(|| now.mono + CLAIM_INTERVAL);
         has_more |= replica.state().has_unlocked() && !scheduler.waiting(Reason::Lock).is_empty();
-        // A long write may have sealed an entry, which must be written and sent in this turn.
+        // A long write may have proposed an entry, which must be written and sent in this iteration.
         has_more |= replica.raft().last_index() != pumped;
         self.publish_lease(now)?;
-        Ok(has_more || self.may_leave_backlog(now))
+        Ok(has_more || self.may_resume_throttled(now))
     }
 
     /// The next output to carry out.
@@ -181,7 +182,7 @@ impl<E: Engine> Range<E> {
         self.replica.poll_output().or_else(|| self.scheduler.poll_output())
     }
 
-    /// Whether work for clients waits for the next turn.
+    /// Whether work for clients waits for the next event loop iteration.
     pub fn waits_for_turn(&self) -> bool {
         !self.scheduler.waiting(Reason::NextTurn).is_empty()
             || self.leader.as_ref().is_some_and(|leader| leader.waits_for_turn(&self.replica, &self.executor))
@@ -193,9 +194,9 @@ impl<E: Engine> Range<E> {
     }
 
     /// Processes Raft's `Ready` output until there is none. True if leadership has changed, or ReadIndex requests have ended.
-    fn pump(&mut self, now: Now) -> Result<bool, NodeError> {
+    fn process_ready(&mut self, now: Now) -> Result<bool, NodeError> {
         let (mut has_news, had_leader) = (false, self.leader.is_some());
-        self.replica.begin_pump(now);
+        self.replica.before_ready(now);
         while let Some(ready) = self.replica.raft_mut().ready(now.mono) {
             let Ready { leadership, messages, persist, committed, reads, reads_dropped, snapshots_wanted } = ready;
             has_news |= leadership.is_some() || !reads.is_empty() || !reads_dropped.is_empty();
@@ -229,9 +230,9 @@ impl<E: Engine> Range<E> {
             }
             snapshots_wanted.into_iter().for_each(|node| self.replica.tell(Event::SnapshotWanted(node)));
         }
-        // The term's first entry may have waited for a busy engine, and then been applied between turns.
+        // The term's first entry may have waited for a busy engine, and then been applied between event loop iterations.
         self.maybe_serve(now.mono)?;
-        self.replica.end_pump(now.mono);
+        self.replica.after_ready(now.mono);
         Ok(has_news || self.leader.is_some() != had_leader)
     }
 
@@ -255,7 +256,7 @@ impl<E: Engine> Range<E> {
     fn maybe_serve(&mut self, now: Time) -> Result<(), NodeError> {
         if self.leader.is_none()
             && (!self.replica.verdict().is_pending() || dstore_wire::planted!(self.replica, ServeByUncheckedClock))
-            && let Some(term) = self.replica.opened_term()
+            && let Some(term) = self.replica.established_term()
         {
             self.leader = Some(Box::new(Leader::new(now, term, &self.replica, &self.executor)?));
             self.replica.tell(Event::Serving);
@@ -282,21 +283,21 @@ impl<E: Engine> Range<E> {
         self.replica.tell(Event::Leadership);
     }
 
-    /// Plants a bug for the simulator to find.
+    /// Injects a bug for the simulator to find.
     #[cfg(feature = "planted")]
     pub fn plant(&mut self, bug: dstore_wire::Planted) {
         self.replica.planted = Some(bug);
     }
 }
 
-/// The leader, if it serves.
+/// The leader's state, if this node leads the range and may execute commands.
 fn serving<'a>(leader: &'a mut Option<Box<Leader>>, replica: &Replica<impl Engine>) -> Option<&'a mut Leader> {
     leader.as_deref_mut().filter(|leader| leader.serves(replica))
 }
 
 /// Reports the keys that applied entries have changed, if client tracking is on.
 #[inline]
-fn tell_applied(replica: &mut Replica<impl Engine>, scheduler: &mut Scheduler) {
+fn report_applied(replica: &mut Replica<impl Engine>, scheduler: &mut Scheduler) {
     if replica.state_mut().tracking().is_on() {
         let (leads, applied) = (replica.raft().role() == Role::Leader, replica.state().applied().position.index);
         let unapplied = Some(replica.raft().commit()).filter(|commit| applied < *commit);

@@ -29,7 +29,7 @@ use crate::leader::Leader;
 use crate::leader::gateways::forget_connections;
 use crate::leader::steps::not_leader;
 use crate::replica::Replica;
-use crate::scheduler::{Life, ParkedTask, Reason, Resume, Task};
+use crate::scheduler::{GatewayEpoch, ParkedTask, Reason, Resume, Task};
 
 /// If the key space is split, a batch waits at most this long for locks. Then it runs as a transaction, whose unreplicated locks are
 /// granted in order. The batch itself cannot join the lock queue: its evaluation has stopped at the first lock, so its keys are
@@ -51,7 +51,7 @@ impl<E: Engine> Range<E> {
         } else if self.is_latest(now) {
             self.read(now, task, None)
         } else {
-            self.ask_quorum(now, task, Resume::Read);
+            self.request_read_index(now, task, Resume::Read);
             Ok(())
         }
     }
@@ -69,7 +69,7 @@ impl<E: Engine> Range<E> {
         is_congested: bool,
     ) -> Result<(), NodeError> {
         let origin = request.origin;
-        match self.admit(term, origin.node, Life { incarnation: origin.incarnation, epoch }) {
+        match self.admit(term, origin.node, GatewayEpoch { incarnation: origin.incarnation, epoch }) {
             Err(why) => self.scheduler.refuse(Task::new(request), why),
             Ok(()) if is_congested => self.scheduler.refuse(Task::new(request), Refused::Busy),
             Ok(()) => {
@@ -81,7 +81,8 @@ impl<E: Engine> Range<E> {
         Ok(())
     }
 
-    /// Carries out a step of a transaction. Its answer follows as [`Output::Answer`](crate::Output::Answer), now or later.
+    /// Handles a coordinator's transaction message. Its answer follows as [`Output::Answer`](crate::Output::Answer),
+    /// now or later.
     ///
     /// # Errors
     ///
@@ -94,7 +95,7 @@ impl<E: Engine> Range<E> {
             return Ok(());
         };
         let is_stalled = leader.check_stall(now.mono, replica, executor);
-        let is_congested = is_congested || leader.is_index_outrun_by_step(&step);
+        let is_congested = is_congested || leader.index_lags_for_step(&step);
         match (is_congested || is_stalled).then(|| leader.refuse_for_load(from, &step, is_stalled)).flatten() {
             Some(refusal) => scheduler.push(refusal),
             None => leader.handle_step((from, step), &mut Context { now, replica, executor, scheduler })?,
@@ -103,14 +104,14 @@ impl<E: Engine> Range<E> {
     }
 
     /// On the leader: advances the hybrid logical clock to another range's `stamp`, so that later writes get higher versions.
-    pub fn pass_stamp(&mut self, now: Now, stamp: u64) {
+    pub fn advance_clock(&mut self, now: Now, stamp: u64) {
         if let Some(leader) = serving(&mut self.leader, &self.replica).filter(|_| self.replica.state().span().is_some())
         {
             leader.proposals_mut().catch_up(now, stamp, &self.replica);
         }
     }
 
-    /// Whether commands may run: the range is not sealed, and this node has the users and settings that they need.
+    /// Whether commands may run: the range is not frozen for a merge, and this node has the users and settings that they need.
     #[inline]
     pub(super) fn may_run(&mut self) -> Result<bool, NodeError> {
         let Some(applied) = self.replica.state().ownership() else { return Ok(true) };
@@ -119,7 +120,7 @@ impl<E: Engine> Range<E> {
         Ok(!applied.shape().is_sealed() && self.executor.load_metadata(version, &self.replica)?)
     }
 
-    fn admit(&mut self, term: Term, node: NodeId, life: Life) -> Result<(), Refused> {
+    fn admit(&mut self, term: Term, node: NodeId, life: GatewayEpoch) -> Result<(), Refused> {
         self.leader.as_mut().ok_or(Refused::NotLeader)?.admit(term, node, life, &self.replica)
     }
 
@@ -130,7 +131,7 @@ impl<E: Engine> Range<E> {
     }
 
     /// Parks a read until a quorum confirms that the applied state is the latest (ReadIndex).
-    fn ask_quorum(&mut self, now: Now, task: Task, resume: Resume) {
+    fn request_read_index(&mut self, now: Now, task: Task, resume: Resume) {
         mark!(ReadWithoutLease);
         let token = self.scheduler.park(now.mono, task, Reason::Quorum, resume);
         if self.replica.raft_mut().read(ReadId(token.0)).is_err() {
@@ -138,13 +139,14 @@ impl<E: Engine> Range<E> {
         }
     }
 
-    /// Whether a batch must wait for the next turn. `waited` is what it has just waited for.
+    /// Whether a batch must wait for the next event loop iteration. `waited` is what it has just waited for.
     fn is_busy(&self, waited: Option<Reason>) -> bool {
         let is_spent = self.executor.pool().turn.is_spent() || !self.scheduler.waiting(Reason::NextTurn).is_empty();
         is_spent && waited != Some(Reason::NextTurn)
     }
 
-    /// Answers a batch from the applied state, which was the latest after the batch arrived.
+    /// Answers a read-only batch from the applied state. The lease or ReadIndex must have confirmed that state after
+    /// the batch arrived.
     fn read(&mut self, now: Now, task: Task, waited: Option<Reason>) -> Result<(), NodeError> {
         if !self.may_run()? {
             self.scheduler.refuse(task, Refused::NotReady);
@@ -252,14 +254,14 @@ impl<E: Engine> Range<E> {
             mark!(BatchPutOff);
             leader.park(task, Reason::NextTurn, context);
         } else if waited != Some(Reason::Backlog)
-            && leader.is_outrun_by(task.batch(), context.replica, context.executor)
+            && leader.must_throttle(task.batch(), context.replica, context.executor)
         {
             leader.park(task, Reason::Backlog, context);
         } else if let Some(long_read) = leader.execute(task, context)? {
             if self.is_latest(now) {
                 self.long_reads.push(now.mono, long_read, &self.executor, &mut self.scheduler);
             } else {
-                self.ask_quorum(now, long_read, Resume::LongRead);
+                self.request_read_index(now, long_read, Resume::LongRead);
             }
         }
         Ok(())
@@ -319,7 +321,7 @@ impl<E: Engine> Range<E> {
             self.note_wait(now, &waiter, Reason::Lock);
             self.scheduler.refuse(waiter.task, Refused::Locked);
         }
-        while self.may_leave_backlog(now)
+        while self.may_resume_throttled(now)
             && let Some(waiter) = self.scheduler.pop_if(Reason::Backlog, |_| true)
         {
             self.resume(now, waiter, Reason::Backlog)?;
@@ -347,8 +349,8 @@ impl<E: Engine> Range<E> {
             return self.resume_prefetched(now, waiter, read);
         }
         match read {
-            // Raft asks for these entries again at the end of this turn.
-            Read::Entries(from, found) => replica.raft().storage().has_read(from, found).map_err(|error| {
+            // Raft asks for these entries again at the end of this event loop iteration.
+            Read::Entries(from, found) => replica.raft().storage().finish_read(from, found).map_err(|error| {
                 mark!(LogDamaged);
                 NodeError::Log(error)
             })?,
@@ -357,7 +359,7 @@ impl<E: Engine> Range<E> {
                 let needs_time = long_reads.ended(token, Some(answer), replica, executor, scheduler);
                 match serving(leader, replica) {
                     _ if !needs_time => {}
-                    Some(leader) => leader.proposals_mut().keep_time(now, replica),
+                    Some(leader) => leader.proposals_mut().log_timestamp(now, replica),
                     None => long_reads.cancel(token, Refused::NotLeader, scheduler),
                 }
             }
@@ -370,14 +372,14 @@ impl<E: Engine> Range<E> {
             | Read::Prefetched(_)
             | Read::Records(_)
             | Read::Written(_)
-            | Read::Tally(_)
+            | Read::KeyStats(_)
             | Read::EvictionSample(_)
             | Read::Catalog(_)
             | Read::Indexed(_)
             | Read::IndexChecked(_)
             | Read::Uses(..) => {
-                if let (Read::Tally(tally), Some(division)) = (&read, replica.state_mut().division()) {
-                    division.counted(token, tally);
+                if let (Read::KeyStats(tally), Some(division)) = (&read, replica.state_mut().division()) {
+                    division.add_snapshot_counts(token, tally);
                 }
                 if let Some(leader) = leader {
                     leader.handle_read(token, read, &mut Context { now, replica, executor, scheduler })?;
@@ -410,7 +412,7 @@ impl<E: Engine> Range<E> {
     /// Drops the pending work of a connection: it is closed, or its gateway has given up the batch and may resend it.
     /// Work that has not started must not be executed any more.
     pub fn leave(&mut self, origin: Origin) {
-        self.leader.iter_mut().for_each(|leader| leader.forwarded_requests_mut().dismiss(origin));
+        self.leader.iter_mut().for_each(|leader| leader.forwarded_requests_mut().revoke_ticket(origin));
         for (reason, token) in self.scheduler.of_connection(origin) {
             self.cancel(reason, token);
         }
@@ -424,14 +426,14 @@ impl<E: Engine> Range<E> {
         }
     }
 
-    /// Deletes the request records of a gateway's closed connections.
+    /// Deletes the deduplication records of a gateway's closed connections.
     ///
     /// # Errors
     ///
     /// The engine failed: the node must stop.
     pub fn forget(&mut self, now: Now, node: NodeId, forget: &Forget) -> Result<(), NodeError> {
         let Forget { term, epoch, incarnation, .. } = *forget;
-        if self.admit(Term(term), node, Life { incarnation: Incarnation(incarnation), epoch }).is_err() {
+        if self.admit(Term(term), node, GatewayEpoch { incarnation: Incarnation(incarnation), epoch }).is_err() {
             return Ok(());
         }
         let origins =

@@ -28,8 +28,8 @@ impl<E: Engine> Range<E> {
         self.applied().position.index > LogIndex(0)
     }
 
-    /// On the leader: takes the next step of a split or merge that depends on `plan` or on the other range. True if a step was taken.
-    /// `left` is the newest known shape of the plan's left range.
+    /// On the leader: takes the next step of a split or merge that depends on `plan` or on the other range. True if a
+    /// step was taken. `left` is the newest known descriptor of the plan's left range.
     ///
     /// # Errors
     ///
@@ -39,18 +39,20 @@ impl<E: Engine> Range<E> {
         leader.follow_plan(plan, left, &mut Context { now, replica, executor, scheduler })
     }
 
-    /// The new shape, if the next committed entry moves the range's boundary. Only [`Range::cross_boundary`] applies such an entry.
+    /// The new descriptor, if the next committed entry is a split or a merge. Only [`Range::apply_boundary_change`] applies
+    /// such an entry.
     #[inline]
     pub fn boundary(&self) -> Option<&Shape> {
         self.replica.state().boundary()
     }
 
-    /// Applies the entry that moves the boundary, with the first records of a child or the removal of an absorbed range. False if the engine is busy.
+    /// Applies a split or merge entry, together with the creation of the child or the removal of the absorbed range.
+    /// False if the engine is busy.
     ///
     /// # Errors
     ///
     /// The engine failed: the node must stop.
-    pub fn cross_boundary(&mut self) -> Result<bool, NodeError> {
+    pub fn apply_boundary_change(&mut self) -> Result<bool, NodeError> {
         let before = self.applied().position.index;
         self.replica.state_mut().open_boundary(true);
         self.apply()?;
@@ -60,12 +62,12 @@ impl<E: Engine> Range<E> {
 
     /// After a split: copies the parent's clock skew estimate and key creation times to this child. The child campaigns if the parent leads here.
     pub fn succeed(&mut self, now: Time, parent: &Range<E>) {
-        self.replica.set_verdict(parent.replica.verdict().clone());
+        self.replica.set_clock_estimate(parent.replica.verdict().clone());
         if let Some((own, known)) = self.replica.state().creations().zip(parent.replica.state().creations()) {
             own.copy(known);
         }
         if parent.leads() {
-            self.stand_first(now);
+            self.campaign_if_new(now);
         }
     }
 
@@ -87,7 +89,7 @@ impl<E: Engine> Range<E> {
         self.scheduler.cancel_all();
         let has_unapplied = self.replica.state().applied().position.index < self.replica.raft().commit();
         self.replica.state_mut().tracking().end(has_unapplied);
-        super::tell_applied(&mut self.replica, &mut self.scheduler);
+        super::report_applied(&mut self.replica, &mut self.scheduler);
         std::iter::from_fn(move || self.poll_output()).filter(|output| !matches!(output, Output::Event(_)))
     }
 }

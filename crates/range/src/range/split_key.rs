@@ -1,4 +1,4 @@
-//! [`Choice`]: where to split a range. It sees the keys in order, each with a weight: its bytes, or its sampled requests.
+//! [`SplitKeyChooser`]: where to split a range. It sees the keys in order, each with a weight: its bytes, or its sampled requests.
 //!
 //! A split key never separates keys whose common prefix has a `{tag}`, or that the policy keeps together. The remaining candidates are
 //! ranked: first by not separating keys that are used together, then by closeness to the middle, then by shortness.
@@ -10,18 +10,18 @@ use dstore_wire::placement::Policy;
 
 use crate::format::feeds::span_of;
 
-/// The offset of the key name in a data key, after the tag byte and the database byte.
-const NAME_AT: usize = 2;
-/// The longest name of a split key.
+/// The offset of the key name in an encoded key, after the tag byte and the database byte.
+const NAME_OFFSET: usize = 2;
+/// The maximum length of a split key's name, in bytes.
 const NAME_BYTES_MAX: usize = 1024;
 /// Maximum distance of a split key from the middle, in thousandths of the total weight. So each side gets at least a tenth.
-const DISTANCE_MAX: u64 = 400;
+const IMBALANCE_PERMILLE_MAX: u64 = 400;
 /// Distances are compared in buckets of this many thousandths. Within a bucket, the shorter split key wins.
-const DISTANCE_STEP: u64 = 20;
+const IMBALANCE_BUCKET_PERMILLE: u64 = 20;
 /// Minimum number of sampled requests for a split by load.
 const SAMPLES_MIN: usize = 32;
 /// A split by load helps only if at most 1 in N requests would cross it, since a cross-range request costs several times as much.
-const CROSSING_SHARE: usize = 20;
+const CROSS_RANGE_ONE_IN: usize = 20;
 
 /// The rank of a candidate split key, compared field by field. Lower is better.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -33,7 +33,7 @@ struct Rank {
 }
 
 /// Chooses a split key in one pass over weighted keys in ascending order.
-pub(super) struct Choice {
+pub(super) struct SplitKeyChooser {
     /// Spans whose keys are used together: ascending and disjoint.
     groups: Vec<Range<Bytes>>,
     policy: Policy,
@@ -45,9 +45,9 @@ pub(super) struct Choice {
     split_key: Vec<u8>,
 }
 
-impl Choice {
-    /// `total` is the weight of all keys.
-    pub(super) fn new(total: u64, mut groups: Vec<Range<Bytes>>) -> Choice {
+impl SplitKeyChooser {
+    /// Creates a chooser. `total` is the weight of all keys, and `groups` are the spans to keep whole if possible.
+    pub(super) fn new(total: u64, mut groups: Vec<Range<Bytes>>) -> SplitKeyChooser {
         groups.sort_by(|a, b| a.start.cmp(&b.start));
         groups.dedup_by(|next, kept| {
             let overlaps = next.start < kept.end;
@@ -56,7 +56,7 @@ impl Choice {
             }
             overlaps
         });
-        Choice {
+        SplitKeyChooser {
             groups,
             policy: Policy::default(),
             total: total.max(1),
@@ -68,32 +68,33 @@ impl Choice {
     }
 
     /// Excludes the split keys that `policy` forbids.
-    pub(super) fn under(self, policy: Policy) -> Choice {
-        Choice { policy, ..self }
+    pub(super) fn with_policy(self, policy: Policy) -> SplitKeyChooser {
+        SplitKeyChooser { policy, ..self }
     }
 
-    /// Takes the next head key, which may equal the last. False once no better split key can follow.
+    /// Takes the next user key, which may equal the last. False once no better split key can follow.
     pub(super) fn push(&mut self, head: &[u8], weight: u64) -> bool {
         let position = self.passed.saturating_mul(1000) / self.total;
         let distance = position.abs_diff(500);
         if head != self.last {
-            if distance <= DISTANCE_MAX {
+            if distance <= IMBALANCE_PERMILLE_MAX {
                 self.consider(&head[..=common_length(&self.last, head)], distance);
             }
             head.clone_into(&mut self.last);
         }
         self.passed += weight;
-        let may_improve = self.best.is_none_or(|best| best.parts_group || distance / DISTANCE_STEP <= best.steps);
-        position < 500 || (distance <= DISTANCE_MAX && may_improve)
+        let may_improve =
+            self.best.is_none_or(|best| best.parts_group || distance / IMBALANCE_BUCKET_PERMILLE <= best.steps);
+        position < 500 || (distance <= IMBALANCE_PERMILLE_MAX && may_improve)
     }
 
     fn consider(&mut self, split_key: &[u8], distance: u64) {
         let before = &self.groups[..self.groups.partition_point(|group| group.start[..] < *split_key)];
         let parts_group = before.last().is_some_and(|group| *split_key < group.end[..]);
-        let rank = Rank { parts_group, steps: distance / DISTANCE_STEP, length: split_key.len(), distance };
+        let rank = Rank { parts_group, steps: distance / IMBALANCE_BUCKET_PERMILLE, length: split_key.len(), distance };
         if self.best.is_none_or(|best| rank < best)
-            && split_key.len() <= NAME_AT + NAME_BYTES_MAX
-            && !split_key.get(NAME_AT..split_key.len() - 1).is_some_and(has_tag)
+            && split_key.len() <= NAME_OFFSET + NAME_BYTES_MAX
+            && !split_key.get(NAME_OFFSET..split_key.len() - 1).is_some_and(has_tag)
             && !self.policy.forbids_split_at(split_key)
         {
             self.best = Some(rank);
@@ -107,11 +108,11 @@ impl Choice {
     }
 }
 
-/// The split key that halves `requests` and that few of them cross; empty if there is none. Each request is given by its lowest and
-/// highest head key, oldest request first.
+/// The split key that halves `requests` and that few of them cross; empty if there is none. Each request is given by
+/// its lowest and highest user key, oldest request first.
 pub(super) fn by_requests(requests: &[(Bytes, Bytes)], groups: Vec<Range<Bytes>>, policy: Policy) -> Bytes {
     let keys = Vec::from_iter(requests.iter().map(|(first, _)| first.clone()));
-    let (mut sorted, mut choice) = (keys.clone(), Choice::new(keys.len() as u64, groups).under(policy));
+    let (mut sorted, mut choice) = (keys.clone(), SplitKeyChooser::new(keys.len() as u64, groups).with_policy(policy));
     sorted.sort();
     sorted.iter().for_each(|head| _ = choice.push(head, 1));
     let split_key = choice.finish();
@@ -122,12 +123,12 @@ pub(super) fn by_requests(requests: &[(Bytes, Bytes)], groups: Vec<Range<Bytes>>
     };
     let (older, newer) = keys.split_at(keys.len() / 2);
     let crossing = requests.iter().filter(|(first, last)| *first < split_key && split_key <= *last).count();
-    let helps = divides(older) && divides(newer) && crossing * CROSSING_SHARE <= keys.len();
+    let helps = divides(older) && divides(newer) && crossing * CROSS_RANGE_ONE_IN <= keys.len();
     if keys.len() >= SAMPLES_MIN && helps { split_key } else { Bytes::new() }
 }
 
-/// The span to keep whole for a script or MULTI with these lowest and highest head keys. Scripts also build names from a prefix
-/// such as `bull:mail:`, so the span covers the keys' common prefix up to its last colon, if it has one.
+/// The span to keep whole for a script or MULTI with these lowest and highest user keys. Scripts also build names from
+/// a prefix such as `bull:mail:`, so the span covers the keys' common prefix up to its last colon, if it has one.
 pub fn group_of((first, last): &(Bytes, Bytes)) -> Range<Bytes> {
     match first[..common_length(first, last)].iter().rposition(|byte| *byte == b':') {
         Some(colon) => span_of(&first.slice(..=colon)),
@@ -160,7 +161,7 @@ mod tests {
 
     /// The split key for equal-sized keys, given as pairs of a prefix and a key count.
     fn split_key(families: &[(&str, u64)], groups: Vec<Range<Bytes>>) -> Bytes {
-        let mut choice = Choice::new(families.iter().map(|(_, count)| count).sum(), groups);
+        let mut choice = SplitKeyChooser::new(families.iter().map(|(_, count)| count).sum(), groups);
         let mut names = families.iter().flat_map(|(name, count)| (0..*count).map(move |at| format!("{name}{at:03}")));
         _ = names.all(|name| choice.push(&head(&name), 1));
         choice.finish()
@@ -177,7 +178,7 @@ mod tests {
     #[test]
     fn a_split_key_is_a_prefix_between_any_two_keys() {
         for (db, name, expected) in [(0, "a\0b", "a\0"), (0, "abc", "ab"), (3, "a", "")] {
-            let mut choice = Choice::new(2, vec![]);
+            let mut choice = SplitKeyChooser::new(2, vec![]);
             choice.push(&head("a"), 1);
             choice.push(&key::encode(db, name.as_bytes()), 1);
             assert_eq!(choice.finish(), key::encode_prefix(db, expected.as_bytes()));
@@ -195,7 +196,7 @@ mod tests {
     fn no_split_key_parts_a_prefix_of_the_policy() {
         let split_key = |families: [(&str, u64); 2]| {
             let policy = Policy { together: vec!["bull:".into()], ..Policy::default() };
-            let mut choice = Choice::new(1000, vec![]).under(policy);
+            let mut choice = SplitKeyChooser::new(1000, vec![]).with_policy(policy);
             let mut names =
                 families.iter().flat_map(|(name, count)| (0..*count).map(move |at| format!("{name}{at:03}")));
             _ = names.all(|name| choice.push(&head(&name), 1));

@@ -10,7 +10,7 @@ use crate::format::shape::Shape;
 use crate::leader::check::CheckStatus;
 use crate::replica::RangeCounts;
 use crate::replica::applied::Applied;
-use crate::replica::clock_skew::Verdict;
+use crate::replica::clock_skew::ClockEstimate;
 
 /// A point-in-time status of a replica. The larger fields are borrowed, so a status costs no allocation.
 #[derive(Clone, Copy)]
@@ -21,7 +21,7 @@ pub struct ReplicaStatus<'a> {
     pub leader: Option<(NodeId, Term)>,
     /// Whether this node leads, even if it is transferring leadership.
     pub leads: bool,
-    /// The term that this node leads, if it serves.
+    /// The term that this node leads, if it may execute commands.
     pub serving: Option<Term>,
     /// The members according to this node's log.
     pub members: &'a Configuration,
@@ -33,7 +33,7 @@ pub struct ReplicaStatus<'a> {
     pub commit: LogIndex,
     /// How far the data is applied.
     pub applied: Applied,
-    /// The applied shape. The system range, an empty replica and a cluster's only range have none.
+    /// The applied descriptor. The system range, an empty replica and a cluster's only range have none.
     pub shape: Option<&'a Shape>,
     /// The size of each database as `maxmemory` counts it. If the key space is not split, only a leader with a size limit knows the sizes.
     pub database_bytes: Option<PerDatabase>,
@@ -50,15 +50,15 @@ pub struct ReplicaStatus<'a> {
     /// Bytes of the largest log write that is not durable.
     pub largest_write_bytes: usize,
     /// Whether a snapshot is being received into this replica.
-    pub is_being_replaced: bool,
-    /// Whether consensus has accepted a snapshot that is not installed yet.
+    pub is_receiving_snapshot: bool,
+    /// Whether Raft has accepted a snapshot that is not installed yet.
     pub is_installing: bool,
     /// The estimate of this node's clock skew against the other voters.
-    pub verdict: &'a Verdict,
-    /// On the leader: the last comparison of replicas.
+    pub verdict: &'a ClockEstimate,
+    /// On the leader: the last consistency check of the replicas.
     pub check: Option<&'a CheckStatus>,
     /// Whether a checksum for a consistency check is being computed.
-    pub is_summing: bool,
+    pub is_checksumming: bool,
     /// The counters.
     pub counts: RangeCounts,
     /// Microseconds from the proposal of entries to their commit, while this node led.
@@ -84,7 +84,7 @@ pub struct Backlog {
 }
 
 impl<E: Engine> Range<E> {
-    /// The replica's status. Meant for timers, events and INFO: neither a command on data nor an ordinary turn builds one.
+    /// The replica's status. Meant for timers, events and INFO, not for the request path.
     #[inline]
     pub fn status(&self) -> ReplicaStatus<'_> {
         let (replica, raft) = (&self.replica, self.replica.raft());
@@ -106,11 +106,11 @@ impl<E: Engine> Range<E> {
             is_writing: !replica.writes().is_empty(),
             oldest_write: replica.writes().oldest(),
             largest_write_bytes: replica.writes().largest_bytes(),
-            is_being_replaced: replica.is_being_replaced(),
+            is_receiving_snapshot: replica.is_receiving_snapshot(),
             is_installing: replica.is_installing(),
             verdict: replica.verdict(),
             check: self.check_status(),
-            is_summing: replica.is_summing(),
+            is_checksumming: replica.is_checksumming(),
             counts: replica.counts(),
             commit_us: &replica.commits().took_us,
         }
@@ -134,7 +134,7 @@ impl<E: Engine> Range<E> {
         })
     }
 
-    /// The part of the status that the node needs after each turn, for backpressure.
+    /// The part of the status that the node needs after each event loop iteration, for backpressure.
     #[inline]
     pub fn backlog(&self) -> Backlog {
         let open_bytes = self.leader.as_ref().map_or(0, |leader| leader.proposals().open_bytes());

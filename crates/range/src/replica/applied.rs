@@ -1,4 +1,4 @@
-//! [`Applied`]: the last entry and stamp that the data of a range includes.
+//! [`Applied`]: the last entry and timestamp that the data of a range includes.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use dstore_storage::layout::{Stamp, local};

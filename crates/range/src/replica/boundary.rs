@@ -13,14 +13,14 @@ use super::log::position;
 use super::tombstone::Tombstone;
 use crate::format::shape::{Phase, Shape};
 
-/// The operations to apply atomically with the entry that gives `range` this shape. `stamp` is the entry's last stamp.
+/// The operations to apply atomically with the entry that gives `range` this descriptor. `stamp` is the entry's last timestamp.
 ///
 /// # Errors
 ///
 /// The data cannot be read.
 pub fn ops(range: RangeId, shape: &Shape, stamp: Stamp, data: &dyn Reader) -> Result<Vec<WriteOp>, EngineError> {
     if let Some(Phase::Absorbed(absorbed)) = shape.phase {
-        return retirement(RangeId(absorbed.range), Some(LogIndex(absorbed.seal.index)), data);
+        return tombstone_ops(RangeId(absorbed.range), Some(LogIndex(absorbed.seal.index)), data);
     }
     let Some((child, first)) = shape.child() else { return Ok(Vec::new()) };
     let applied = Applied { position: position(Restored::bootstrap(Configuration::default()).applied), stamp };
@@ -40,13 +40,14 @@ pub fn ops(range: RangeId, shape: &Shape, stamp: Stamp, data: &dyn Reader) -> Re
     Ok(ops)
 }
 
-/// The operations that replace a merged replica's internal records by a tombstone. Its expiry index, request records and feeds stay,
-/// since the absorbing range may own them. `seal` is the replica's last applied entry, if that entry is known to have sealed it.
+/// The operations that replace a merged replica's internal records by a tombstone. Its expiry index, deduplication
+/// records and change feeds stay, since the absorbing range may own them. `seal` is the replica's last applied entry,
+/// if that entry is known to have frozen it for the merge.
 ///
 /// # Errors
 ///
 /// The data cannot be read.
-pub fn retirement(range: RangeId, seal: Option<LogIndex>, data: &dyn Reader) -> Result<Vec<WriteOp>, EngineError> {
+pub fn tombstone_ops(range: RangeId, seal: Option<LogIndex>, data: &dyn Reader) -> Result<Vec<WriteOp>, EngineError> {
     let (Range { mut start, end }, mut ops) = (local::span(range), Vec::new());
     for skipped in local::annex_spans(range).into_iter().chain([end.clone()..end]) {
         let keys = keys_in(std::mem::replace(&mut start, skipped.end)..skipped.start, data)?;

@@ -9,9 +9,9 @@ use dstore_raft::{LogIndex, NodeId, Time};
 use dstore_wire::waits::{Cause, Stopwatch, Wait};
 
 /// Followers do not report log writes shorter than this, and transaction participants do not report shorter commits.
-pub(crate) const TOLD_MIN: Duration = Duration::from_micros(500);
+pub(crate) const REPORTED_WAIT_MIN: Duration = Duration::from_micros(500);
 
-/// The commit timing of the entries that were proposed in one turn of the event loop.
+/// The commit timing of the entries that were proposed in one event loop iteration.
 #[derive(Debug)]
 pub(crate) struct CommitWait {
     last: LogIndex,
@@ -20,7 +20,7 @@ pub(crate) struct CommitWait {
     /// The member that has completed the majority, and the duration of its log write.
     node: NodeId,
     sync: Duration,
-    /// Whether the engine did not accept the entries at once.
+    /// Whether applying the entries was delayed because the engine was busy.
     is_deferred: bool,
 }
 
@@ -35,10 +35,11 @@ impl CommitWait {
     }
 }
 
-/// The commit timings of a leader's entries. Both queues have only entries that are not applied, or were applied in this turn.
+/// The commit timings of a leader's entries. Both queues have only entries that are not applied, or were applied in
+/// this event loop iteration.
 #[derive(Debug, Default)]
 pub(crate) struct CommitWaits {
-    /// The last entry of each turn, with the time of the turn.
+    /// The last entry proposed in each event loop iteration, with the time of the proposal.
     proposed: VecDeque<(LogIndex, Time)>,
     committed: VecDeque<CommitWait>,
 }
@@ -84,7 +85,7 @@ impl CommitWaits {
 
     /// The latency breakdown of an answer that waited for the first entry proposed at or after `since`. `here` is this node.
     pub(crate) fn explain(&self, since: Time, now: Time, here: NodeId) -> Vec<Wait> {
-        if now.since(since) < TOLD_MIN {
+        if now.since(since) < REPORTED_WAIT_MIN {
             return Vec::new();
         }
         let stopwatch = Stopwatch::new(since, since);

@@ -1,4 +1,4 @@
-//! [`Commits`]: when the leader's entries were proposed, and how long they take until their commit.
+//! [`CommitLatency`]: when the leader's entries were proposed, and how long they take until their commit.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use super::commit_waits::CommitWaits;
 const SMOOTHING: u32 = 8;
 
 /// The minimum commit latency drifts up by 1/N of each sample, since the followers may be further away now.
-const LEAST_SMOOTHING: u32 = 4096;
+const MIN_LATENCY_SMOOTHING: u32 = 4096;
 
 /// Counts of a leader's uncommitted writes, from which the node decides when to close and propose (*seal*) the open entries. A *writer*
 /// is a batch or a transaction vote that waits for an entry.
@@ -20,22 +20,22 @@ const LEAST_SMOOTHING: u32 = 4096;
 pub struct Uncommitted {
     /// Entries that still collect writes; a range has at most one.
     pub open_entries: usize,
-    /// Open entries that only finish transactions, and that no client waits for.
-    pub patient_entries: usize,
-    /// Bytes of the open entries.
+    /// Unproposed entries that only commit or clean up transactions, and that no client waits for.
+    pub unawaited_entries: usize,
+    /// Bytes of the unproposed log entries.
     pub open_bytes: usize,
-    /// Writers that wait for the open entries.
+    /// Batches and transaction votes that wait for entries which are not proposed yet.
     pub open_writers: usize,
     /// Entries that are proposed and not committed.
     pub sealed_entries: usize,
-    /// Writers of sealed entries that are not answered yet.
+    /// Batches and transaction votes whose entries are proposed, and that are not answered yet.
     pub sealed_writers: usize,
 }
 
 impl std::ops::AddAssign for Uncommitted {
     fn add_assign(&mut self, other: Uncommitted) {
         self.open_entries += other.open_entries;
-        self.patient_entries += other.patient_entries;
+        self.unawaited_entries += other.unawaited_entries;
         self.open_bytes += other.open_bytes;
         self.open_writers += other.open_writers;
         self.sealed_entries += other.sealed_entries;
@@ -43,10 +43,10 @@ impl std::ops::AddAssign for Uncommitted {
     }
 }
 
-/// Measures a leader's commit latency. The entries of one turn of the event loop are proposed together and count as one sample.
+/// Measures a leader's commit latency. The entries of one event loop iteration are proposed together and count as one sample.
 #[derive(Debug, Default)]
-pub(crate) struct Commits {
-    /// The last entry of each turn that is not committed yet, with the time of the turn. Consensus bounds their number.
+pub(crate) struct CommitLatency {
+    /// The uncommitted proposals: the last entry of each event loop iteration, with its time. Raft bounds their number.
     waiting: VecDeque<(LogIndex, Time)>,
     /// The last entry that was proposed.
     last: LogIndex,
@@ -58,7 +58,7 @@ pub(crate) struct Commits {
     pub(crate) waits: CommitWaits,
 }
 
-impl Commits {
+impl CommitLatency {
     /// Records the proposal time of the leader's new entries up to `last`.
     pub(crate) fn note_proposed(&mut self, now: Time, last: LogIndex) {
         if last > self.last {
@@ -72,7 +72,7 @@ impl Commits {
     pub(crate) fn note_committed(&mut self, now: Time, commit: LogIndex) {
         while let Some((_, since)) = self.waiting.pop_front_if(|(last, _)| *last <= commit) {
             let took = now.since(since);
-            let least = self.least.map_or(took, |least| took.min(least + took / LEAST_SMOOTHING));
+            let least = self.least.map_or(took, |least| took.min(least + took / MIN_LATENCY_SMOOTHING));
             (self.least, self.queueing) =
                 (Some(least), self.queueing - self.queueing / SMOOTHING + (took - least) / SMOOTHING);
             self.took_us.record(u64::try_from(took.as_micros()).unwrap_or(u64::MAX));
@@ -103,7 +103,7 @@ mod tests {
 
     #[test]
     fn commits_that_are_always_slow_do_not_queue() {
-        let mut commits = Commits::default();
+        let mut commits = CommitLatency::default();
         for (took_ms, queueing_ms) in [(60, 0), (70, 9), (60, 0)] {
             for _ in 0..40 {
                 commits.note_proposed(Time::default(), commits.last.next());
@@ -115,7 +115,7 @@ mod tests {
 
     #[test]
     fn each_turn_with_entries_counts_once_when_all_of_them_are_committed() {
-        let mut commits = Commits::default();
+        let mut commits = CommitLatency::default();
         let at = Time::from_millis;
         commits.note_proposed(at(1), LogIndex(5));
         commits.note_proposed(at(2), LogIndex(5));

@@ -18,7 +18,7 @@ pub struct Contact {
 }
 
 impl Contact {
-    /// The contact after a message from the leader of `term`.
+    /// Extends the contact period after a message from the leader of `term`, or starts a new one after a gap.
     pub(super) fn renewed(before: Option<Contact>, now: Time, term: Term, silence_max: Duration) -> Contact {
         let since = before.filter(|before| before.lasts(now, term)).map_or(now, |before| before.since);
         Contact { term, since, heard_at: now, until: now + silence_max }

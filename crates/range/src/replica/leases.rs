@@ -20,7 +20,7 @@ use dstore_storage::layout::Stamp;
 
 use crate::eval::Settings;
 use crate::eval::ownership::Ownership;
-use crate::replica::clock_skew::Verdict;
+use crate::replica::clock_skew::ClockEstimate;
 use crate::replica::pause::PauseDetector;
 
 /// A leader's lease as I/O threads see it: its end, and the parts of the applied state that reads need besides the cached records.
@@ -29,7 +29,7 @@ pub(crate) struct Lease {
     pub(crate) range: RangeId,
     pub(crate) until: Time,
     pub(crate) pauses: PauseDetector,
-    pub(crate) verdict: Verdict,
+    pub(crate) verdict: ClockEstimate,
     pub(crate) applied: Stamp,
     pub(crate) last_stamp: Stamp,
     pub(crate) ownership: Option<Arc<Ownership>>,
@@ -40,7 +40,7 @@ pub(crate) struct Lease {
 
 type Slot = Arc<ArcSwapOption<Lease>>;
 
-/// The leases of a node, by the first data key of their ranges. Only the loop changes them, and readers take no lock.
+/// The leases of a node, by the first encoded key of their ranges. Only the event loop changes them, and readers take no lock.
 #[derive(Debug, Default)]
 pub struct Leases(ArcSwap<BTreeMap<Bytes, Slot>>);
 
@@ -62,7 +62,7 @@ impl Leases {
 
 /// A range's entry in [`Leases`]. Dropping it withdraws the lease.
 #[derive(Debug)]
-pub(crate) struct Listing {
+pub(crate) struct LeaseRegistration {
     leases: Arc<Leases>,
     slot: Slot,
     /// The range's key in `Leases`, the start of its span; none while the range is not listed.
@@ -70,16 +70,16 @@ pub(crate) struct Listing {
     is_published: bool,
 }
 
-impl Listing {
-    pub(crate) fn new(leases: Arc<Leases>) -> Listing {
-        Listing { leases, slot: Slot::default(), start: None, is_published: false }
+impl LeaseRegistration {
+    pub(crate) fn new(leases: Arc<Leases>) -> LeaseRegistration {
+        LeaseRegistration { leases, slot: Slot::default(), start: None, is_published: false }
     }
 
     pub(crate) fn publish(&mut self, lease: Lease) {
         preemption::point();
         let start = lease.ownership.as_ref().map_or(&[][..], |ownership| &ownership.span().start);
         if self.start.as_deref() != Some(start) {
-            self.unlist();
+            self.unregister();
             let start = self.start.insert(Bytes::copy_from_slice(start));
             self.leases.change(|slots| drop(slots.insert(start.clone(), self.slot.clone())));
         }
@@ -95,7 +95,7 @@ impl Listing {
     }
 
     /// Removes the range from `Leases`, because it no longer leads or its span has changed.
-    pub(crate) fn unlist(&mut self) {
+    pub(crate) fn unregister(&mut self) {
         self.withdraw();
         if self.start.take().is_some() {
             self.leases.change(|slots| slots.retain(|_, slot| !Arc::ptr_eq(slot, &self.slot)));
@@ -103,8 +103,8 @@ impl Listing {
     }
 }
 
-impl Drop for Listing {
+impl Drop for LeaseRegistration {
     fn drop(&mut self) {
-        self.unlist();
+        self.unregister();
     }
 }

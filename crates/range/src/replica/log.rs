@@ -1,7 +1,7 @@
-//! [`RangeLog`]: one range's view of the node's log, for consensus; and conversions between the types of both.
+//! [`RangeLog`]: one range's view of the node's log, for Raft; and conversions between the types of both.
 //!
-//! Entries that are not in memory are read by another thread. Consensus is told that they are not available now. It
-//! retries on every event of its group, including the arrival of the entries.
+//! Entries that are not in memory are read by another thread. Raft is told that they are not available now. It retries
+//! on every event of its group, including the arrival of the entries.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -15,7 +15,7 @@ use dstore_wire::{kind_number, kind_of};
 use crate::error::NodeError;
 
 /// Maximum number of finished reads kept until Raft asks again. Raft may never ask for some of them.
-const READ_MAX: usize = 4;
+const FINISHED_READS_MAX: usize = 4;
 
 /// Checks that the log of a range has all entries after `applied`.
 ///
@@ -28,9 +28,9 @@ pub fn check_log_continues(log: &dyn Log, range: RangeId, applied: storage::Posi
         return Err(NodeError::LogGap { range, begin, applied });
     }
     // The bootstrap state was never in a log.
-    let founded = applied == position(raft::Restored::bootstrap(raft::Configuration::default()).applied);
+    let bootstrapped = applied == position(raft::Restored::bootstrap(raft::Configuration::default()).applied);
     // A node that joins has no data yet.
-    let fresh = founded || applied == storage::Position::default();
+    let fresh = bootstrapped || applied == storage::Position::default();
     if begin.is_none() && !fresh { Err(NodeError::LogMissing { range, applied }) } else { Ok(()) }
 }
 
@@ -38,14 +38,14 @@ pub fn check_log_continues(log: &dyn Log, range: RangeId, applied: storage::Posi
 pub(crate) struct RangeLog {
     log: Arc<dyn Log>,
     range: RangeId,
-    /// None while the group starts: reads then block on the disk.
-    elsewhere: Option<RefCell<Elsewhere>>,
+    /// The state of background log reads. None while the Raft group starts: reads then block on the disk.
+    async_reads: Option<RefCell<AsyncReads>>,
 }
 
 /// The log reads for other threads: requested, in progress and finished.
 #[derive(Default)]
-struct Elsewhere {
-    wanted: Vec<Wanted>,
+struct AsyncReads {
+    wanted: Vec<ReadRequest>,
     /// The first entry of each read in progress.
     under_way: Vec<raft::LogIndex>,
     read: VecDeque<(raft::LogIndex, Result<Vec<raft::Entry>, raft::ReadLogError>)>,
@@ -53,7 +53,7 @@ struct Elsewhere {
 
 /// A span of entries to read, both ends included.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Wanted {
+pub(crate) struct ReadRequest {
     pub(crate) from: raft::LogIndex,
     to: raft::LogIndex,
     bytes_max: usize,
@@ -62,27 +62,28 @@ pub(crate) struct Wanted {
 impl RangeLog {
     /// Creates a log whose reads block on the disk.
     pub(crate) fn new(log: Arc<dyn Log>, range: RangeId) -> RangeLog {
-        RangeLog { log, range, elsewhere: None }
+        RangeLog { log, range, async_reads: None }
     }
 
-    /// From now on other threads read from the disk.
-    pub(crate) fn stop_waiting(&mut self) {
-        self.elsewhere = Some(RefCell::default());
+    /// Moves all later disk reads to background threads.
+    pub(crate) fn enable_async_reads(&mut self) {
+        self.async_reads = Some(RefCell::default());
     }
 
-    /// The reads to run: each with [`RangeLog::reader`], whose result goes to [`RangeLog::has_read`].
-    pub(crate) fn take_wanted(&self) -> Vec<Wanted> {
-        let Some(elsewhere) = &self.elsewhere else { return Vec::new() };
-        let mut elsewhere = elsewhere.borrow_mut();
-        let wanted = std::mem::take(&mut elsewhere.wanted);
-        elsewhere.under_way.extend(wanted.iter().map(|wanted| wanted.from));
+    /// Takes the log reads that Raft has requested. Run each with [`RangeLog::reader`], and pass its result to
+    /// [`RangeLog::finish_read`].
+    pub(crate) fn take_read_requests(&self) -> Vec<ReadRequest> {
+        let Some(async_reads) = &self.async_reads else { return Vec::new() };
+        let mut async_reads = async_reads.borrow_mut();
+        let wanted = std::mem::take(&mut async_reads.wanted);
+        async_reads.under_way.extend(wanted.iter().map(|wanted| wanted.from));
         wanted
     }
 
     /// A closure that reads the entries; it may block on the disk.
-    pub(crate) fn reader(&self, wanted: Wanted) -> impl FnOnce() -> Result<Vec<storage::Entry>, LogError> + use<> {
+    pub(crate) fn reader(&self, wanted: ReadRequest) -> impl FnOnce() -> Result<Vec<storage::Entry>, LogError> + use<> {
         let (log, range) = (self.log.clone(), self.range);
-        let Wanted { from, to, bytes_max } = wanted;
+        let ReadRequest { from, to, bytes_max } = wanted;
         move || log.entries(range, from, to.next(), bytes_max)
     }
 
@@ -91,22 +92,22 @@ impl RangeLog {
     /// # Errors
     ///
     /// The disk returned damaged data: the node must stop.
-    pub(crate) fn has_read(
+    pub(crate) fn finish_read(
         &self,
         from: raft::LogIndex,
         found: Result<Vec<storage::Entry>, LogError>,
     ) -> Result<(), LogError> {
-        let Some(elsewhere) = &self.elsewhere else { return Ok(()) };
-        let mut elsewhere = elsewhere.borrow_mut();
-        elsewhere.under_way.retain(|under_way| *under_way != from);
-        elsewhere.read.push_back((from, translated(found)?));
-        if elsewhere.read.len() > READ_MAX {
-            elsewhere.read.pop_front();
+        let Some(async_reads) = &self.async_reads else { return Ok(()) };
+        let mut async_reads = async_reads.borrow_mut();
+        async_reads.under_way.retain(|under_way| *under_way != from);
+        async_reads.read.push_back((from, to_raft_result(found)?));
+        if async_reads.read.len() > FINISHED_READS_MAX {
+            async_reads.read.pop_front();
         }
         Ok(())
     }
 
-    /// See [`Log::durable_offset`].
+    /// The offset up to which the node's log is durable: see [`Log::durable_offset`].
     pub(crate) fn durable_offset(&self) -> u64 {
         self.log.durable_offset()
     }
@@ -127,13 +128,13 @@ impl RangeLog {
     }
 
     /// Returns entries that another thread has read, or requests them.
-    fn read_elsewhere(
+    fn read_async(
         &self,
-        elsewhere: &mut Elsewhere,
-        wanted: Wanted,
+        async_reads: &mut AsyncReads,
+        wanted: ReadRequest,
     ) -> Result<Vec<raft::Entry>, raft::ReadLogError> {
-        let at = elsewhere.read.iter().position(|(from, _)| *from == wanted.from);
-        match at.and_then(|at| elsewhere.read.remove(at)) {
+        let at = async_reads.read.iter().position(|(from, _)| *from == wanted.from);
+        match at.and_then(|at| async_reads.read.remove(at)) {
             Some((_, Err(error))) => return Err(error),
             Some((_, Ok(mut entries))) => {
                 entries.retain(|entry| entry.index <= wanted.to);
@@ -143,7 +144,7 @@ impl RangeLog {
             }
             None => {}
         }
-        elsewhere.wanted.push(wanted);
+        async_reads.wanted.push(wanted);
         Err(raft::ReadLogError::NotNow)
     }
 
@@ -177,29 +178,29 @@ impl raft::LogStorage for RangeLog {
     ) -> Result<Vec<raft::Entry>, raft::ReadLogError> {
         let bytes_max = usize::try_from(bytes_max).unwrap_or(usize::MAX);
         let (lo, hi) = (from, to.next());
-        let Some(elsewhere) = &self.elsewhere else {
+        let Some(async_reads) = &self.async_reads else {
             // Damage would have been found when the log was opened.
             let found = self.log.entries(self.range, lo, hi, bytes_max);
-            return translated(found).unwrap_or(Err(raft::ReadLogError::NotNow));
+            return to_raft_result(found).unwrap_or(Err(raft::ReadLogError::NotNow));
         };
-        let mut elsewhere = elsewhere.borrow_mut();
-        let is_awaited = elsewhere.under_way.contains(&from) || elsewhere.wanted.iter().any(|one| one.from == from);
+        let mut async_reads = async_reads.borrow_mut();
+        let is_awaited = async_reads.under_way.contains(&from) || async_reads.wanted.iter().any(|one| one.from == from);
         if is_awaited {
             return Err(raft::ReadLogError::NotNow);
         }
         match self.log.entries_in_memory(self.range, lo, hi, bytes_max) {
-            Ok(found) if found.is_empty() => self.read_elsewhere(&mut elsewhere, Wanted { from, to, bytes_max }),
-            found => translated(found).unwrap_or(Err(raft::ReadLogError::NotNow)),
+            Ok(found) if found.is_empty() => self.read_async(&mut async_reads, ReadRequest { from, to, bytes_max }),
+            found => to_raft_result(found).unwrap_or(Err(raft::ReadLogError::NotNow)),
         }
     }
 }
 
-/// Converts a result of the log for consensus.
+/// Converts a result of the log for Raft.
 ///
 /// # Errors
 ///
 /// The disk returned damaged data.
-fn translated(
+fn to_raft_result(
     found: Result<Vec<storage::Entry>, LogError>,
 ) -> Result<Result<Vec<raft::Entry>, raft::ReadLogError>, LogError> {
     match found {
@@ -239,12 +240,12 @@ fn from_stored(entry: storage::Entry) -> Option<raft::Entry> {
     Some(raft::Entry { index: entry.index, term: entry.term, kind: kind_of(entry.kind.into())?, data: entry.payload })
 }
 
-/// Converts a position from consensus to the log's type.
+/// Converts a position from Raft to the log's type.
 pub fn position(id: raft::EntryId) -> storage::Position {
     storage::Position::new(id.index.0, id.term.0)
 }
 
-/// Converts a position from the log to consensus' type.
+/// Converts a position from the log to Raft's type.
 pub fn entry_id(position: storage::Position) -> raft::EntryId {
     raft::EntryId::new(position.term, position.index)
 }
@@ -275,12 +276,12 @@ mod tests {
     }
 
     /// A log of six entries, the last two in memory.
-    fn six() -> (Arc<MemoryLog>, RangeLog) {
+    fn six_entry_log() -> (Arc<MemoryLog>, RangeLog) {
         let log = Arc::new(MemoryLog::new());
         append(&log, &[1, 1, 1, 2, 2, 2], 1);
         log.set_remembered(2);
         let mut range_log = RangeLog::new(log.clone(), RANGE);
-        range_log.stop_waiting();
+        range_log.enable_async_reads();
         (log, range_log)
     }
 
@@ -291,66 +292,66 @@ mod tests {
 
     #[test]
     fn entries_that_are_not_in_memory_are_read_elsewhere_once_and_given_when_they_are_asked_for_again() {
-        let (_, log) = six();
+        let (_, log) = six_entry_log();
         assert_eq!(ask(&log, 5, 6), Ok(vec![5, 6]));
         for _ in 0..3 {
             assert_eq!(ask(&log, 2, 4), Err(raft::ReadLogError::NotNow));
         }
-        let wanted = log.take_wanted();
+        let wanted = log.take_read_requests();
         assert_eq!(wanted.iter().map(|wanted| wanted.from.0).collect::<Vec<_>>(), [2]);
         assert_eq!(ask(&log, 2, 4), Err(raft::ReadLogError::NotNow));
-        assert!(log.take_wanted().is_empty(), "it is under way");
-        log.has_read(wanted[0].from, log.reader(wanted[0])()).unwrap();
+        assert!(log.take_read_requests().is_empty(), "it is under way");
+        log.finish_read(wanted[0].from, log.reader(wanted[0])()).unwrap();
         assert_eq!(ask(&log, 2, 4), Ok(vec![2, 3, 4]));
         assert_eq!(ask(&log, 2, 4), Err(raft::ReadLogError::NotNow), "what was given is not kept");
     }
 
     #[test]
     fn entries_that_others_have_replaced_since_they_were_read_are_read_again() {
-        let (log, range_log) = six();
+        let (log, range_log) = six_entry_log();
         assert_eq!(ask(&range_log, 2, 4), Err(raft::ReadLogError::NotNow));
-        let wanted = range_log.take_wanted()[0];
+        let wanted = range_log.take_read_requests()[0];
         let old = range_log.reader(wanted)();
         append(&log, &[3, 3, 3, 3], 3);
-        range_log.has_read(wanted.from, old).unwrap();
+        range_log.finish_read(wanted.from, old).unwrap();
         assert_eq!(ask(&range_log, 2, 4), Err(raft::ReadLogError::NotNow));
-        let wanted = range_log.take_wanted()[0];
-        range_log.has_read(wanted.from, range_log.reader(wanted)()).unwrap();
+        let wanted = range_log.take_read_requests()[0];
+        range_log.finish_read(wanted.from, range_log.reader(wanted)()).unwrap();
         let found = range_log.entries(raft::LogIndex(2), raft::LogIndex(4), 1 << 20).unwrap();
         assert_eq!(found.iter().map(|entry| entry.term.0).collect::<Vec<_>>(), [1, 3, 3]);
     }
 
     #[test]
     fn what_the_log_does_not_hold_any_more_is_told_when_it_is_asked_for_again() {
-        let (log, range_log) = six();
+        let (log, range_log) = six_entry_log();
         assert_eq!(ask(&range_log, 2, 4), Err(raft::ReadLogError::NotNow));
-        let wanted = range_log.take_wanted()[0];
+        let wanted = range_log.take_read_requests()[0];
         let op = LogOp::TruncatePrefix { range: RANGE, index: storage::LogIndex(3) };
         log.submit(vec![op], Box::new(|result| result.unwrap())).unwrap();
-        range_log.has_read(wanted.from, range_log.reader(wanted)()).unwrap();
+        range_log.finish_read(wanted.from, range_log.reader(wanted)()).unwrap();
         assert_eq!(ask(&range_log, 2, 4), Err(raft::ReadLogError::NotHeld));
     }
 
     #[test]
     fn damage_that_a_read_meets_is_told_to_the_node() {
-        let (log, range_log) = six();
+        let (log, range_log) = six_entry_log();
         assert_eq!(ask(&range_log, 1, 4), Err(raft::ReadLogError::NotNow));
-        let wanted = range_log.take_wanted()[0];
+        let wanted = range_log.take_read_requests()[0];
         let rots = |seed| log.rot(seed) && log.damage().is_some_and(|error| error.to_string().contains("entry 3 "));
         assert!((0..1000).any(rots));
-        let error = range_log.has_read(wanted.from, range_log.reader(wanted)()).unwrap_err();
+        let error = range_log.finish_read(wanted.from, range_log.reader(wanted)()).unwrap_err();
         assert!(error.to_string().contains("entry 3 "), "{error}");
     }
 
     #[test]
     fn no_more_is_kept_than_a_few_reads_that_nobody_asked_for_again() {
-        let (log, range_log) = six();
+        let (log, range_log) = six_entry_log();
         log.set_remembered(0);
         for from in 1..=6 {
             assert_eq!(ask(&range_log, from, 6), Err(raft::ReadLogError::NotNow));
-            let wanted = range_log.take_wanted()[0];
-            range_log.has_read(wanted.from, range_log.reader(wanted)()).unwrap();
+            let wanted = range_log.take_read_requests()[0];
+            range_log.finish_read(wanted.from, range_log.reader(wanted)()).unwrap();
         }
-        assert_eq!(range_log.elsewhere.unwrap().borrow().read.len(), READ_MAX);
+        assert_eq!(range_log.async_reads.unwrap().borrow().read.len(), FINISHED_READS_MAX);
     }
 }

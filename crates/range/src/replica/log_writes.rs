@@ -7,7 +7,7 @@ use dstore_storage::LogOp;
 
 use crate::output::Output;
 
-/// What waits for a write: its number in the Raft group, if any, and the messages to send when it is durable.
+/// What follows a log write once it is durable: the number to pass to `Raft::persisted`, if any, and the messages to send.
 pub(crate) type AfterWrite = (Option<u64>, Vec<Message>);
 
 /// Writes of one range to the log that are not durable yet, oldest first.
@@ -64,7 +64,7 @@ impl LogWrites {
     }
 
     /// Submits the writes that were held back.
-    pub(crate) fn let_go(&mut self, outputs: &mut VecDeque<Output>) {
+    pub(crate) fn release(&mut self, outputs: &mut VecDeque<Output>) {
         let held = self.held.take().into_iter().flatten();
         outputs.extend(held.map(|(ticket, ops)| Output::Write { ticket, ops }));
     }

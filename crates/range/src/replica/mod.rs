@@ -1,4 +1,4 @@
-//! [`Replica`]: what every member of a range does, leader or not. It connects consensus with the log and the state machine.
+//! [`Replica`]: what every member of a range does, leader or not. It connects Raft with the log and the state machine.
 //!
 //! ```text
 //!  propose ──> Raft ──persist──> Output::Write ... handle_durable ──> Raft::persisted
@@ -10,10 +10,10 @@
 
 pub(crate) mod applied;
 pub(crate) mod boundary;
+pub(crate) mod clock_skew;
 pub(crate) mod commit_waits;
 pub(crate) mod commits;
 pub(crate) mod contact;
-pub(crate) mod clock_skew;
 pub(crate) mod leases;
 pub(crate) mod log;
 mod log_writes;
@@ -41,17 +41,17 @@ use dstore_wire::waits::micros;
 use dstore_wire::{Now, RaftBody, messages, planted};
 use prost::Message as _;
 
-use self::commit_waits::TOLD_MIN;
-use self::commits::Commits;
+use self::clock_skew::ClockEstimate;
+use self::commit_waits::REPORTED_WAIT_MIN;
+use self::commits::CommitLatency;
 use self::contact::Contact;
-use self::clock_skew::Verdict;
-use self::leases::{Lease, Listing};
+use self::leases::{Lease, LeaseRegistration};
 use self::log::{RangeLog, entry_id, position, write_ops};
 use self::log_writes::{LogWrites, Write};
 use self::members::MemberChanges;
 use self::pause::PauseDetector;
 use self::retention::Retention;
-use self::snapshot::Installation;
+use self::snapshot::SnapshotInstallState;
 use self::start::RangeParts;
 use self::state_machine::StateMachine;
 use self::validator::Validator;
@@ -72,40 +72,41 @@ pub struct RangeCounts {
     pub entry_bytes: u64,
     /// Batches, sweeps and evictions that had to wait for data to be read into memory.
     pub prefetches: u64,
-    /// Comparisons of the replicas.
+    /// Consistency checks of the replicas.
     pub checks: u64,
-    /// Comparisons that found a difference.
+    /// Consistency checks that found a difference.
     pub checks_failed: u64,
-    /// Sections of indexes that were damaged or wrong, and so are built again.
+    /// Parts of search indexes that were rebuilt because they were corrupt or wrong.
     pub sections_rebuilt: u64,
 }
 
-/// One member of a range's Raft group: its consensus state, its log writes and its state machine.
+/// One member of a range's Raft group: its Raft state, its log writes and its state machine.
 pub(crate) struct Replica<E> {
     raft: Raft<RangeLog>,
     state: StateMachine<E>,
-    /// Validates entries from the leader before consensus accepts them.
+    /// Validates entries from the leader before Raft accepts them.
     validator: Validator,
     writes: LogWrites,
     retention: Retention,
-    installation: Installation,
-    /// The entry in the [tombstone](tombstone) from this node's earlier removal from the range, until a snapshot replaces it.
+    installation: SnapshotInstallState,
+    /// The log position at which this node was earlier removed from the range, from its [tombstone](tombstone). Cleared
+    /// by the next snapshot.
     departed: Option<dstore_raft::EntryId>,
     members: MemberChanges,
-    commits: Commits,
+    commits: CommitLatency,
     lease_reads: bool,
     pauses: PauseDetector,
     /// The latest period of contact with a leader. A silence of `election_timeout` ends it.
     contact: Option<Contact>,
     election_timeout: Duration,
     /// Where the lease is published; set if the node has I/O threads.
-    listing: Option<Listing>,
+    registration: Option<LeaseRegistration>,
     /// The estimate of this node's clock skew against the other voters.
-    verdict: Verdict,
+    verdict: ClockEstimate,
     /// The first entry of the latest term, once it is committed.
     opening: Option<Position>,
     /// The id and the log position of the consistency check whose checksum is being computed.
-    summing: Option<(u64, Position)>,
+    checksumming: Option<(u64, Position)>,
     counts: RangeCounts,
     outputs: VecDeque<Output>,
     #[cfg(feature = "planted")]
@@ -113,17 +114,17 @@ pub(crate) struct Replica<E> {
 }
 
 impl<E: Engine> Replica<E> {
-    /// See [`Range::open`](crate::Range::open).
+    /// Opens a replica from disk, or bootstraps a new one: see [`Range::open`](crate::Range::open).
     pub(crate) fn open(parts: &RangeParts<'_, E>, now: Now) -> Result<Replica<E>, NodeError> {
         let RangeParts { range, me, founders, ref engine, ref log, ref limits, seed, .. } = *parts;
         let (applied, configuration) = start::restore(engine, range, founders, parts.span.as_ref())?;
-        start::join_log_to_data(&**log, range, applied.position)?;
+        start::align_log_with_data(&**log, range, applied.position)?;
         let (storage, members) = (RangeLog::new(log.clone(), range), MemberChanges::new(configuration.clone()));
         let restored =
             Restored { hard_state: storage.hard_state(), applied: entry_id(applied.position), configuration };
         let mut raft = Raft::new(me, start::config(limits, &**log), restored, storage, now.mono, seed)
             .map_err(|error| NodeError::Start { range, error: error.to_string() })?;
-        raft.storage_mut().stop_waiting();
+        raft.storage_mut().enable_async_reads();
         if raft.configuration().voters() == [me] {
             raft.campaign(now.mono);
         }
@@ -134,18 +135,18 @@ impl<E: Engine> Replica<E> {
             raft,
             writes: LogWrites::default(),
             retention: Retention::default(),
-            installation: Installation::None,
+            installation: SnapshotInstallState::None,
             departed: tombstone::departed_at(engine, range)?,
             members,
-            commits: Commits::default(),
+            commits: CommitLatency::default(),
             lease_reads: limits.lease_reads,
             pauses: PauseDetector::new(now),
             contact: None,
             election_timeout: limits.election_timeout,
-            listing: None,
-            verdict: Verdict::default(),
+            registration: None,
+            verdict: ClockEstimate::default(),
             opening: None,
-            summing: None,
+            checksumming: None,
             counts: RangeCounts::default(),
             outputs: VecDeque::new(),
             #[cfg(feature = "planted")]
@@ -185,7 +186,7 @@ impl<E: Engine> Replica<E> {
         &self.retention
     }
 
-    pub(crate) fn commits(&self) -> &Commits {
+    pub(crate) fn commits(&self) -> &CommitLatency {
         &self.commits
     }
 
@@ -202,11 +203,11 @@ impl<E: Engine> Replica<E> {
         &mut self.counts
     }
 
-    pub(crate) fn verdict(&self) -> &Verdict {
+    pub(crate) fn verdict(&self) -> &ClockEstimate {
         &self.verdict
     }
 
-    pub(crate) fn set_verdict(&mut self, verdict: Verdict) {
+    pub(crate) fn set_clock_estimate(&mut self, verdict: ClockEstimate) {
         if self.verdict != verdict {
             self.withdraw_lease();
         }
@@ -222,25 +223,25 @@ impl<E: Engine> Replica<E> {
         if planted!(self, TrustOwnClock) { now.wall_ms() } else { self.verdict.date_ms(now, self.state.last_stamp()) }
     }
 
-    /// The stamp that an entry gets if it is opened now.
+    /// The timestamp that an entry gets if it is opened now.
     pub(crate) fn next_stamp(&self, now: Now) -> Stamp {
         Stamp::next(self.state.last_stamp().as_u64(), self.date_ms(now))
     }
 
-    /// Whether consensus accepts proposals of this term.
+    /// Whether Raft accepts proposals of this term.
     pub(crate) fn leads_in(&self, term: Term) -> bool {
         self.raft.role() == Role::Leader && !self.raft.is_transferring() && self.raft.term() == term
     }
 
     /// The term that this node leads, if its first entry is applied. The state then contains every committed entry.
-    pub(crate) fn opened_term(&self) -> Option<Term> {
+    pub(crate) fn established_term(&self) -> Option<Term> {
         let Position { index, term } = self.opening.filter(|_| self.raft.role() == Role::Leader)?;
         (term == self.raft.term() && index <= self.state.applied().position.index).then_some(term)
     }
 
     /// Whether the lease of `term` proves at `now` that the applied state is the latest.
     pub(crate) fn is_latest(&mut self, now: Now, term: Term) -> bool {
-        self.watch_clock(now);
+        self.check_clock_step(now);
         self.leads_in(term)
             && self.lease_reads
             && self.state.applied().position.index == self.raft.commit()
@@ -255,14 +256,14 @@ impl<E: Engine> Replica<E> {
         }
     }
 
-    pub(crate) fn listing(&mut self) -> &mut Option<Listing> {
-        &mut self.listing
+    pub(crate) fn registration(&mut self) -> &mut Option<LeaseRegistration> {
+        &mut self.registration
     }
 
     /// Lets I/O threads read the applied state, which must be the [latest](Self::is_latest).
     pub(crate) fn publish_lease(&mut self, settings: Arc<Settings>) {
-        let Some(listing) = &mut self.listing else { return };
-        listing.publish(Lease {
+        let Some(registration) = &mut self.registration else { return };
+        registration.publish(Lease {
             range: self.state.range(),
             until: self.raft.lease_until().unwrap_or_default(),
             pauses: self.pauses.clone(),
@@ -277,18 +278,18 @@ impl<E: Engine> Replica<E> {
     }
 
     pub(crate) fn withdraw_lease(&mut self) {
-        self.listing.iter_mut().for_each(Listing::withdraw);
+        self.registration.iter_mut().for_each(LeaseRegistration::withdraw);
     }
 
     /// Drops the lease if the wall clock has stepped, which may indicate a pause. Must be called before each use of the lease.
-    fn watch_clock(&mut self, now: Now) {
+    fn check_clock_step(&mut self, now: Now) {
         // With ReadIndex the wall clock may drift freely. Drift would end every lease at once, and the node could never confirm its ACL users.
         if self.pauses.look(now) && self.lease_reads {
             self.drop_lease();
         }
     }
 
-    /// Handles a consensus message from another replica. An invalid one is dropped: to consensus it looks lost.
+    /// Handles a Raft message from another replica. An invalid one is dropped: to Raft it looks lost.
     pub(crate) fn handle_message(&mut self, now: Now, message: Message, sync: Duration) {
         let is_of_leader = matches!(message.body, Body::Append { .. } | Body::Heartbeat { .. });
         let (from, term) = (message.from, message.term);
@@ -313,18 +314,18 @@ impl<E: Engine> Replica<E> {
         self.departed.is_some_and(|departed| tombstone::ignores(departed, message))
     }
 
-    /// The writes up to `ticket` are durable.
+    /// Handles the report that the log writes up to number `ticket` are durable.
     pub(crate) fn handle_durable(&mut self, now: Time, ticket: u64) {
         while let Some(Write { number, messages, since, .. }) = self.writes.pop(ticket) {
             let Some(number) = number else { continue };
             let sync = now.since(since);
-            self.send_after_sync(messages, if sync < TOLD_MIN { 0 } else { micros(sync) });
+            self.send_after_sync(messages, if sync < REPORTED_WAIT_MIN { 0 } else { micros(sync) });
             self.raft.persisted(now, number);
             self.commits.waits.note_written(now, self.raft.commit(), self.raft.id(), sync);
         }
     }
 
-    /// Proposes an entry with `bytes` of operations. This node must serve.
+    /// Proposes an entry with `bytes` of operations. This node must be the serving leader.
     pub(crate) fn propose(&mut self, entry: Entry, bytes: usize) -> Position {
         let payload = entry.encode();
         self.counts.entries += 1;
@@ -337,7 +338,7 @@ impl<E: Engine> Replica<E> {
         position
     }
 
-    /// On the leader: gives the state machine the next configuration entry that consensus has appended by itself. Returns its index.
+    /// On the leader: gives the state machine the next configuration entry that Raft has appended by itself. Returns its index.
     pub(crate) fn adopt_own_entry(&mut self) -> Option<LogIndex> {
         let index = Some(self.state.last().next()).filter(|index| *index <= self.raft.last_index())?;
         let (term, members) = (self.raft.term_at(index)?, self.raft.configuration_at(index)?.encode());
@@ -346,19 +347,19 @@ impl<E: Engine> Replica<E> {
     }
 
     /// Updates the commit timings and checks for a pause. Must be called before Raft's `Ready` output is processed.
-    pub(crate) fn begin_pump(&mut self, now: Now) {
+    pub(crate) fn before_ready(&mut self, now: Now) {
         if self.raft.role() == Role::Leader {
             self.commits.note_committed(now.mono, self.raft.commit());
             self.commits.note_proposed(now.mono, self.raft.last_index());
         } else {
             self.commits.forget();
         }
-        self.watch_clock(now);
+        self.check_clock_step(now);
     }
 
     /// Must be called after Raft's `Ready` output is processed. Starts the log reads that Raft needs for lagging followers, or for replay at startup.
-    pub(crate) fn end_pump(&mut self, now: Time) {
-        for wanted in self.raft.storage().take_wanted() {
+    pub(crate) fn after_ready(&mut self, now: Time) {
+        for wanted in self.raft.storage().take_read_requests() {
             let reading = Reading::of_entries(self.id(), wanted.from, self.raft.storage().reader(wanted));
             self.outputs.push_back(Output::Read(reading));
         }
@@ -423,7 +424,7 @@ impl<E: Engine> Replica<E> {
         Ok(())
     }
 
-    /// See [`StateMachine::apply`].
+    /// Applies committed entries: see [`StateMachine::apply`].
     pub(crate) fn apply(&mut self, overlay: Option<&mut Overlay>) -> Result<(), NodeError> {
         let keeps_lease = [planted!(self, ThreadSeesHalfEntry), planted!(self, ThreadKeepsLease)].contains(&true);
         if self.state.is_behind() && !keeps_lease {
@@ -445,8 +446,8 @@ impl<E: Engine> Replica<E> {
     }
 
     /// Records the leader's report that no member needs the log up to `index`. True if the log is truncated.
-    pub(crate) fn note_unneeded(&mut self, now: Time, index: LogIndex) -> bool {
-        self.retention.note_unneeded(index);
+    pub(crate) fn set_truncatable_index(&mut self, now: Time, index: LogIndex) -> bool {
+        self.retention.set_truncatable_index(index);
         self.trim_log(now)
     }
 
@@ -468,23 +469,23 @@ impl<E: Engine> Replica<E> {
     }
 
     /// Whether a checksum for a consistency check is being computed.
-    pub(crate) fn is_summing(&self) -> bool {
-        self.summing.is_some()
+    pub(crate) fn is_checksumming(&self) -> bool {
+        self.checksumming.is_some()
     }
 
     /// Starts the checksum of the latest consistency check's engine snapshot, once the previous checksum has finished.
     fn begin_checksum(&mut self) {
-        if self.summing.is_none()
+        if self.checksumming.is_none()
             && let Some((check, position, checksum)) = self.state.take_frozen()
         {
-            self.summing = Some((check, position));
+            self.checksumming = Some((check, position));
             self.outputs.push_back(Output::Checksum(checksum));
         }
     }
 
     /// Sends a finished checksum to the leader. If that is this node, returns it with the node's id.
     pub(crate) fn report_checksum(&mut self, SpanSum { records, bytes, crc32c }: SpanSum) -> Option<(NodeId, Sum)> {
-        let (check, Position { index, term }) = self.summing.take()?;
+        let (check, Position { index, term }) = self.checksumming.take()?;
         self.begin_checksum();
         let sum = Sum { range: self.id().0, check, index: index.0, term: term.0, records, bytes, crc32c };
         let to = self.raft.leader()?;

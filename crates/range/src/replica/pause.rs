@@ -7,7 +7,7 @@
 use dstore_wire::Now;
 
 /// The two clocks are read one after the other, so they may differ by this much without a step.
-const STEP_US_MIN: u64 = 1000;
+const CLOCK_STEP_US_MIN: u64 = 1000;
 
 /// Detects steps of the wall clock relative to the monotonic clock.
 #[derive(Clone, Debug)]
@@ -24,6 +24,6 @@ impl PauseDetector {
     /// Whether the wall clock has stepped since the last check.
     pub(crate) fn look(&mut self, now: Now) -> bool {
         let before = std::mem::replace(self, PauseDetector::new(now));
-        self.offset_us.abs_diff(before.offset_us) > STEP_US_MIN
+        self.offset_us.abs_diff(before.offset_us) > CLOCK_STEP_US_MIN
     }
 }

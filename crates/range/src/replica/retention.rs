@@ -17,11 +17,11 @@ use dstore_storage::LogIndex;
 /// The log of at most this many flushes is kept, even if no leader releases it.
 pub const FLUSHES_MAX: usize = 52;
 
-/// A member that was silent for this long counts as away.
-const AWAY_AFTER: Duration = Duration::from_secs(10);
+/// A replica that was silent for this long counts as absent, so less log is kept for it.
+const ABSENT_AFTER: Duration = Duration::from_secs(10);
 
 /// For an absent member the log of this many flushes is kept. Enough for a restart.
-const FLUSHES_FOR_AWAY: usize = 2;
+const FLUSHES_FOR_ABSENT: usize = 2;
 
 /// For a lagging member that still responds, the log of this many flushes is kept.
 const FLUSHES_FOR_SLOW: usize = 10;
@@ -30,7 +30,8 @@ const FLUSHES_FOR_SLOW: usize = 10;
 /// snapshot, the member would need one snapshot after another under a steady write load.
 const FLUSHES_FOR_SNAPSHOT: usize = 50;
 
-/// While a backup archives the logs of several ranges, the log of this many flushes is kept: the backup reads only up to its latest point.
+/// While a backup archives the logs of several ranges, the log of this many engine flushes is kept: the backup reads
+/// only up to its latest consistent position.
 const FLUSHES_FOR_BACKUP: usize = 3;
 
 /// Decides how far a range's log may be truncated.
@@ -46,7 +47,7 @@ pub(crate) struct Retention {
 
 impl Retention {
     pub(crate) fn note_flushed(&mut self, index: LogIndex) {
-        self.flushed.push_back(index.max(self.ago(1)));
+        self.flushed.push_back(index.max(self.durable_flushes_ago(1)));
         if self.flushed.len() > FLUSHES_MAX {
             self.flushed.pop_front();
         }
@@ -60,32 +61,32 @@ impl Retention {
     pub(crate) fn unneeded(&self, now: Time, status: &Status, has_room: bool) -> LogIndex {
         let needed_from = status.peers.iter().map(|peer| {
             let (has, flushes) = match peer.state {
-                _ if now.since(peer.heard_at) > AWAY_AFTER => (peer.matched, FLUSHES_FOR_AWAY),
+                _ if now.since(peer.heard_at) > ABSENT_AFTER => (peer.matched, FLUSHES_FOR_ABSENT),
                 ProgressState::SnapshotSent { last } if has_room => (last, FLUSHES_FOR_SNAPSHOT),
                 _ => (peer.matched, FLUSHES_FOR_SLOW),
             };
-            has.max(self.ago(flushes))
+            has.max(self.durable_flushes_ago(flushes))
         });
         needed_from.fold(status.durable, LogIndex::min)
     }
 
-    pub(crate) fn note_unneeded(&mut self, index: LogIndex) {
+    pub(crate) fn set_truncatable_index(&mut self, index: LogIndex) {
         self.unneeded = self.unneeded.max(index);
     }
 
     /// How far the data on this disk is durable.
     pub(crate) fn persisted(&self) -> LogIndex {
-        self.ago(1)
+        self.durable_flushes_ago(1)
     }
 
     /// The index up to which the log is not kept for other members, or for a backup.
     pub(crate) fn released(&self) -> LogIndex {
-        let released = self.unneeded.max(self.ago(FLUSHES_MAX));
-        if self.is_archived { released.min(self.ago(FLUSHES_FOR_BACKUP)) } else { released }
+        let released = self.unneeded.max(self.durable_flushes_ago(FLUSHES_MAX));
+        if self.is_archived { released.min(self.durable_flushes_ago(FLUSHES_FOR_BACKUP)) } else { released }
     }
 
     /// How far the data was durable `flushes` flushes ago.
-    fn ago(&self, flushes: usize) -> LogIndex {
+    fn durable_flushes_ago(&self, flushes: usize) -> LogIndex {
         let at = self.flushed.len().checked_sub(flushes);
         at.and_then(|at| self.flushed.get(at)).copied().unwrap_or_default()
     }
@@ -101,7 +102,7 @@ mod tests {
         for index in [3, 5, 9, 9, 9] {
             retention.note_flushed(LogIndex(index));
         }
-        let ago = |flushes| retention.ago(flushes).0;
+        let ago = |flushes| retention.durable_flushes_ago(flushes).0;
         assert_eq!([ago(1), ago(2), ago(3), ago(4), ago(5), ago(6)], [9, 9, 9, 5, 3, 0]);
     }
 
@@ -109,7 +110,7 @@ mod tests {
     fn a_backup_keeps_the_log_of_two_more_flushes() {
         let mut retention = Retention::default();
         (1..=9).for_each(|index| retention.note_flushed(LogIndex(index)));
-        retention.note_unneeded(LogIndex(9));
+        retention.set_truncatable_index(LogIndex(9));
         retention.set_archived(true);
         assert_eq!(retention.released(), LogIndex(7));
         retention.set_archived(false);
@@ -117,10 +118,10 @@ mod tests {
     }
 
     #[test]
-    fn what_is_remembered_of_flushes_is_bounded() {
+    fn the_flush_history_is_bounded() {
         let mut retention = Retention::default();
         (1..1000).for_each(|index| retention.note_flushed(LogIndex(index)));
         assert_eq!(retention.flushed.len(), FLUSHES_MAX);
-        assert_eq!(retention.ago(FLUSHES_MAX), LogIndex(1000 - FLUSHES_MAX as u64));
+        assert_eq!(retention.durable_flushes_ago(FLUSHES_MAX), LogIndex(1000 - FLUSHES_MAX as u64));
     }
 }

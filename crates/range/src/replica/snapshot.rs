@@ -6,8 +6,9 @@
 //!  handle_installed ──> the replica as the data has it, writes go on
 //! ```
 //!
-//! From the moment consensus accepts the snapshot until its data is installed, nothing is applied or logged. The log restarts
-//! after the data is in place, never before: a crash in between leaves data ahead of the log, which is a normal start.
+//! From the moment Raft accepts the snapshot until its data is installed, nothing is applied or logged. The log
+//! restarts after the data is in place, never before: a crash in between leaves data ahead of the log, which is a
+//! normal start.
 
 use dstore_raft::{EntryId, Message, SnapshotMeta, Time};
 use dstore_storage::snapshot::Install;
@@ -23,11 +24,11 @@ use crate::output::Output;
 
 /// The state of an incoming snapshot.
 #[derive(Debug, Default)]
-pub(crate) enum Installation {
+pub(crate) enum SnapshotInstallState {
     /// No snapshot.
     #[default]
     None,
-    /// The snapshot has arrived completely; consensus has not accepted it yet.
+    /// The snapshot has arrived completely; Raft has not accepted it yet.
     Staged {
         /// The last entry that it includes.
         last: EntryId,
@@ -40,15 +41,15 @@ pub(crate) enum Installation {
 
 impl<E: Engine> Replica<E> {
     /// Whether a snapshot is being received into this range.
-    pub(crate) fn is_being_replaced(&self) -> bool {
-        !matches!(self.installation, Installation::None)
+    pub(crate) fn is_receiving_snapshot(&self) -> bool {
+        !matches!(self.installation, SnapshotInstallState::None)
     }
 
     pub(crate) fn is_installing(&self) -> bool {
-        matches!(self.installation, Installation::Running)
+        matches!(self.installation, SnapshotInstallState::Running)
     }
 
-    /// A snapshot has arrived completely: `install` holds its data, `message` is the consensus message that announced it.
+    /// A snapshot has arrived completely: `install` holds its data, `message` is the Raft message that announced it.
     pub(crate) fn handle_snapshot(
         &mut self,
         now: Time,
@@ -56,27 +57,28 @@ impl<E: Engine> Replica<E> {
         message: Message,
         install: Install,
     ) {
-        if self.is_being_replaced() || self.ignores(&message) {
+        if self.is_receiving_snapshot() || self.ignores(&message) {
             return;
         }
         let range = self.id();
-        if !validator::is_as_said(&install, range, meta, shape) {
+        if !validator::matches_announcement(&install, range, meta, shape) {
             let from = message.from.0;
             tracing::error!(
                 "range {range}: the snapshot of node {from:016x} is refused: its content does not match its description"
             );
             return;
         }
-        self.installation = Installation::Staged { last: meta.last, install };
+        self.installation = SnapshotInstallState::Staged { last: meta.last, install };
         if let Err(error) = self.raft.step(now, message) {
             tracing::warn!("range {range}: {error}");
         }
     }
 
-    /// Consensus has accepted the snapshot: replaces the data, and holds back log writes until that is done.
+    /// Raft has accepted the snapshot: replaces the data, and holds back log writes until that is done.
     pub(super) fn install(&mut self, now: Time, snapshot: &SnapshotMeta, waiting: AfterWrite, ops: Vec<LogOp>) {
         let range = self.id();
-        let Installation::Staged { last, install } = std::mem::replace(&mut self.installation, Installation::Running)
+        let SnapshotInstallState::Staged { last, install } =
+            std::mem::replace(&mut self.installation, SnapshotInstallState::Running)
         else {
             panic!("range {range}: consensus accepts a snapshot that did not come");
         };
@@ -89,18 +91,18 @@ impl<E: Engine> Replica<E> {
         self.writes.submit(now, waiting, ops, &mut self.outputs);
     }
 
-    /// Drops a snapshot that consensus did not accept.
+    /// Drops a snapshot that Raft did not accept.
     pub(super) fn drop_unwanted_snapshot(&mut self) {
-        if let Installation::Staged { last, .. } = &self.installation {
+        if let SnapshotInstallState::Staged { last, .. } = &self.installation {
             mark!(SnapshotUnwanted);
             tracing::debug!("range {}: a snapshot at entry {last} is out of date", self.id());
-            self.installation = Installation::None;
+            self.installation = SnapshotInstallState::None;
         }
     }
 
     /// The snapshot has replaced the data.
     pub(crate) fn handle_installed(&mut self, result: Result<(), EngineError>) -> Result<(), NodeError> {
-        // Consensus has accepted the snapshot and cannot go back, so a failure is fatal.
+        // Raft has accepted the snapshot and cannot go back, so a failure is fatal.
         result?;
         let range = self.id();
         let applied = Applied::decode(self.state.engine().get(&Applied::key(range))?.as_deref())?;
@@ -110,8 +112,8 @@ impl<E: Engine> Replica<E> {
         mark!(SnapshotInstalled);
         self.departed = None;
         self.members.note(self.raft.configuration().clone(), true);
-        self.installation = Installation::None;
-        self.writes.let_go(&mut self.outputs);
+        self.installation = SnapshotInstallState::None;
+        self.writes.release(&mut self.outputs);
         tracing::info!("range {range}: the snapshot is installed, at entry {}", self.state.applied().position);
         Ok(())
     }

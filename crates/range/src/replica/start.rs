@@ -16,7 +16,7 @@ use crate::error::NodeError;
 use crate::format::shape::Shape;
 use crate::pool::NodePool;
 
-/// The parts that a range is opened with.
+/// The arguments for opening a range.
 pub struct RangeParts<'a, E> {
     /// The range's id.
     pub range: RangeId,
@@ -30,7 +30,7 @@ pub struct RangeParts<'a, E> {
     pub engine: Cached<E>,
     /// The log of all ranges, for reading.
     pub log: Arc<dyn Log>,
-    /// Limits.
+    /// The node's size limits and timeouts.
     pub limits: NodeLimits,
     /// What the ranges of the node share.
     pub pool: NodePool,
@@ -75,7 +75,7 @@ pub(super) fn config(limits: &dstore_wire::NodeLimits, log: &dyn Log) -> Config 
         lease_reads: limits.lease_reads,
         entry_bytes_max: log.payload_bytes_max() as u64,
         log_cache_bytes_max: limits.log_cache_bytes_max as u64,
-        // The node limits its data in flight itself.
+        // No limit in Raft: the node limits its uncommitted data itself.
         uncommitted_bytes_max: u64::MAX,
         ..Config::default()
     }
@@ -83,7 +83,7 @@ pub(super) fn config(limits: &dstore_wire::NodeLimits, log: &dyn Log) -> Config 
 
 /// After a crash the data may be ahead of the log: a majority had committed entries that this disk had not synced. The
 /// log is then reset to continue from the applied position.
-pub(super) fn join_log_to_data(log: &dyn Log, range: RangeId, applied: Position) -> Result<(), NodeError> {
+pub(super) fn align_log_with_data(log: &dyn Log, range: RangeId, applied: Position) -> Result<(), NodeError> {
     check_log_continues(log, range, applied)?;
     let begin = log.status(range).map(|status| status.begin);
     let reset = match begin {

@@ -11,7 +11,8 @@ use dstore_storage::{EngineError, LogIndex, RangeId, Reader, Term, WriteOp};
 /// Why a replica was removed. The length of the record tells the variant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Tombstone {
-    /// The range was merged into another. Holds the replica's last applied index, if that entry is known to have sealed the range.
+    /// The range was merged into another. Holds the replica's last applied index, if that entry is known to have frozen
+    /// the range for the merge.
     Absorbed(Option<LogIndex>),
     /// The range has moved to other nodes. Holds a committed entry at which this node is not a member.
     Departed(EntryId),
@@ -46,7 +47,7 @@ impl Tombstone {
         WriteOp::Put { key: local::retired_key(range), value }
     }
 
-    /// The entry of [`Tombstone::Departed`].
+    /// The log position at which the range moved off this node; none if the range was merged.
     pub fn departed_at(self) -> Option<EntryId> {
         if let Tombstone::Departed(entry) = self { Some(entry) } else { None }
     }

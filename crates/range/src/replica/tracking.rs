@@ -33,7 +33,7 @@ impl Author {
 }
 
 /// Maximum number of entries whose writers a follower keeps.
-const HEARD_MAX: usize = 64;
+const REPORTED_ENTRIES_MAX: usize = 64;
 
 /// Collects a range's changed keys and their writers, for CLIENT TRACKING.
 #[derive(Debug, Default)]
@@ -52,7 +52,7 @@ pub(crate) struct Tracking {
 
 impl Tracking {
     /// Turns the collection on or off.
-    pub(crate) fn tell_changes(&mut self, wanted: bool) {
+    pub(crate) fn set_change_reporting(&mut self, wanted: bool) {
         *self = Tracking { changes: wanted.then(|| self.changes.take().unwrap_or_default()), ..Tracking::default() };
     }
 
@@ -96,9 +96,9 @@ impl Tracking {
     }
 
     /// Stores the writers of an entry, as reported by the leader.
-    pub(crate) fn hear_writers(&mut self, entry: Position, writers: BTreeMap<Bytes, Origin>) {
+    pub(crate) fn record_reported_writers(&mut self, entry: Position, writers: BTreeMap<Bytes, Origin>) {
         self.heard.insert((entry.index, entry.term), writers);
-        if self.heard.len() > HEARD_MAX {
+        if self.heard.len() > REPORTED_ENTRIES_MAX {
             self.heard.pop_last();
         }
     }
@@ -188,7 +188,8 @@ fn take_part(
     let record = transaction_record::decode(record.clone()).filter(|record| record.is_committed)?;
     let parts =
         record.part.participants.iter().filter(|participant| participant.range != METADATA_RANGE).count() as u32;
-    // A replica that applies Prepare and Finish at once does not know the keys. They are reported without waiting for other ranges.
+    // A replica that applies a Prepare and its commit together does not know the transaction's keys. They are reported
+    // without waiting for other ranges.
     let unknown = KeySet::default();
     let writes = ownership.writes_of(id).unwrap_or(&unknown);
     let keys = Vec::from_iter(before.keys.extract_if(.., |(key, _)| writes.has(key)));
@@ -206,7 +207,7 @@ mod tests {
         let origin = |connection| Origin::from_numbers(1, 1, connection);
         let (mut tracking, key) = (Tracking::default(), key::encode(0, b"k"));
         let op = WriteOp::Delete { key };
-        tracking.tell_changes(true);
+        tracking.set_change_reporting(true);
         let mut note =
             |connection, index| tracking.note(&op, LogIndex(index), &Some(Author::Client(origin(connection))));
         [(1, 1), (1, 1), (2, 2), (1, 3), (2, 3)].into_iter().for_each(|(connection, index)| note(connection, index));
@@ -222,8 +223,8 @@ mod tests {
         assert_eq!([1, 2].map(|index| writer(&tracking, index)), [None, Some(origin(2))]);
 
         let heard = BTreeMap::from([(key::encode(0, b"k"), origin(3))]);
-        tracking.hear_writers(Position { index: LogIndex(5), term: Term(1) }, heard.clone());
-        tracking.hear_writers(Position { index: LogIndex(6), term: Term(2) }, heard);
+        tracking.record_reported_writers(Position { index: LogIndex(5), term: Term(1) }, heard.clone());
+        tracking.record_reported_writers(Position { index: LogIndex(6), term: Term(2) }, heard);
         assert_eq!([5, 6].map(|index| writer(&tracking, index)), [Some(origin(3)), None], "another leader's entry");
     }
 }

@@ -1,4 +1,4 @@
-//! [`Validator`]: validates entries from a leader, and the data of a snapshot, before consensus accepts them. So the code
+//! [`Validator`]: validates entries from a leader, and the data of a snapshot, before Raft accepts them. So the code
 //! that applies them may assert that they are valid.
 
 use bytes::Bytes;
@@ -10,12 +10,12 @@ use dstore_storage::snapshot::{Install, Spans};
 
 use super::applied::Applied;
 use super::log::position;
-use crate::format::entry::{EntryError, Look};
+use crate::format::entry::{EntryError, OpRef};
 use crate::format::shape::Shape;
 use crate::format::spans::{METADATA_RANGE, SYSTEM_RANGE, spans_of};
 use crate::format::{entry, transaction_record};
 
-/// The highest valid stamp, in the year 2248. No sane clock reaches it, and it leaves room for further stamps.
+/// The highest valid timestamp, in the year 2248. No sane clock reaches it, and it leaves room for further timestamps.
 pub const STAMP_MAX: u64 = u64::MAX / 2;
 
 /// Validates the entries for one range.
@@ -24,9 +24,10 @@ pub(crate) struct Validator {
     range: RangeId,
     /// All keys that the range may ever own: an entry can arrive before earlier splits and merges are applied.
     spans: Spans,
-    /// The keys that entries must not write: the applied state, the members, and the shape. Only an entry's last operation may write the shape.
+    /// The keys that entries must not write: the applied state, the members, and the descriptor. Only an entry's last
+    /// operation may write the descriptor.
     reserved: [Bytes; 3],
-    /// The last accepted entry, and the highest stamp up to it.
+    /// The last accepted entry, and the highest timestamp up to it.
     known: Option<(EntryId, Stamp)>,
     /// The last rejected entry.
     refused: Option<EntryId>,
@@ -44,12 +45,12 @@ pub(crate) enum Rejection {
     /// An operation stores a record that this build cannot read.
     #[error("operation {0} of the entry stores a record that this binary cannot read")]
     Record(u32),
-    /// The entry's stamp is not above that of the previous entry.
+    /// The entry's timestamp is not above that of the previous entry.
     #[error("the entry's stamp is not above its predecessor's")]
     StampOrder,
-    /// The entry's last stamp exceeds `STAMP_MAX`.
+    /// The entry's last timestamp exceeds `STAMP_MAX`.
     #[error("the entry's time is too far in the future")]
-    StampFar,
+    StampTooHigh,
 }
 
 impl Validator {
@@ -59,7 +60,7 @@ impl Validator {
     }
 
     /// Whether the entries of a message can be applied once they are committed, when the state is now at `applied`. To
-    /// consensus, a rejected message looks lost. The reason is logged once per entry.
+    /// Raft, a rejected message looks lost. The reason is logged once per entry.
     pub(crate) fn accepts(&mut self, applied: Applied, message: &Message) -> bool {
         let Body::Append { prev, entries, .. } = &message.body else { return true };
         let mut stamp = match self.known {
@@ -67,7 +68,7 @@ impl Validator {
             _ => (position(*prev) == applied.position).then_some(applied.stamp),
         };
         for entry in entries.iter().filter(|entry| entry.kind == EntryKind::Normal) {
-            match self.look(stamp, &entry.data) {
+            match self.validate_entry(stamp, &entry.data) {
                 Ok(last) => stamp = Some(last),
                 Err(refusal) => {
                     if self.refused.replace(entry.id()) != Some(entry.id()) {
@@ -87,35 +88,35 @@ impl Validator {
         true
     }
 
-    /// Validates an entry whose predecessor has the last stamp `before`. Returns its own last stamp.
-    fn look(&self, before: Option<Stamp>, payload: &Bytes) -> Result<Stamp, Rejection> {
+    /// Validates an entry whose predecessor has the last timestamp `before`. Returns its own last timestamp.
+    fn validate_entry(&self, before: Option<Stamp>, payload: &Bytes) -> Result<Stamp, Rejection> {
         let (mut wrong, mut has_shape) = (None, false);
         let (stamp, last) = entry::walk(payload, |number, look| {
-            let judged = match look {
+            let status = match look {
                 _ if has_shape => Err(Rejection::Key as fn(u32) -> Rejection),
-                Look::Put { key, value } if self.reserved[2] == key && self.range != SYSTEM_RANGE => {
+                OpRef::Put { key, value } if self.reserved[2] == key && self.range != SYSTEM_RANGE => {
                     has_shape = true;
                     Shape::decode(value).map(drop).ok_or(Rejection::Record as _)
                 }
-                look => self.judge(look),
+                look => self.validate_op(look),
             };
-            wrong = wrong.take().or_else(|| judged.err().map(|refusal| refusal(number)));
+            wrong = wrong.take().or_else(|| status.err().map(|refusal| refusal(number)));
         })?;
         match wrong {
             Some(refusal) => Err(refusal),
             None if before.is_some_and(|before| stamp <= before) => Err(Rejection::StampOrder),
-            None if last.as_u64() > STAMP_MAX => Err(Rejection::StampFar),
+            None if last.as_u64() > STAMP_MAX => Err(Rejection::StampTooHigh),
             None => Ok(last),
         }
     }
 
-    fn judge(&self, look: Look<'_>) -> Result<(), fn(u32) -> Rejection> {
+    fn validate_op(&self, look: OpRef<'_>) -> Result<(), fn(u32) -> Rejection> {
         let changed = match look {
-            Look::Put { key, .. } | Look::Delete { key } => {
+            OpRef::Put { key, .. } | OpRef::Delete { key } => {
                 let is_of_annex = || self.range != SYSTEM_RANGE && local::annex_of(key) > Some(METADATA_RANGE);
                 (self.spans.contain(key) || is_of_annex()) && !self.reserved.iter().any(|reserved| reserved == key)
             }
-            Look::DeleteRange { start, end } => {
+            OpRef::DeleteRange { start, end } => {
                 start <= end
                     && self.spans.iter().any(|span| span.start <= start && end <= &span.end[..])
                     && !self.reserved.iter().any(|reserved| start <= &reserved[..] && &reserved[..] < end)
@@ -125,10 +126,10 @@ impl Validator {
             return Err(Rejection::Key);
         }
         let readable = match look {
-            Look::Put { key, value } if key::is_users(key) => {
+            OpRef::Put { key, value } if key::is_users(key) => {
                 key::is_head(key).is_ok_and(|is_head| !is_head || Head::decode(value).is_ok())
             }
-            Look::Put { key, value } if transaction_record::id_of(key).is_some() => {
+            OpRef::Put { key, value } if transaction_record::id_of(key).is_some() => {
                 transaction_record::decode(Bytes::copy_from_slice(value)).is_some()
             }
             _ => true,
@@ -137,17 +138,22 @@ impl Validator {
     }
 }
 
-/// Makes `install` keep the snapshot's applied state, members and shape, for `is_as_said`.
+/// Makes `install` capture the snapshot's applied state, membership and descriptor, so that `matches_announcement` can verify them.
 pub(crate) fn watch(install: &mut Install, range: RangeId) {
     install.watch(vec![local::applied_key(range), local::members_key(range), local::span_key(range)]);
 }
 
-/// Whether a snapshot's data has the position, members and shape that its sender announced.
-pub(crate) fn is_as_said(install: &Install, range: RangeId, said: &SnapshotMeta, shape: Option<&Shape>) -> bool {
+/// Whether a snapshot's data has the position, members and descriptor that its sender announced.
+pub(crate) fn matches_announcement(
+    install: &Install,
+    range: RangeId,
+    announced: &SnapshotMeta,
+    shape: Option<&Shape>,
+) -> bool {
     let applied = Applied::decode(install.watched(&local::applied_key(range)).map(|stored| &stored[..])).ok();
     let members = install.watched(&local::members_key(range)).and_then(|stored| Configuration::decode(stored).ok());
-    applied.is_some_and(|applied| applied.position == position(said.last))
-        && members.as_ref() == Some(&said.configuration)
+    applied.is_some_and(|applied| applied.position == position(announced.last))
+        && members.as_ref() == Some(&announced.configuration)
         && install.watched(&local::span_key(range)) == shape.map(Shape::encode).as_ref()
 }
 
@@ -167,7 +173,7 @@ mod tests {
         WriteOp::Put { key: key.into(), value: value.into() }
     }
 
-    /// An append of entries after index `prev`, each with the given operations and stamp.
+    /// An append of entries after index `prev`, each with the given operations and timestamp.
     fn append(prev: u64, entries: &[(&[WriteOp], u64)]) -> Message {
         let entry = |(at, (ops, stamp)): (u64, &(&[WriteOp], u64))| {
             let stamp = Stamp::from_u64(*stamp);

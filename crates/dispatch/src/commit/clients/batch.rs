@@ -1,4 +1,5 @@
-//! [`BatchClient`]: the requests of many clients in one transaction. It makes one attempt; after a [`BatchFailure`], its members are batched anew.
+//! [`BatchClient`]: runs the requests of many clients (its *members*) as one transaction. It makes one attempt; after a
+//! [`BatchFailure`], the requests are batched anew.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -20,27 +21,27 @@ use crate::evaluation::{Evaluation, EvaluationRequest, MemberResult, Members, Re
 
 /// A batch is slow after one retry interval, plus one per this many commands. On a saturated node, a large batch takes long without any fault.
 const COMMANDS_PER_INTERVAL: usize = 64;
-const INTERVALS_MAX: usize = 4;
+const SLOW_BATCH_INTERVALS_MAX: usize = 4;
 
-/// A batch member: one request, with its retry state at the coordinator.
+/// One request in a batched transaction, with its retry state at the coordinator.
 #[derive(Debug)]
 pub(in crate::commit) struct BatchMember {
     pub(in crate::commit) inner: Member,
-    /// The member's client gets an error at this time.
+    /// The request's client gets an error at this time.
     pub(in crate::commit) deadline: Time,
-    /// How many of this member's batches were refused, or could not reserve one of its keys.
+    /// How many times this request's batch was refused, or could not lock one of the request's keys.
     pub(in crate::commit) refusals: u32,
     /// The number of failed scatter-gather attempts of this read.
     pub(in crate::commit) rounds: u32,
-    /// Whether the member exceeded the limits of a batch even as its only member.
+    /// Whether the request exceeded the limits of a batch even when it was alone in it.
     pub(in crate::commit) is_long: bool,
-    /// Whether the member must not share a batch with the members before it.
+    /// Whether the request must not share a batch with the requests before it.
     pub(in crate::commit) begins_batch: bool,
-    /// Whether the client has stopped waiting since the batch began. The member is then not retried.
+    /// Whether the client has stopped waiting since the batch began. The request is then not retried.
     pub(in crate::commit) has_left: bool,
-    /// Until this time the member begins no batch by itself, and waits for other members.
-    pub(in crate::commit) rests_until: Time,
-    /// A key of the member that its batch could not reserve, with its range.
+    /// Until this time the request waits for others to share its batch, instead of starting one.
+    pub(in crate::commit) delayed_until: Time,
+    /// A key of this request that the batch's try-lock found locked, with the key's range.
     pub(in crate::commit) taken: Option<(RangeId, Bytes)>,
 }
 
@@ -54,50 +55,50 @@ impl BatchMember {
             is_long: false,
             begins_batch: false,
             has_left: false,
-            rests_until: Time::default(),
+            delayed_until: Time::default(),
             taken: None,
         }
     }
 }
 
-/// Why an attempt has changed nothing.
+/// Why a batch's attempt was aborted.
 #[derive(Debug)]
 pub(in crate::commit) enum BatchFailure {
-    /// The batch is too slow, or a range is unavailable.
-    Apart,
-    /// The members must be regrouped into new batches.
+    /// The batch is too slow, or a range is unavailable. Each request must run as its own transaction.
+    RunUnbatched,
+    /// The requests must be regrouped into new batches.
     Regroup(Regroup),
-    /// A leader has refused the batch, or would.
+    /// A leader has refused the batch, or this node knows that a leader would.
     Refused(Refusal),
 }
 
-/// Drives the transaction of one batch, and answers its members.
+/// Drives the transaction of one batch, and answers its requests.
 #[derive(Debug, Default)]
 pub(in crate::commit) struct BatchClient {
-    /// The members that have no outcome yet.
+    /// The requests that have no outcome yet.
     pub(in crate::commit) members: Vec<BatchMember>,
-    /// The members deferred to the next batch: the evaluation had no room for them, or their keys could not be reserved.
+    /// The requests deferred to the next batch, because this one was full or their keys were locked.
     pub(in crate::commit) postponed: Vec<BatchMember>,
-    /// The blocked clients that the batch's evaluation has served, while they have no outcome.
+    /// The blocked clients for which the batch has popped elements. They are answered when the batch commits.
     pub(in crate::commit) woken: Vec<Waiter>,
-    /// The blocking commands that found no data in the confirmed batch and must wait, each with its timeout reply.
+    /// The batch's blocking commands that found no data and must now wait, each with its timeout reply.
     pub(in crate::commit) blocked: Vec<(BatchMember, Done)>,
     /// The queue that the batch came from, if any.
     pub(in crate::commit) queue: Option<QueueId>,
-    /// The ranges of the batch's evaluation.
+    /// The ranges that the batch has read or written.
     pub(in crate::commit) ranges: Vec<RangeId>,
     /// The read and write sets of the batch's evaluation. Set after a failure.
     pub(in crate::commit) locks: BTreeMap<RangeId, Locks>,
     pub(in crate::commit) failure: Option<BatchFailure>,
-    /// The number of members that the batch began with.
+    /// The number of requests that the batch began with.
     pub(in crate::commit) size: usize,
-    /// Whether the first member may write.
+    /// Whether the first request may write.
     pub(in crate::commit) writes: bool,
     began: Time,
 }
 
 impl BatchClient {
-    /// A batch of these members, of which there is at least one.
+    /// A batch of these requests, of which there is at least one.
     pub(super) fn new(now: Time, members: Vec<BatchMember>, queue: Option<QueueId>) -> BatchClient {
         BatchClient {
             size: members.len(),
@@ -126,7 +127,7 @@ impl BatchClient {
                 transaction.check(evaluation, context);
             }
             Event::Checked(mut evaluation, participants) => {
-                evaluation.flag_parts(self.is_tracking(), !self.woken.is_empty());
+                evaluation.set_participant_flags(self.is_tracking(), !self.woken.is_empty());
                 transaction.send(evaluation, participants, context);
             }
             Event::Confirmed { has_written } => {
@@ -138,7 +139,7 @@ impl BatchClient {
                 self.succeed(*evaluation, &mut context.outbox);
             }
             Event::Regroup(how) => self.give_up(BatchFailure::Regroup(how), transaction, context),
-            // The next evaluation finds the members that need this range.
+            // The range has no leader. Evaluating again will exclude the requests that need it.
             Event::Refused(Refusal { why: Some(RefusalReason::Stalled(range)), .. })
                 if context.outbox.ranges.participant(RangeId(range)).is_none() =>
             {
@@ -149,20 +150,20 @@ impl BatchClient {
                 transaction.back_off(obstacle, context)
             }
             Event::Obstructed(_) | Event::Lagged | Event::Failed(_) => {
-                self.give_up(BatchFailure::Apart, transaction, context)
+                self.give_up(BatchFailure::RunUnbatched, transaction, context)
             }
             Event::Reshaped { is_void: true } => self.give_up(outdated, transaction, context),
             Event::Lost => {
                 transaction.end(context);
-                self.lose(&mut context.outbox);
+                self.fail_as_ambiguous(&mut context.outbox);
             }
             Event::Reshaped { is_void: false } => {}
-            // A batch never leaves its transaction idle.
+            // Only an idle transaction emits these events, and a batch's transaction is never idle.
             Event::Answer(..) | Event::Applied | Event::Timeout => {}
         }
     }
 
-    /// Handles a partial reservation: the batch goes on without the members whose keys others have locked.
+    /// Handles a try-lock that got only some keys: the batch goes on without the requests whose keys are locked by others.
     fn handle_reserved(
         &mut self,
         range: RangeId,
@@ -183,7 +184,7 @@ impl BatchClient {
         transaction.handle_verdict(range, Verdict::Granted(grant), context);
     }
 
-    /// Ends the attempt, which has changed nothing.
+    /// Aborts the batch's attempt, and records `failure` and the keys that it used.
     pub(super) fn give_up(&mut self, failure: BatchFailure, transaction: &mut Transaction, context: &mut Context<'_>) {
         let parts = transaction.evaluation.iter_mut().flat_map(|evaluation| std::mem::take(&mut evaluation.parts));
         self.locks = parts.map(|(range, (locks, _))| (range, locks)).collect();
@@ -191,17 +192,17 @@ impl BatchClient {
         transaction.end(context);
     }
 
-    /// Marks the members of a client that no longer waits, so that they are not retried.
+    /// Marks the requests of a client that no longer waits, so that they are not retried.
     pub(in crate::commit) fn leave(&mut self, origin: Origin) {
         for member in self.members.iter_mut().chain(&mut self.postponed) {
             member.has_left |= member.inner.request.origin == origin;
         }
     }
 
-    /// Whether the batch takes longer than its size explains.
+    /// Whether the batch has run longer than expected for its number of commands.
     pub(in crate::commit) fn is_slow(&self, now: Time, interval: Duration) -> bool {
         let commands: usize = self.members.iter().map(|member| member.inner.request.batch.commands().count()).sum();
-        now.since(self.began) >= interval * (1 + commands / COMMANDS_PER_INTERVAL).min(INTERVALS_MAX) as u32
+        now.since(self.began) >= interval * (1 + commands / COMMANDS_PER_INTERVAL).min(SLOW_BATCH_INTERVALS_MAX) as u32
     }
 
     fn members(&self, commits: &Commits) -> Members {
@@ -217,8 +218,8 @@ impl BatchClient {
             .any(|member| member.request.batch.is_tracking())
     }
 
-    /// Whether the home range refused the batch because this forwarded request's commit ticket was invalid.
-    pub(in crate::commit) fn has_dismissed(&self, forwarded: &Member) -> bool {
+    /// Whether the batch was refused because the leader had revoked the permission to commit this forwarded request.
+    pub(in crate::commit) fn has_revoked_ticket(&self, forwarded: &Member) -> bool {
         let Some(BatchFailure::Refused(Refusal { why: Some(RefusalReason::Dismissed(tickets)), .. })) = &self.failure
         else {
             return false;
@@ -244,8 +245,8 @@ impl BatchClient {
         self.woken.drain(..).zip(results).for_each(|(woken, result)| send(woken.member, result, outbox));
     }
 
-    /// Tells all members and woken clients that the commit timed out with an unknown outcome.
-    fn lose(&mut self, outbox: &mut Outbox<'_>) {
+    /// Tells all requests and woken clients that the commit timed out with an unknown outcome.
+    fn fail_as_ambiguous(&mut self, outbox: &mut Outbox<'_>) {
         let members = self.members.drain(..).map(|member| member.inner).chain(self.woken.drain(..).map(|it| it.member));
         members.for_each(|member| outbox.answer(member.request, Err(Refused::Lost)));
     }

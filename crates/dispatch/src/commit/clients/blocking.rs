@@ -1,7 +1,8 @@
 //! [`BlockingClient`]: a blocking command, such as BLPOP.
 //!
-//! While the command finds no data, its transaction is idle, and the client is registered in the wait queue of each of its ranges. A leader
-//! *offers* it a key by granting a lock, and the next attempt runs under that lock.
+//! While the command finds no data, its transaction is idle, and the client is registered in the wait queue of each of
+//! its ranges. A leader wakes the client by granting it a lock on a key with data (an *offer*). The next attempt runs
+//! under that lock.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,26 +20,26 @@ use dstore_wire::{Done, Hint, Refused};
 
 use super::single::SingleClient;
 use crate::commit::context::Context;
-use crate::commit::transaction::{Event, Obstacle, Transaction};
+use crate::commit::transaction::{Event, StallCause, Transaction};
 use crate::evaluation::{Evaluation, EvaluationRequest};
 
 /// The state of a blocking command.
 #[derive(Debug)]
 pub(super) struct BlockingClient {
     pub(super) single: SingleClient,
-    /// The home range and its leader's commit ticket, if the command was forwarded there.
+    /// If the command was forwarded: the range that it went to, and that leader's permission to commit it.
     forwarded: Option<(RangeId, Ticket)>,
-    /// The client is answered without data from this time on.
+    /// When the command times out.
     until: Time,
     /// Whether the wait ends with an error, after CLIENT UNBLOCK.
     fails: bool,
     /// Whether an earlier attempt found no data. Its side effects, such as a new stream consumer, are committed.
     has_found_nothing: bool,
-    /// A leader has offered the client a key of the right type since it last began to wait.
-    was_offered: bool,
-    /// The timeout reply, if a confirmed batch found no data for the command. A timeout then needs no further evaluation.
+    /// Whether a leader has woken the client for a key of the right type since the client last began to wait.
+    was_woken: bool,
+    /// The reply to send at the timeout, if an earlier batched attempt has computed it. This saves another evaluation.
     nothing: Option<Done>,
-    /// The client renews its waits at multiples of this time.
+    /// The client renews its wait queue entries at multiples of this duration.
     renewal_step: Duration,
 }
 
@@ -52,20 +53,20 @@ impl BlockingClient {
             single,
             forwarded: None,
             fails: false,
-            was_offered: false,
+            was_woken: false,
             nothing: None,
             renewal_step: Duration::ZERO,
         }
     }
 
-    /// Sets the ticket and the timeout reply of a command that found no data in a batch of its home range.
+    /// Takes over the commit permission and the timeout reply of a forwarded command whose first, batched attempt found no data.
     pub(super) fn after_batch(self, forwarded: Option<(RangeId, Ticket)>, nothing: Done) -> BlockingClient {
         BlockingClient { forwarded, nothing: Some(nothing), ..self }
     }
 
     pub(super) fn handle(&mut self, event: Event, transaction: &mut Transaction, context: &mut Context<'_>) {
         match event {
-            Event::Begun if self.only_lacks_place(context) => self.wait_again(transaction, context),
+            Event::Begun if self.only_needs_requeue(context) => self.rejoin_wait_queues(transaction, context),
             Event::Locked => {
                 let request = EvaluationRequest {
                     forwarded: self.forwarded(),
@@ -74,8 +75,8 @@ impl BlockingClient {
                 transaction.begin_evaluation(request, context);
             }
             Event::Checked(mut evaluation, participants) => {
-                evaluation.flag_parts(false, self.was_offered);
-                if !self.goes_on_waiting(&evaluation, context) {
+                evaluation.set_participant_flags(false, self.was_woken);
+                if !self.keeps_waiting(&evaluation, context) {
                     self.single.handle(Event::Checked(evaluation, participants), transaction, context);
                 } else if evaluation.writes() && !self.has_found_nothing {
                     transaction.send(evaluation, participants, context);
@@ -88,14 +89,14 @@ impl BlockingClient {
                 if transaction
                     .evaluation
                     .as_ref()
-                    .is_some_and(|evaluation| self.goes_on_waiting(evaluation, context)) =>
+                    .is_some_and(|evaluation| self.keeps_waiting(evaluation, context)) =>
             {
                 self.has_found_nothing = true;
                 transaction.begin_attempt(context);
             }
             Event::Confirmed { .. } => {
                 if let Some(evaluation) =
-                    transaction.evaluation.as_mut().filter(|evaluation| self.has_nothing(evaluation))
+                    transaction.evaluation.as_mut().filter(|evaluation| self.found_no_data(evaluation))
                 {
                     let reply = if self.fails { Reply::error(UNBLOCKED) } else { timeout_reply(&evaluation.done[0]) };
                     evaluation.done = vec![Done::Reply(reply)];
@@ -103,13 +104,13 @@ impl BlockingClient {
                 self.single.handle(event, transaction, context);
             }
             Event::Refused(Refusal { why: Some(RefusalReason::Dismissed(_)), .. }) => {
-                self.dismiss(transaction, context)
+                self.cancel_forwarded(transaction, context)
             }
-            Event::Answer(subject, verdict) if transaction.locking.is_about(subject) => {
+            Event::Answer(subject, verdict) if transaction.locking.matches_answer(subject) => {
                 if let Verdict::Granted(_) = verdict {
                     mark!(TransactionWoken);
-                    self.was_offered = true;
-                    transaction.locking.keep_only(subject.range, &mut context.outbox);
+                    self.was_woken = true;
+                    transaction.locking.release_all_except(subject.range, &mut context.outbox);
                     transaction.forget_conflicts();
                 }
                 transaction.handle_verdict(subject.range, verdict, context);
@@ -125,15 +126,15 @@ impl BlockingClient {
     }
 
     /// Whether the command has found no data.
-    fn has_nothing(&self, evaluation: &Evaluation) -> bool {
+    fn found_no_data(&self, evaluation: &Evaluation) -> bool {
         let batch = &self.single.request.batch;
-        // If a move was offered data in its source, a WRONGTYPE error refers to its destination.
-        let blames_destination = self.was_offered && batch.waiting_command().is_some_and(is_move);
+        // If BLMOVE was woken because its source has data, a WRONGTYPE error refers to its destination.
+        let blames_destination = self.was_woken && batch.waiting_command().is_some_and(is_move);
         Found::of(&batch.items[0].work, &evaluation.done[0], self.has_found_nothing && !blames_destination).is_some()
     }
 
-    pub(super) fn goes_on_waiting(&self, evaluation: &Evaluation, context: &Context<'_>) -> bool {
-        context.now < self.until && self.has_nothing(evaluation)
+    pub(super) fn keeps_waiting(&self, evaluation: &Evaluation, context: &Context<'_>) -> bool {
+        context.now < self.until && self.found_no_data(evaluation)
     }
 
     /// Registers the client in the wait queues of its keys, after an evaluation that found no data.
@@ -145,7 +146,7 @@ impl BlockingClient {
         context: &mut Context<'_>,
     ) {
         let (keys, mut wait) = self.begin_wait(transaction, context);
-        // Despite an error reply, the source of a move may have data, so the leaders must check.
+        // Despite an error reply, the source of a BLMOVE may have data, so the leaders must check.
         wait.is_unchecked =
             matches!(evaluation.done[0], Done::Reply(Reply::Error(_))) && self.single.request.batch.taker().is_some();
         for (participant, (locks, part)) in participants.iter().zip(evaluation.parts.values_mut()) {
@@ -159,31 +160,31 @@ impl BlockingClient {
         }
         // An evaluation that has stopped at a key of the wrong type has not read the later ones.
         if wait.is_unchecked {
-            self.wait_unchecked(&keys, &wait, transaction, context);
+            self.register_remaining_waits(&keys, &wait, transaction, context);
         }
     }
 
-    /// Whether the client only has to register again, after a split, a merge or a leader change. An evaluation could take an earlier client's
-    /// element.
-    fn only_lacks_place(&self, context: &Context<'_>) -> bool {
-        let BlockingClient { has_found_nothing, was_offered, until, .. } = *self;
+    /// Whether the client only has to rejoin the wait queues, after a split, a merge or a leader change. Running its
+    /// command again could steal an earlier client's element.
+    fn only_needs_requeue(&self, context: &Context<'_>) -> bool {
+        let BlockingClient { has_found_nothing, was_woken, until, .. } = *self;
         has_found_nothing
-            && !was_offered
+            && !was_woken
             && context.now < until
             && context.outbox.has_isolation
             && self.single.request.batch.taker().is_some()
     }
 
     /// Registers the client in the leaders' wait queues again, at the position of its original arrival time.
-    pub(super) fn wait_again(&mut self, transaction: &mut Transaction, context: &mut Context<'_>) {
+    pub(super) fn rejoin_wait_queues(&mut self, transaction: &mut Transaction, context: &mut Context<'_>) {
         let (keys, wait) = self.begin_wait(transaction, context);
-        if !self.wait_unchecked(&keys, &Wait { is_unchecked: true, ..wait }, transaction, context) {
-            transaction.back_off(Obstacle::Replicas, context);
+        if !self.register_remaining_waits(&keys, &Wait { is_unchecked: true, ..wait }, transaction, context) {
+            transaction.back_off(StallCause::Replicas, context);
         }
     }
 
-    /// Sends a Wait to each range of `keys` that has none yet. False if a range has no leader.
-    fn wait_unchecked(
+    /// Registers the client at each range of `keys` where it does not wait yet. False if a range has no leader.
+    fn register_remaining_waits(
         &mut self,
         keys: &[Bytes],
         wait: &Wait,
@@ -207,10 +208,10 @@ impl BlockingClient {
         })
     }
 
-    /// Makes the transaction idle. Returns the awaited data keys, and a template for the Wait of each range.
+    /// Makes the transaction idle. Returns the awaited encoded keys, and a template for the Wait of each range.
     fn begin_wait(&mut self, transaction: &mut Transaction, context: &mut Context<'_>) -> (Vec<Bytes>, Wait) {
         let command = self.single.request.batch.waiting_command().expect("it has found nothing");
-        transaction.locking.end_turn(&mut context.outbox);
+        transaction.locking.release_priority(&mut context.outbox);
         let kind = Awaited::by(command).encode();
         let claim_interval_ms =
             dstore_kv::claim_interval(command.spec, &command.args).map(|interval| interval.as_millis() as u32);
@@ -218,19 +219,19 @@ impl BlockingClient {
         self.renewal_step = context.interval / 4;
         let home = self.forwarded.map(|(home, _)| home.0);
         self.has_found_nothing = true;
-        self.was_offered = false;
+        self.was_woken = false;
         transaction.go_idle(None);
         (awaited_keys(command), Wait { kind, waited_us, claim_interval_ms, home, ..Wait::default() })
     }
 
-    /// The home range and the request, if the command was forwarded.
+    /// If the command was forwarded: the range that it went to, and the request.
     pub(super) fn forwarded(&self) -> Option<(RangeId, Member)> {
         self.forwarded
             .map(|(home, ticket)| (home, Member { request: self.single.request.clone(), ticket: Some(ticket) }))
     }
 
-    pub(super) fn was_offered(&self) -> bool {
-        self.was_offered
+    pub(super) fn was_woken(&self) -> bool {
+        self.was_woken
     }
 
     /// The time of the next renewal or of the command's timeout. All blocked clients renew at the same times, so that they share messages.
@@ -239,8 +240,9 @@ impl BlockingClient {
         timer.as_nanos().checked_next_multiple_of(step).map_or(timer, Time::from_nanos).min(self.until)
     }
 
-    /// Refuses a forwarded command whose commit ticket is no longer valid. The client's node resends it if the client still waits.
-    pub(super) fn dismiss(&self, transaction: &mut Transaction, context: &mut Context<'_>) {
+    /// Refuses a forwarded command that the leader no longer permits to commit. The client's node resends it if the
+    /// client still waits.
+    pub(super) fn cancel_forwarded(&self, transaction: &mut Transaction, context: &mut Context<'_>) {
         mark!(GuestDismissed);
         transaction.end(context);
         context.outbox.refuse(

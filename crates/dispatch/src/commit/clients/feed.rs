@@ -5,7 +5,8 @@
 //!      ──> this node applies that, and the outcomes of parts that were prepared before ──> an evaluation is complete up to the goal
 //! ```
 //!
-//! The goal is fixed while writes go on, so a reader does not starve. The leader of a remote range answers a fetch when it has reached the goal.
+//! The target version (the *goal*) is fixed while writes go on, so a reader does not starve. The leader of a remote
+//! range answers a fetch only when it has reached that version.
 
 use dstore_storage::RangeId;
 use dstore_transaction::messages::{Action, FeedWait, Id, Participant, Subject, TransactionName, Verdict};
@@ -13,21 +14,21 @@ use dstore_transaction::messages::{Action, FeedWait, Id, Participant, Subject, T
 use super::blocking::BlockingClient;
 use crate::commit::context::Context;
 use crate::commit::outbox::Outbox;
-use crate::commit::transaction::{Event, Obstacle, Transaction};
+use crate::commit::transaction::{Event, StallCause, Transaction};
 use crate::evaluation::{Evaluation, FeedRead};
 
 /// Drives a `KV.WATCH ... FROM`: catches up with the leaders, then replies or blocks for new changes.
 #[derive(Debug)]
 pub(super) struct FeedClient {
     pub(super) blocking: BlockingClient,
-    following: Following,
-    /// While the transaction is idle: whether its evaluation may lack changes. Otherwise the client waits for new ones.
+    following: FeedCatchUp,
+    /// Why the transaction is idle: true if it is catching up with acknowledged changes, false if it waits for new ones.
     is_behind: bool,
 }
 
 impl FeedClient {
     pub(super) fn new(blocking: BlockingClient) -> FeedClient {
-        FeedClient { blocking, following: Following::default(), is_behind: false }
+        FeedClient { blocking, following: FeedCatchUp::default(), is_behind: false }
     }
 
     pub(super) fn is_catching_up(&self, transaction: &Transaction) -> bool {
@@ -44,7 +45,7 @@ impl FeedClient {
             }
             Event::Locked => {
                 let mut request = self.blocking.single.evaluation_request(transaction, context.now);
-                request.at_least.extend(self.following.goals());
+                request.at_least.extend(self.following.target_timestamps());
                 self.is_behind = false;
                 transaction.begin_evaluation(request, context);
             }
@@ -57,74 +58,76 @@ impl FeedClient {
             }
             Event::Applied => self.follow(transaction, context),
             Event::Answer(subject, verdict) if is_behind => match verdict {
-                _ if !self.following.is_about(subject) => {}
+                _ if !self.following.matches_answer(subject) => {}
                 Verdict::Granted(end) => {
-                    self.following.note_end(subject.range, end.changed_at);
+                    self.following.record_last_version(subject.range, end.changed_at);
                     self.follow(transaction, context);
                 }
                 Verdict::No(_) => transaction.begin_attempt(context),
                 other => transaction.handle_verdict(subject.range, other, context),
             },
             // A leader has a new change.
-            Event::Answer(subject, Verdict::No(_)) if transaction.locking.is_about(subject) => {
+            Event::Answer(subject, Verdict::No(_)) if transaction.locking.matches_answer(subject) => {
                 transaction.begin_attempt(context)
             }
             Event::Timeout if is_behind => transaction.begin_attempt(context),
             Event::Reshaped { is_void } => {
-                // After a split, the goal may come from the parent range, which lacks the child's later changes.
-                self.following = Following::default();
+                // Start over: after a split, the target version may come from the parent range, which lacks the child's
+                // later changes.
+                self.following = FeedCatchUp::default();
                 self.blocking.handle(Event::Reshaped { is_void: is_void || is_behind }, transaction, context);
             }
             other => self.blocking.handle(other, transaction, context),
         }
     }
 
-    /// Answers with the current evaluation if it is complete, and otherwise takes the next step towards the goal.
+    /// Replies if the last read has all acknowledged changes, and otherwise takes the next step to catch up.
     fn follow(&mut self, transaction: &mut Transaction, context: &mut Context<'_>) {
         let Some(evaluation @ Evaluation { feed: Some(read), .. }) = transaction.evaluation.as_deref() else { return };
         let participants: Vec<Participant> =
             match read.ranges.keys().map(|range| context.outbox.ranges.participant(*range).ok_or(*range)).collect() {
                 Ok(participants) => participants,
-                Err(range) => return transaction.back_off(Obstacle::Range(range), context),
+                Err(range) => return transaction.back_off(StallCause::Range(range), context),
             };
         let next = self.following.advance(read, &participants, transaction.name(), &mut context.outbox);
-        self.is_behind = !matches!(next, Next::Answer);
+        self.is_behind = !matches!(next, FeedAction::Answer);
         match next {
-            Next::Await(range) => transaction.go_idle(Some(Obstacle::Range(range))),
-            Next::AwaitPrepared => transaction.go_idle(Some(Obstacle::Prepared)),
-            Next::Evaluate => transaction.advance_locks(context),
-            Next::Answer if self.blocking.goes_on_waiting(evaluation, context) => {
+            FeedAction::Await(range) => transaction.go_idle(Some(StallCause::Range(range))),
+            FeedAction::AwaitPrepared => transaction.go_idle(Some(StallCause::Prepared)),
+            FeedAction::Evaluate => transaction.advance_locks(context),
+            FeedAction::Answer if self.blocking.keeps_waiting(evaluation, context) => {
                 let wait = Action::FeedWait(FeedWait { prefix: read.prefix.clone(), cursor: read.cursor }.into());
                 for participant in participants {
                     transaction.locking.ask(participant, wait.clone(), &mut context.outbox);
                 }
-                self.following = Following::default();
+                self.following = FeedCatchUp::default();
                 transaction.go_idle(None);
                 transaction.timer = context.now + context.interval;
             }
-            Next::Answer => self.blocking.handle(Event::Confirmed { has_written: false }, transaction, context),
+            FeedAction::Answer => self.blocking.handle(Event::Confirmed { has_written: false }, transaction, context),
         }
     }
 }
 
 /// The next step of a change feed reader.
-enum Next {
-    /// The reader's evaluation has all changes that were acknowledged before it asked.
+enum FeedAction {
+    /// Reply: the read has all changes that were acknowledged before the request.
     Answer,
-    /// A new evaluation would get further.
+    /// Read the feeds again, because more changes are available now.
     Evaluate,
     /// The reader waits for this range: for its leader, or for its replica here.
     Await(RangeId),
-    /// The reader waits for the outcome of a transaction.
+    /// Wait until a prepared transaction commits or aborts.
     AwaitPrepared,
 }
 
-/// A feed reader's target version (its *goal*), and the state of the FeedEnd and Pass steps that establish it.
+/// A change feed reader's progress in catching up. It asks each leader for its last version, and waits until all ranges
+/// reach the highest (`goal`).
 #[derive(Debug, Default)]
-struct Following {
-    /// The id of the FeedEnd steps, which ask for each range's last version; none before they are sent.
+struct FeedCatchUp {
+    /// The id of the FeedEnd messages, which ask for each range's last version; none before they are sent.
     id: Option<Id>,
-    /// The ranges that have not answered FeedEnd.
+    /// The ranges that have not reported their last version yet.
     pending: Vec<RangeId>,
     /// All ranges that were asked, with their generations.
     asked: Vec<(RangeId, u64)>,
@@ -132,19 +135,20 @@ struct Following {
     has_sent_goal: bool,
 }
 
-impl Following {
-    /// Sends the steps that are due to the participants, which are the ranges of the read.
+impl FeedCatchUp {
+    /// Asks the read's ranges for their last versions, then tells the lagging ones to reach the highest. Returns the
+    /// reader's next action.
     fn advance(
         &mut self,
         read: &FeedRead,
         participants: &[Participant],
         name: TransactionName,
         outbox: &mut Outbox<'_>,
-    ) -> Next {
+    ) -> FeedAction {
         // A fetch may show a split or a merge before the coordinator hears of it.
         let asked = Vec::from_iter(read.ranges.iter().map(|(range, state)| (*range, state.generation)));
         if asked != self.asked {
-            *self = Following { asked, ..Following::default() };
+            *self = FeedCatchUp { asked, ..FeedCatchUp::default() };
         }
         let id = *self.id.get_or_insert_with(|| {
             let id = outbox.next_id();
@@ -155,19 +159,19 @@ impl Following {
             id
         });
         if let Some(range) = self.pending.first() {
-            return Next::Await(*range);
+            return FeedAction::Await(*range);
         } else if read.complete_to >= self.goal {
-            return Next::Answer;
+            return FeedAction::Answer;
         }
         let ranges = || read.ranges.iter().map(|(range, state)| (*range, state, outbox.ranges.applied(*range)));
         let next = match ranges().find(|(.., local)| local.is_some_and(|at| at < self.goal)) {
-            Some((range, ..)) => Next::Await(range),
+            Some((range, ..)) => FeedAction::Await(range),
             None if ranges()
                 .any(|(_, read, local)| local.map_or(read.complete_to < self.goal, |at| at > read.stamp)) =>
             {
-                Next::Evaluate
+                FeedAction::Evaluate
             }
-            None => Next::AwaitPrepared,
+            None => FeedAction::AwaitPrepared,
         };
         if !std::mem::replace(&mut self.has_sent_goal, true) {
             for (participant, (range, state)) in participants.iter().zip(&read.ranges) {
@@ -179,24 +183,24 @@ impl Following {
         next
     }
 
-    /// The stamps that the ranges were told to reach in this attempt.
-    fn goals(&self) -> impl Iterator<Item = (RangeId, u64)> {
+    /// The timestamps that the ranges were told to reach in this attempt.
+    fn target_timestamps(&self) -> impl Iterator<Item = (RangeId, u64)> {
         self.asked.iter().filter(|_| self.has_sent_goal).map(|(range, _)| (*range, self.goal))
     }
 
-    fn is_about(&self, subject: Subject) -> bool {
+    fn matches_answer(&self, subject: Subject) -> bool {
         self.id == Some(subject.id)
     }
 
-    /// Records a leader's last version, and raises the goal to it.
-    fn note_end(&mut self, range: RangeId, version: u64) {
+    /// Records a leader's last version, and raises the target version to it.
+    fn record_last_version(&mut self, range: RangeId, version: u64) {
         if let Some(at) = self.pending.iter().position(|pending| *pending == range) {
             self.pending.remove(at);
             self.goal = self.goal.max(version);
         }
     }
 
-    /// Makes the next attempt resend the steps, which may have been lost. A goal that is already known is kept.
+    /// Makes the next attempt resend its messages, which may have been lost. A target version that is already known is kept.
     fn repeat(&mut self) {
         self.id = self.id.filter(|_| self.pending.is_empty());
         self.has_sent_goal = false;

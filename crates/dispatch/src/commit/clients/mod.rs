@@ -33,7 +33,7 @@ use super::locking::{BatchLocks, Locking};
 use super::queue::QueueId;
 use super::transaction::{Event, Transaction};
 use crate::cache::RangeCache;
-use crate::evaluation::{SharedSnapshot, asks_for_point};
+use crate::evaluation::{SharedSnapshot, is_backup_point};
 use crate::status::OpenTransaction;
 
 #[derive(Debug)]
@@ -48,14 +48,15 @@ enum Client {
     Point(SingleClient),
 }
 
-/// A transaction with its client.
+/// A transaction's state machine, with the request-specific driver that handles its events.
 #[derive(Debug)]
 pub(super) struct ActiveTransaction {
     pub(super) transaction: Transaction,
     client: Client,
-    /// The requests' stopwatches have recorded their waits up to this time. `FAR_FUTURE` before the first input.
+    /// The requests' latency breakdowns are recorded up to this time. `FAR_FUTURE` before the first input.
     noted_until: Time,
-    /// Whether a leader has changed during the current vote. The new one answers only when it is asked again.
+    /// Whether a participant's leader has changed while votes are outstanding. The new leader answers only when it is
+    /// asked again.
     has_lost_leader: bool,
 }
 
@@ -67,32 +68,32 @@ impl ActiveTransaction {
     /// The transaction for a request of this node that runs alone.
     pub(super) fn alone(member: BatchMember) -> ActiveTransaction {
         let name = TransactionName::Lane(member.inner.request.origin.lane);
-        ActiveTransaction::of_member(name, member, |single, timeout| match &single.request.batch.items[0].work {
+        ActiveTransaction::for_request(name, member, |single, timeout| match &single.request.batch.items[0].work {
             work if crate::evaluation::feed_cursor(work).is_some() => {
                 Client::Feed(FeedClient::new(BlockingClient::new(single, timeout)))
             }
             _ if timeout.is_some() => Client::Blocking(BlockingClient::new(single, timeout)),
-            _ if asks_for_point(&single.request.batch) => Client::Point(single),
+            _ if is_backup_point(&single.request.batch) => Client::Point(single),
             work if may_search(work) => Client::Search(SearchClient::new(single)),
             _ => Client::Single(single),
         })
     }
 
-    /// The transaction for a forwarded blocking command that found no data in a batch of its home range.
-    pub(super) fn of_blocked(
+    /// The transaction for a forwarded blocking command whose first, batched attempt found no data.
+    pub(super) fn for_blocked_command(
         name: TransactionName,
         home: RangeId,
         member: BatchMember,
         nothing: Done,
     ) -> ActiveTransaction {
         let forwarded = member.inner.ticket.map(|ticket| (home, ticket));
-        ActiveTransaction::of_member(name, member, |single, timeout| {
+        ActiveTransaction::for_request(name, member, |single, timeout| {
             Client::Blocking(BlockingClient::new(single, timeout).after_batch(forwarded, nothing))
         })
     }
 
     /// The transaction for one request. `client` builds its driver, and is passed the timeout of a blocking command.
-    fn of_member(
+    fn for_request(
         name: TransactionName,
         member: BatchMember,
         client: impl FnOnce(SingleClient, Option<Duration>) -> Client,
@@ -108,7 +109,7 @@ impl ActiveTransaction {
         ActiveTransaction::new(transaction, client(SingleClient { request, is_long }, timeout))
     }
 
-    /// The transaction for one attempt of these members, of which there is at least one.
+    /// The transaction for one attempt of these requests, of which there is at least one.
     pub(super) fn of_batch(
         now: Time,
         name: TransactionName,
@@ -144,12 +145,13 @@ impl ActiveTransaction {
         }
     }
 
-    /// Passes the transaction's events to its client, until both wait for input.
+    /// Passes the transaction's events to its driver, until both wait for input.
     pub(super) fn handle_events(&mut self, context: &mut Context<'_>) {
         let transaction = &mut self.transaction;
         while let Some(event) = transaction.poll_event() {
             match &mut self.client {
-                // Fail instead of retrying: a backup point locks all keys, and the backup can use another node.
+                // Fail instead of retrying: taking a consistent backup position locks all keys, and the backup can use
+                // another node.
                 Client::Point(_) if matches!(event, Event::Lagged) => {
                     transaction.fail("TRYAGAIN this node does not have all data yet")
                 }
@@ -177,9 +179,9 @@ impl ActiveTransaction {
 
     pub(super) fn handle_timeout(&mut self, context: &mut Context<'_>) {
         match &mut self.client {
-            // The batch's members may wait for a range that only one of them needs.
+            // Break up a slow batch: all its requests may be waiting for a range that only one of them needs.
             Client::Batch(batch) if !self.transaction.is_voting() && batch.is_slow(context.now, context.interval) => {
-                batch.give_up(BatchFailure::Apart, &mut self.transaction, context)
+                batch.give_up(BatchFailure::RunUnbatched, &mut self.transaction, context)
             }
             _ => self.transaction.handle_timeout(context),
         }
@@ -208,44 +210,46 @@ impl ActiveTransaction {
         if let Client::Batch(batch) = self.client { Some(batch) } else { None }
     }
 
-    /// The home range and the request, if this is a forwarded blocking command.
+    /// If this is a forwarded blocking command: the range that it went to, and the request.
     pub(super) fn forwarded(&self) -> Option<(RangeId, Member)> {
         if let Client::Blocking(blocking) = &self.client { blocking.forwarded() } else { None }
     }
 
-    fn was_offered(&self) -> bool {
-        matches!(&self.client, Client::Blocking(blocking) if blocking.was_offered())
+    fn was_woken(&self) -> bool {
+        matches!(&self.client, Client::Blocking(blocking) if blocking.was_woken())
     }
 
-    /// Whether a batch may serve this blocked client: it waits for data, or for its next attempt to take an offered element.
+    /// Whether a batch may pop an element for this blocked client: the client is idle, or was woken and is between two attempts.
     pub(super) fn may_be_served(&self) -> bool {
-        self.transaction.is_idle() || (self.was_offered() && self.transaction.is_between_attempts())
+        self.transaction.is_idle() || (self.was_woken() && self.transaction.is_between_attempts())
     }
 
-    /// Whether this blocked client is in the middle of an attempt to take an offered element.
-    pub(super) fn is_taking(&self) -> bool {
-        self.was_offered() && !self.may_be_served()
+    /// Whether a leader has woken this blocked client, and the client's attempt to pop the element is in progress.
+    pub(super) fn is_popping(&self) -> bool {
+        self.was_woken() && !self.may_be_served()
     }
 
     /// Registers a blocking command with the leaders after its batch. Its keys may have changed since, so the leaders check them again.
     pub(super) fn begin_wait(&mut self, context: &mut Context<'_>) {
         if let Client::Blocking(blocking) = &mut self.client {
             self.transaction.timer = context.now + context.interval;
-            blocking.wait_again(&mut self.transaction, context);
+            blocking.rejoin_wait_queues(&mut self.transaction, context);
         }
     }
 
-    /// Resumes a blocked client after the batch that would have served it has failed. The client has missed answers meanwhile, so it asks again.
+    /// Resumes a blocked client after the batch that would have served it has failed. It may have missed wake-ups
+    /// meanwhile, so it renews its waits.
     pub(super) fn resume_wait(&mut self, context: &mut Context<'_>) {
         blocking::renew(&mut self.transaction, context);
     }
 
-    /// Refuses a forwarded command whose commit ticket is no longer valid. If its Prepares are already sent, the home range's vote decides instead.
-    pub(super) fn dismiss(&mut self, context: &mut Context<'_>) {
+    /// Refuses a forwarded command that the leader no longer permits to commit. If its Prepares are already sent, that
+    /// leader's vote decides instead.
+    pub(super) fn cancel_forwarded(&mut self, context: &mut Context<'_>) {
         if let Client::Blocking(blocking) = &self.client
             && !self.transaction.is_voting()
         {
-            blocking.dismiss(&mut self.transaction, context);
+            blocking.cancel_forwarded(&mut self.transaction, context);
         }
     }
 
@@ -253,7 +257,7 @@ impl ActiveTransaction {
     pub(super) fn unblock(&mut self, with_error: bool, context: &Context<'_>) {
         if let Client::Blocking(blocking) | Client::Feed(FeedClient { blocking, .. }) = &mut self.client {
             blocking.unblock(context.now, with_error);
-            self.transaction.hurry(context);
+            self.transaction.cap_deadline(context);
         }
     }
 

@@ -7,7 +7,7 @@ use dstore_transaction::KeySet;
 use dstore_transaction::messages::Refusal;
 use dstore_wire::{Work, planted};
 
-use super::shared_snapshot::{SnapshotClient, SnapshotEnd};
+use super::shared_snapshot::{SnapshotClient, SnapshotOutcome};
 use super::single::SingleClient;
 use crate::commit::context::Context;
 use crate::commit::transaction::{Event, Transaction};
@@ -15,20 +15,20 @@ use crate::evaluation::{Evaluation, EvaluationRequest, SharedSnapshot, SnapshotU
 use crate::search::indexes::searched_index;
 
 /// After this many shared snapshots that failed or lacked a key, a search takes its own locks, so that it cannot starve.
-const WAITS_MAX: u32 = 3;
+const SNAPSHOT_ATTEMPTS_MAX: u32 = 3;
 
 /// Drives a search or a script: first optimistically, then over shared snapshots, and finally under locks.
 #[derive(Debug)]
 pub(super) struct SearchClient {
     pub(super) single: SingleClient,
-    /// The first index that the work names.
+    /// The first search index that the request names.
     index: Option<Bytes>,
     /// The combined read set of the evaluations so far. Empty unless the last one could have used a shared snapshot.
     keys: KeySet,
     shared_snapshots: u32,
     /// The number of the shared snapshot that the search waits for.
     awaited: Option<u64>,
-    /// The shared snapshot that the current evaluation reads, with its stamp.
+    /// The shared snapshot that the current evaluation reads, with its timestamp.
     reading: Option<(Arc<SharedSnapshot>, u64)>,
 }
 
@@ -37,7 +37,7 @@ pub(super) fn may_search(work: &Work) -> bool {
     work.runs_script() || work.commands().iter().any(|command| searched_index(command).is_some())
 }
 
-/// Whether the leaders have nothing to do for an evaluation but to confirm its reads.
+/// Whether an evaluation is a pure read: it has no writes, watched keys or change feeds.
 fn only_reads(evaluation: &Evaluation) -> bool {
     !evaluation.writes() && evaluation.parts.values().all(|(_, part)| part.watched.is_empty() && part.feeds.is_empty())
 }
@@ -49,9 +49,9 @@ impl SearchClient {
     }
 
     pub(super) fn handle(&mut self, event: Event, transaction: &mut Transaction, context: &mut Context<'_>) {
-        let may_wait = self.shared_snapshots < WAITS_MAX && transaction.locking.wanted().is_empty();
+        let may_wait = self.shared_snapshots < SNAPSHOT_ATTEMPTS_MAX && transaction.locking.wanted().is_empty();
         match event {
-            Event::Begun if may_wait && self.skips_attempt(context) => self.wait(transaction, context),
+            Event::Begun if may_wait && self.skips_optimistic_attempt(context) => self.wait(transaction, context),
             Event::Evaluated(evaluation) => self.handle_evaluated(evaluation, transaction, context),
             Event::Refused(Refusal { why: None, .. }) if may_wait && !self.keys.is_empty() => {
                 self.note_attempt(true, context);
@@ -62,7 +62,7 @@ impl SearchClient {
                 self.single.handle(event, transaction, context);
             }
             // The snapshot's transaction has its own deadline.
-            Event::Timeout => transaction.prolong(context),
+            Event::Timeout => transaction.extend_deadline(context),
             Event::Reshaped { is_void: false } => {}
             event => {
                 self.reading = None;
@@ -72,10 +72,12 @@ impl SearchClient {
     }
 
     /// Whether recent conflicts on the index predict that an optimistic attempt would fail. If so, sets `keys` to the index's spans.
-    fn skips_attempt(&mut self, context: &mut Context<'_>) -> bool {
+    fn skips_optimistic_attempt(&mut self, context: &mut Context<'_>) -> bool {
         let is_plain = self.shared_snapshots == 0 && matches!(self.single.request.batch.items[0].work, Work::One(_));
         let index = self.index.as_ref().filter(|_| is_plain);
-        let Some(spans) = index.and_then(|name| context.outbox.ranges.indexes.take_skip(name)) else { return false };
+        let Some(spans) = index.and_then(|name| context.outbox.ranges.indexes.take_optimistic_skip(name)) else {
+            return false;
+        };
         self.keys = spans;
         true
     }
@@ -94,7 +96,8 @@ impl SearchClient {
         self.awaited = Some(context.shared_snapshots.join(&self.keys, transaction.name(), &transaction.work));
     }
 
-    /// Resumes the search when its snapshot's transaction has ended. Ignores a snapshot that only an earlier request of this lane waited for.
+    /// Resumes the search when its snapshot's transaction has ended. Ignores a snapshot that only an earlier request of
+    /// this connection waited for.
     pub(super) fn handle_shared_snapshot(
         &mut self,
         ended: &SnapshotClient,
@@ -105,9 +108,9 @@ impl SearchClient {
             return;
         }
         match &ended.end {
-            SnapshotEnd::Refused => transaction.begin_attempt(context),
-            SnapshotEnd::Failed(error) => self.single.answer(Ok(vec![error.clone()]), transaction, context),
-            SnapshotEnd::Confirmed => {
+            SnapshotOutcome::Refused => transaction.begin_attempt(context),
+            SnapshotOutcome::Failed(error) => self.single.answer(Ok(vec![error.clone()]), transaction, context),
+            SnapshotOutcome::Confirmed => {
                 self.reading = Some((ended.snapshot.clone(), ended.stamp));
                 let snapshot =
                     (!planted!(context.commits, SearchPastMoment)).then(|| SnapshotUse::Reads(ended.snapshot.clone()));

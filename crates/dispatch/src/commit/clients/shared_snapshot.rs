@@ -1,5 +1,5 @@
-//! [`SnapshotClient`]: makes one attempt to take a [`SharedSnapshot`] for waiting searches. A pacer limits how often snapshots
-//! block writers.
+//! [`SnapshotClient`]: makes one attempt to take a [`SharedSnapshot`] for waiting searches. A rate limiter (the
+//! *pacer*) limits how often snapshots block writers.
 //!
 //! ```text
 //!  wait at the pacer ──> lock in all ranges ──> freeze and pin ──> Validate, which ends the locks
@@ -17,12 +17,12 @@ use crate::commit::outbox::Output;
 use crate::commit::transaction::{Event, Transaction};
 use crate::evaluation::{EvaluationRequest, SharedSnapshot, SnapshotUse};
 
-/// How the attempt has ended.
+/// The outcome of an attempt to take a shared snapshot.
 #[derive(Debug)]
-pub(super) enum SnapshotEnd {
-    /// All leaders have confirmed the frozen data, and have logged its time.
+pub(super) enum SnapshotOutcome {
+    /// All leaders have validated the snapshot, and have logged its timestamp.
     Confirmed,
-    /// The searches begin again.
+    /// The attempt was refused, so the waiting searches retry.
     Refused,
     /// The searches get this error.
     Failed(Done),
@@ -32,28 +32,28 @@ pub(super) enum SnapshotEnd {
 #[derive(Debug)]
 pub(in crate::commit) struct SnapshotClient {
     pub(in crate::commit) snapshot: Arc<SharedSnapshot>,
-    /// The snapshot's stamp; 0 until Validate is sent.
+    /// The snapshot's timestamp; 0 until Validate is sent.
     pub(super) stamp: u64,
-    pub(super) end: SnapshotEnd,
-    /// The node that paces this index's snapshots, and the request that was sent to it.
+    pub(super) end: SnapshotOutcome,
+    /// The node that rate-limits this index's snapshots, and the request that was sent to it.
     pacer: Option<(NodeId, Pause)>,
 }
 
 impl SnapshotClient {
     pub(super) fn new(snapshot: Arc<SharedSnapshot>) -> SnapshotClient {
-        SnapshotClient { snapshot, stamp: 0, end: SnapshotEnd::Refused, pacer: None }
+        SnapshotClient { snapshot, stamp: 0, end: SnapshotOutcome::Refused, pacer: None }
     }
 
     pub(super) fn handle(&mut self, event: Event, transaction: &mut Transaction, context: &mut Context<'_>) {
         match event {
             Event::Begun if self.pacer.is_none() => self.ask_pacer(transaction, context),
-            // Pacing only protects the writers' latency, so go ahead if the pacer does not answer.
+            // The rate limit only protects the writers' latency, so go ahead if its node does not answer.
             Event::Answer(..) | Event::Timeout => {
                 if !planted!(context.commits, JoinFrozenMoment) {
                     context.shared_snapshots.close(self.snapshot.number);
                 }
                 transaction.timer = context.now + context.interval;
-                transaction.locking.want_in_parallel(&self.snapshot.keys, &context.outbox);
+                transaction.locking.lock_in_parallel(&self.snapshot.keys, &context.outbox);
                 transaction.advance_locks(context);
             }
             Event::Locked => {
@@ -69,20 +69,21 @@ impl SnapshotClient {
                 transaction.send(evaluation, participants, context);
                 self.leave_pacer(context);
             }
-            Event::Confirmed { .. } => self.finish(SnapshotEnd::Confirmed, transaction, context),
-            Event::Failed(error) => self.finish(SnapshotEnd::Failed(error), transaction, context),
+            Event::Confirmed { .. } => self.finish(SnapshotOutcome::Confirmed, transaction, context),
+            Event::Failed(error) => self.finish(SnapshotOutcome::Failed(error), transaction, context),
             Event::Begun
             | Event::Refused(_)
             | Event::Obstructed(_)
             | Event::Lagged
             | Event::Regroup(_)
             | Event::Lost
-            | Event::Reshaped { is_void: true } => self.finish(SnapshotEnd::Refused, transaction, context),
+            | Event::Reshaped { is_void: true } => self.finish(SnapshotOutcome::Refused, transaction, context),
             Event::Reshaped { is_void: false } | Event::Reserved(..) | Event::Applied => {}
         }
     }
 
-    /// Asks the pacer for permission to block writers. All nodes use the pacer at the leader of the index's first key.
+    /// Asks the snapshot rate limiter for permission to block writers. All nodes use the one at the leader of the
+    /// index's first key.
     fn ask_pacer(&mut self, transaction: &mut Transaction, context: &mut Context<'_>) {
         let start = self.snapshot.keys.spans().first().map_or(&[][..], |span| &span.start);
         let (range, id) = (context.outbox.ranges.range_at(start), context.outbox.next_id());
@@ -105,7 +106,7 @@ impl SnapshotClient {
             .extend(self.pacer.map(|(node, pause)| Output::Pause(node, Pause { has_ended: true, ..pause })));
     }
 
-    fn finish(&mut self, end: SnapshotEnd, transaction: &mut Transaction, context: &mut Context<'_>) {
+    fn finish(&mut self, end: SnapshotOutcome, transaction: &mut Transaction, context: &mut Context<'_>) {
         self.end = end;
         transaction.end(context);
         if self.stamp == 0 {

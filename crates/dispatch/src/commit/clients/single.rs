@@ -5,14 +5,14 @@ use dstore_wire::{Done, Refused, Request, Told, Work};
 
 use crate::commit::context::Context;
 use crate::commit::outbox::Output;
-use crate::commit::transaction::{Event, Obstacle, Transaction};
+use crate::commit::transaction::{Event, StallCause, Transaction};
 use crate::evaluation::EvaluationRequest;
 
 /// Drives the transaction of one unbatched request, with the default reaction to each event.
 #[derive(Debug)]
 pub(super) struct SingleClient {
     pub(super) request: Request,
-    /// See [`EvaluationRequest::is_long`].
+    /// Whether the request is already known to be too expensive for the event loop.
     pub(super) is_long: bool,
 }
 
@@ -29,7 +29,7 @@ impl SingleClient {
             Event::Confirmed { has_written } => self.succeed(has_written, transaction, context),
             Event::Refused(refusal) => transaction.retry(refusal, context),
             Event::Obstructed(obstacle) => transaction.back_off(obstacle, context),
-            Event::Lagged | Event::Regroup(_) => transaction.back_off(Obstacle::Replicas, context),
+            Event::Lagged | Event::Regroup(_) => transaction.back_off(StallCause::Replicas, context),
             Event::Reshaped { is_void: true } => {
                 transaction.forget_conflicts();
                 transaction.begin_attempt(context);
@@ -37,7 +37,7 @@ impl SingleClient {
             Event::Failed(done) => self.answer(Ok(vec![done]), transaction, context),
             Event::Lost => self.answer(Err(Refused::Lost), transaction, context),
             Event::Reshaped { is_void: false } => {}
-            // This client is no batch, and never leaves its transaction idle.
+            // These events occur only for batches and idle transactions, and this one is neither.
             Event::Reserved(..) | Event::Answer(..) | Event::Applied | Event::Timeout => {}
         }
     }
@@ -49,7 +49,7 @@ impl SingleClient {
     fn succeed(&self, has_written: bool, transaction: &mut Transaction, context: &mut Context<'_>) {
         let mut evaluation = transaction.conclude(has_written, std::iter::once(&*self.request.batch), context);
         if let Work::Watch { keys, .. } = &self.request.batch.items[0].work {
-            // No key has the version 0, so EXEC fails if a leader has left one out.
+            // If a leader omitted a key, use version 0. No key has that version, so the later EXEC fails.
             evaluation.done =
                 vec![Done::Versions(keys.iter().map(|name| transaction.watched_version(name).unwrap_or(0)).collect())];
         }

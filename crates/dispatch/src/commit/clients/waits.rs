@@ -1,4 +1,4 @@
-//! Latency accounting: records how long a transaction has waited, and for which cause, on the stopwatches of its requests.
+//! Latency accounting: records in each request's latency breakdown how long its transaction has waited, and why.
 
 use dstore_raft::{NodeId, Time};
 use dstore_storage::RangeId;
@@ -9,7 +9,7 @@ use super::ActiveTransaction;
 use crate::commit::context::Context;
 
 impl ActiveTransaction {
-    /// Notes the wait until now. Must come before each input, which may end that wait.
+    /// Adds the current wait to the requests' latency breakdowns. Call it before each input, which may end that wait.
     pub(in crate::commit) fn note_wait(&mut self, context: &Context<'_>) {
         self.has_lost_leader &= self.transaction.is_voting();
         if self.noted_until < context.now
@@ -21,7 +21,8 @@ impl ActiveTransaction {
         }
     }
 
-    /// Notes the wait for a leader's answer. Of several leaders, each accounts for the time since the previous answer.
+    /// Records the time spent waiting for a leader's answer. With several leaders, each is charged the time since the
+    /// previous answer.
     pub(in crate::commit) fn note_answer(&mut self, answer: &Answer, context: &Context<'_>) {
         if self.transaction.awaits_answers(answer.subject.id) && !matches!(answer.verdict, Some(Verdict::Waiting(()))) {
             let (cause, node) =

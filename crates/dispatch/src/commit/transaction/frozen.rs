@@ -1,4 +1,4 @@
-//! Validates a long read as soon as its data is frozen, before its evaluation ends.
+//! Validates a long-running read as soon as it has taken its snapshot, before it finishes executing.
 
 use dstore_resp::CommandId;
 use dstore_transaction::messages::{Assumptions, Part};

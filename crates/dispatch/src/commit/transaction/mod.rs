@@ -6,10 +6,11 @@
 //!     └── Backoff <── a conflict, or a leader is gone
 //! ```
 //!
-//! The first attempt wants no locks, so it passes `Locking` at once. A large evaluation needs locks, and is `Staging` before `Voting`.
+//! The first attempt is optimistic and takes no locks, so it skips `Locking`. A transaction with very large values needs locks, and replicates the
+//! values (`Staging`) before `Voting`.
 //!
-//! A transaction knows no request and answers nobody. At each decision it gives an [`Event`] to its [client](super::clients), which
-//! calls the next step. A client may also leave it `Idle`, and talk to the leaders by itself.
+//! This state machine does not reply to requests. At each decision it emits an [`Event`] to its driver (its [client](super::clients)), which calls
+//! the next step. A driver may also leave it `Idle`, and talk to the leaders by itself.
 
 mod deadline;
 mod frozen;
@@ -31,7 +32,7 @@ use dstore_transaction::{KeySet, Locks};
 use dstore_wire::{Batch, Done, Item, Told};
 
 use super::context::Context;
-use super::locking::{Awaits, Locking};
+use super::locking::{LockWait, Locking};
 use super::outbox::Output;
 use super::staging::Staging;
 use crate::evaluation::{Evaluated, Evaluation, EvaluationRequest, Regroup};
@@ -40,13 +41,13 @@ use crate::evaluation::{Evaluated, Evaluation, EvaluationRequest, Regroup};
 const BACKOFF: Duration = Duration::from_millis(20);
 
 /// After this many conflicts, each retry is delayed by `BACKOFF`, and progress no longer extends the timeout.
-const QUICK_CONFLICTS: u32 = 8;
+const IMMEDIATE_RETRIES_MAX: u32 = 8;
 
 #[derive(Debug)]
 enum Phase {
     Backoff,
-    Locking(Awaits),
-    /// `is_long` once the work runs on frozen data.
+    Locking(LockWait),
+    /// The commands are executing. `is_long` once they have moved to a snapshot on another thread.
     Evaluating {
         is_long: bool,
     },
@@ -57,39 +58,39 @@ enum Phase {
         pending: Vec<Participant>,
     },
     Voting(Id),
-    /// No attempt is running. The client gets all input as events.
+    /// No attempt is running. All input is passed to the transaction's driver as events.
     Idle,
     Ended,
 }
 
-/// What a transaction tells its client. Each event names the step that usually follows.
+/// An event for the driver of a transaction. Each variant links to the method that the driver usually calls next.
 #[derive(Debug)]
 pub(super) enum Event {
-    /// An attempt begins: [`Transaction::advance_locks`].
+    /// An attempt has begun. Next: [`Transaction::advance_locks`].
     Begun,
-    /// Some keys of this range could not be reserved: [`Transaction::handle_verdict`] with the grant for the others.
+    /// A try-lock got only some keys of this range. Next: [`Transaction::handle_verdict`] with the partial grant.
     Reserved(RangeId, Reserved),
-    /// The attempt has its locks: [`Transaction::begin_evaluation`].
+    /// The attempt has its locks. Next: [`Transaction::begin_evaluation`].
     Locked,
-    /// The work is evaluated: [`Transaction::check`].
+    /// The commands have executed. Next: [`Transaction::check`].
     Evaluated(Box<Evaluation>),
-    /// The members of a batch cannot be evaluated together.
+    /// The requests of a batch cannot be evaluated together.
     Regroup(Regroup),
-    /// No conflict is known, and these leaders can take the parts: [`Transaction::send`].
+    /// No conflict is known, and all participants have a leader. Next: [`Transaction::send`].
     Checked(Box<Evaluation>, Vec<Participant>),
-    /// All leaders have said Yes: [`Transaction::conclude`].
+    /// All leaders have voted Yes. Next: [`Transaction::conclude`].
     Confirmed { has_written: bool },
-    /// A leader has refused the attempt, or would: [`Transaction::retry`].
+    /// A leader has refused the attempt, or would refuse it. Next: [`Transaction::retry`].
     Refused(Refusal),
-    /// A range or a key is unavailable: [`Transaction::back_off`].
-    Obstructed(Obstacle),
-    /// A replica on this node has lagged for too long while the attempt waited for it: [`Transaction::back_off`].
+    /// A range or a key is unavailable. Next: [`Transaction::back_off`].
+    Obstructed(StallCause),
+    /// The attempt has waited too long for a lagging local replica. Next: [`Transaction::back_off`].
     Lagged,
-    /// A range has split or merged. If the attempt `is_void`: [`Transaction::begin_attempt`].
+    /// A range has split or merged. If that invalidates the attempt (`is_void`), next: [`Transaction::begin_attempt`].
     Reshaped { is_void: bool },
     /// The transaction has failed without changing anything, and this is its reply.
     Failed(Done),
-    /// The outcome of the Prepares is not known in time.
+    /// The votes did not arrive before the deadline, so the outcome is ambiguous.
     Lost,
     /// While the transaction is idle: a leader has answered.
     Answer(Subject, Verdict),
@@ -101,7 +102,7 @@ pub(super) enum Event {
 
 /// Why a transaction has not made progress lately.
 #[derive(Debug)]
-pub(super) enum Obstacle {
+pub(super) enum StallCause {
     Range(RangeId),
     Busy(RangeId),
     InDoubt(InDoubt),
@@ -114,13 +115,13 @@ pub(super) enum Obstacle {
 /// The coordinator's state machine for one transaction across ranges.
 #[derive(Debug)]
 pub(super) struct Transaction {
-    /// The commands to run. For a batch, only those of its first member.
+    /// The commands to run. For a batch, only those of its first request.
     pub(super) work: Arc<Batch>,
     phase: Phase,
-    /// The event that the client has not taken yet.
+    /// The event that the driver has not polled yet.
     event: Option<Event>,
     pub(super) locking: Locking,
-    /// The evaluation of this attempt, once it is there.
+    /// The results, reads and writes of this attempt, once its commands have executed.
     pub(super) evaluation: Option<Box<Evaluation>>,
     /// The key versions that leaders have reported for a WATCH.
     versions: BTreeMap<Bytes, u64>,
@@ -128,20 +129,20 @@ pub(super) struct Transaction {
     stuck_evaluations: u32,
     quota_state: QuotaState,
     conflicts: u32,
-    obstacle: Obstacle,
-    /// The client gets an error at this time. Signs of progress move it.
+    obstacle: StallCause,
+    /// When the transaction times out. Progress extends the deadline.
     deadline: Time,
     /// When the current evaluation began, and the deadline then.
     before_evaluation: (Time, Time),
-    /// The stamp at which a long read was validated.
+    /// The timestamp at which a long read was validated.
     frozen_at: u64,
-    /// The scripts, functions and indexes that earlier evaluations have read. Leaders validate these along with the frozen data.
+    /// The scripts, functions and indexes that earlier attempts have read. Leaders validate these along with a long read's snapshot.
     used_code: KeySet,
     /// Whether the last evaluation changes the metadata: scripts, functions, indexes, users or settings.
     changes_metadata: bool,
     /// Whether the transaction's client has closed its sending side.
     is_half_closed: bool,
-    /// Whether an attempt was revoked because a vote was slow. The next attempt waits half a request timeout longer for its votes.
+    /// Whether an attempt was aborted for a slow vote. The next attempt waits half a request timeout longer for its votes.
     was_revoked: bool,
     /// When [`Transaction::handle_timeout`] is due.
     pub(super) timer: Time,
@@ -160,7 +161,7 @@ impl Transaction {
             stuck_evaluations: 0,
             quota_state: QuotaState::default(),
             conflicts: 0,
-            obstacle: Obstacle::Conflicts,
+            obstacle: StallCause::Conflicts,
             before_evaluation: Default::default(),
             frozen_at: 0,
             used_code: KeySet::default(),
@@ -175,7 +176,7 @@ impl Transaction {
         self.locking.name()
     }
 
-    /// Stores an event for the client. Each step emits at most one.
+    /// Stores an event for the driver, which must have polled the previous one.
     fn emit(&mut self, event: Event) {
         let untaken = self.event.replace(event);
         assert!(untaken.is_none(), "the client has not taken {untaken:?}");
@@ -211,8 +212,8 @@ impl Transaction {
         matches!(self.phase, Phase::Idle)
     }
 
-    /// Leaves all input to the client. The obstacle, if any, is named in the error after a timeout.
-    pub(super) fn go_idle(&mut self, obstacle: Option<Obstacle>) {
+    /// Makes the transaction idle, so that its driver handles all input. A later timeout error names `obstacle`.
+    pub(super) fn go_idle(&mut self, obstacle: Option<StallCause>) {
         self.phase = Phase::Idle;
         if let Some(obstacle) = obstacle {
             self.obstacle = obstacle;
@@ -221,10 +222,10 @@ impl Transaction {
 
     /// Whether the transaction has its locks, and waits for a replica on this node.
     pub(super) fn is_catching_up(&self) -> bool {
-        matches!(self.phase, Phase::Locking(Awaits::Replica(_)))
+        matches!(self.phase, Phase::Locking(LockWait::Replica(_)))
     }
 
-    /// A replica has applied entries that the transaction or its client waits for.
+    /// Resumes the transaction after a local replica has applied entries.
     pub(super) fn handle_applied(&mut self, context: &mut Context<'_>) {
         if self.is_idle() { self.emit(Event::Applied) } else { self.advance_locks(context) }
     }
@@ -235,13 +236,13 @@ impl Transaction {
             Phase::Backoff | Phase::Voting(_) | Phase::Ended => false,
             Phase::Validating { pending, .. } => pending.iter().any(|participant| participant.range == range),
             Phase::Locking(_) | Phase::Evaluating { .. } | Phase::Staging(_) | Phase::Idle => {
-                self.locking.concerns(range)
+                self.locking.involves_range(range)
             }
         };
         self.emit(Event::Reshaped { is_void });
     }
 
-    /// Earlier conflicts no longer delay the next attempts.
+    /// Resets the conflict count, so that the next attempts do not back off.
     pub(super) fn forget_conflicts(&mut self) {
         self.conflicts = 0;
     }
@@ -252,21 +253,21 @@ impl Transaction {
         self.emit(Event::Begun);
     }
 
-    /// Takes the next lock, until the evaluation may begin.
+    /// Requests the next lock, or emits `Event::Locked` once all are held.
     pub(super) fn advance_locks(&mut self, context: &mut Context<'_>) {
         match self.locking.advance(&mut context.outbox) {
-            Some(Awaits::Leader(range)) => self.emit(Event::Obstructed(Obstacle::Range(range))),
-            Some(awaits @ Awaits::Grant(range)) => {
-                (self.phase, self.obstacle) = (Phase::Locking(awaits), Obstacle::Range(range))
+            Some(LockWait::Leader(range)) => self.emit(Event::Obstructed(StallCause::Range(range))),
+            Some(awaits @ LockWait::Grant(range)) => {
+                (self.phase, self.obstacle) = (Phase::Locking(awaits), StallCause::Range(range))
             }
-            Some(awaits @ Awaits::Replica(_)) => {
-                (self.phase, self.obstacle) = (Phase::Locking(awaits), Obstacle::Replicas)
+            Some(awaits @ LockWait::Replica(_)) => {
+                (self.phase, self.obstacle) = (Phase::Locking(awaits), StallCause::Replicas)
             }
             None => self.emit(Event::Locked),
         }
     }
 
-    /// The request for an evaluation of the work alone, under the current locks.
+    /// Builds the request to execute this transaction's commands, unbatched, under the current locks.
     pub(super) fn evaluation_request(&self, now: Time) -> EvaluationRequest {
         EvaluationRequest {
             name: self.name(),
@@ -294,20 +295,20 @@ impl Transaction {
             _ if !self.awaits_evaluation() => {}
             Evaluated::Refused(error) => self.emit(Event::Failed(error)),
             Evaluated::Regroup(how) => self.emit(Event::Regroup(how)),
-            Evaluated::Unavailable => self.emit(Event::Obstructed(Obstacle::Replicas)),
+            Evaluated::Unavailable => self.emit(Event::Obstructed(StallCause::Replicas)),
             Evaluated::Unreachable(range) => {
-                // Waiting for a silent leader is no progress: undo the deadline's extensions, unless the evaluation took longer than such a wait.
+                // Waiting for an unresponsive leader is no progress. Undo the deadline's extensions, unless execution itself was slow.
                 let (began, deadline) = self.before_evaluation;
                 if context.now.since(began) < context.election_timeout * 2 {
                     self.deadline = self.deadline.min(deadline);
                 } else {
                     self.conflicts += 1;
                 }
-                self.emit(Event::Obstructed(Obstacle::Range(range)))
+                self.emit(Event::Obstructed(StallCause::Range(range)))
             }
             // The evaluation has restarted on a new snapshot, so the earlier validation does not count.
             Evaluated::Frozen(_) if is_validated => self.phase = Phase::Evaluating { is_long: true },
-            // The work has waited so long for a thread that its locks were given up. Without them, it would run in vain.
+            // The locks were released while the commands waited for a thread. Without them, the attempt would conflict again.
             Evaluated::Frozen(_)
                 if matches!(self.phase, Phase::Evaluating { is_long: false })
                     && self.locking.number() == 0
@@ -318,7 +319,7 @@ impl Transaction {
             Evaluated::Frozen(assumptions) => {
                 self.phase = Phase::Evaluating { is_long: true };
                 self.validate_locks(&assumptions, context);
-                // Splits and merges wait for locks that were renewed.
+                // Renewing marks the locks as long-running, which makes splits and merges wait for them.
                 self.locking.renew(&mut context.outbox);
             }
             Evaluated::Done(evaluation)
@@ -337,14 +338,14 @@ impl Transaction {
         }
     }
 
-    /// Checks whether an evaluation can be sent, and stages its large values first.
+    /// Checks that all participants have leaders and that no conflict is known. Replicates large values first, if there are any.
     pub(super) fn check(&mut self, mut evaluation: Box<Evaluation>, context: &mut Context<'_>) {
         let participants = evaluation.parts.keys().map(|range| context.outbox.ranges.participant(*range).ok_or(*range));
         let participants: Vec<Participant> = match participants.collect() {
             Ok(participants) => participants,
-            Err(range) => return self.emit(Event::Obstructed(Obstacle::Range(range))),
+            Err(range) => return self.emit(Event::Obstructed(StallCause::Range(range))),
         };
-        self.locking.keep_turn(&evaluation, &mut context.outbox);
+        self.locking.keep_priority(&evaluation, &mut context.outbox);
         if evaluation.staged.is_some() {
             return self.begin_staging(evaluation, context);
         }
@@ -353,22 +354,22 @@ impl Transaction {
         let locks_all = evaluation.parts.values().any(|(_, part)| part.assumptions.changes_metadata);
         self.changes_metadata = locks_all;
         if let Some(keys) =
-            self.foreseen_conflict(&mut evaluation, context).or((lock_number == 0 && locks_all).then(Vec::new))
+            self.predicted_conflict(&mut evaluation, context).or((lock_number == 0 && locks_all).then(Vec::new))
         {
             self.evaluation = Some(evaluation);
             return self.refuse(Refusal { why: None, keys }, context);
         }
         self.locking.release(&participants, &mut context.outbox);
-        // Reply only after Finish in these cases: nodes read users and settings without checking locks, and Finish sends tracking invalidations.
+        // Reply only after the commit is applied: nodes read users and settings without checking locks, and applying sends tracking invalidations.
         let flushes = evaluation.parts.values().any(|(locks, _)| !locks.writes.spans().is_empty());
-        evaluation.flag_parts(locks_all || flushes || self.work.is_tracking(), false);
+        evaluation.set_participant_flags(locks_all || flushes || self.work.is_tracking(), false);
         for (_, part) in evaluation.parts.values_mut() {
             part.lock_number = lock_number;
         }
         self.emit(Event::Checked(evaluation, participants));
     }
 
-    /// Sends the parts of a checked evaluation to their leaders: with Prepare if it writes, else with Validate.
+    /// Sends each participant its reads and writes: in a Prepare if the transaction writes, else in a Validate.
     pub(super) fn send(
         &mut self,
         mut evaluation: Box<Evaluation>,
@@ -391,8 +392,8 @@ impl Transaction {
     }
 
     /// Returns the conflicting keys, possibly none, if this node already knows that a leader would refuse the evaluation.
-    fn foreseen_conflict(&self, evaluation: &mut Evaluation, context: &Context<'_>) -> Option<Vec<Bytes>> {
-        // Under an unreplicated lock, the prepared locks that this node sees may be released already.
+    fn predicted_conflict(&self, evaluation: &mut Evaluation, context: &Context<'_>) -> Option<Vec<Bytes>> {
+        // Where this transaction holds a lock, ignore the locks of prepared transactions: this node's view of them may be stale.
         let is_unlocked = |range: &RangeId| match self.locking.is_for_batch() {
             true => !self.locking.has(*range),
             false => self.locking.number() == 0,
@@ -405,7 +406,7 @@ impl Transaction {
         })
     }
 
-    /// Begins to stage large values. Only locks protect staged records from the orphan sweep, so an evaluation without locks is retried.
+    /// Begins to replicate large values before the Prepare. Only locks protect them from garbage collection, so an attempt without locks is retried.
     fn begin_staging(&mut self, mut evaluation: Box<Evaluation>, context: &mut Context<'_>) {
         let is_locked = self.locking.number() != 0 && self.locking.covers(&evaluation);
         let staged = evaluation.staged.take().filter(|staged| !staged.portions.is_empty() && is_locked);
@@ -415,7 +416,7 @@ impl Transaction {
         self.stage(context);
     }
 
-    /// Sends the next staged portion if it is due. After the last portion, goes on to `check`.
+    /// Sends the next chunk of the large values if it is due. After the last chunk, goes on to `check`.
     pub(super) fn stage(&mut self, context: &mut Context<'_>) {
         let Phase::Staging(staging) = &mut self.phase else { return };
         let Some(evaluation) = self.evaluation.take() else { return };
@@ -424,15 +425,15 @@ impl Transaction {
             self.deadline = self.deadline.max(context.now + context.request_timeout);
         }
         staging.send(context.now, context.election_timeout, &evaluation, &self.locking, &mut context.outbox);
-        (self.evaluation, self.obstacle) = (Some(evaluation), Obstacle::Range(range));
+        (self.evaluation, self.obstacle) = (Some(evaluation), StallCause::Range(range));
     }
 
-    /// Handles a congested leader's refusal of a Lock or a Stage: the attempt continues, and repeats the step after `BACKOFF`.
-    fn put_off(&mut self, range: RangeId, context: &mut Context<'_>) {
+    /// Handles an overloaded leader's refusal of a Lock or Stage message: the attempt continues, and resends it after `BACKOFF`.
+    fn defer_resend(&mut self, range: RangeId, context: &mut Context<'_>) {
         mark!(TransactionBusy);
-        (self.obstacle, self.timer) = (Obstacle::Busy(range), self.timer.min(context.now + BACKOFF));
+        (self.obstacle, self.timer) = (StallCause::Busy(range), self.timer.min(context.now + BACKOFF));
         match &mut self.phase {
-            Phase::Staging(staging) => staging.put_off(self.timer),
+            Phase::Staging(staging) => staging.defer_resend(self.timer),
             _ => self.locking.note_busy(range, &mut context.outbox),
         }
     }
@@ -452,13 +453,13 @@ impl Transaction {
             (Phase::Validating { id, pending: participants }, context.now + context.election_timeout);
     }
 
-    /// Takes the answer to a Validate, a Lock, a Stage or a Renew, or to a step of the client's own.
+    /// Handles a leader's answer to a Validate, Lock, Stage or Renew message, or to one that the driver has sent.
     pub(super) fn handle_answer(&mut self, subject: Subject, verdict: Verdict, context: &mut Context<'_>) {
         let is_expected = match &self.phase {
             Phase::Validating { id, pending } => {
                 *id == subject.id && pending.iter().any(|participant| participant.range == subject.range)
             }
-            Phase::Locking(_) | Phase::Staging(_) => self.locking.is_about(subject),
+            Phase::Locking(_) | Phase::Staging(_) => self.locking.matches_answer(subject),
             Phase::Idle => return self.emit(Event::Answer(subject, verdict)),
             Phase::Backoff | Phase::Evaluating { .. } | Phase::Voting(_) | Phase::Ended => false,
         };
@@ -467,7 +468,7 @@ impl Transaction {
         }
     }
 
-    /// Takes an answer that is known to be about the current attempt.
+    /// Handles a leader's answer that is known to belong to the current attempt.
     pub(super) fn handle_verdict(&mut self, range: RangeId, verdict: Verdict, context: &mut Context<'_>) {
         match (verdict, &mut self.phase) {
             (Verdict::Yes(versions), Phase::Validating { pending, .. }) => {
@@ -478,7 +479,7 @@ impl Transaction {
             (Verdict::Granted(grant), Phase::Locking(_) | Phase::Idle) => {
                 self.locking.note_grant(context.now, range, grant);
                 if self.locking.note_progress() {
-                    self.prolong(context);
+                    self.extend_deadline(context);
                 }
                 self.advance_locks(context);
             }
@@ -490,12 +491,12 @@ impl Transaction {
                 }
             }
             (Verdict::No(Refusal { why: Some(RefusalReason::Busy(_)), .. }), Phase::Locking(_) | Phase::Staging(_)) => {
-                self.put_off(range, context)
+                self.defer_resend(range, context)
             }
             (Verdict::Waiting(()), Phase::Locking(_)) => self.handle_queued(range, context),
-            (Verdict::Waiting(()), _) => self.prolong(context),
+            (Verdict::Waiting(()), _) => self.extend_deadline(context),
             (Verdict::No(refusal), _) => self.refuse(refusal, context),
-            (Verdict::NotLeader(()), _) => self.emit(Event::Obstructed(Obstacle::Range(range))),
+            (Verdict::NotLeader(()), _) => self.emit(Event::Obstructed(StallCause::Range(range))),
             (Verdict::Yes(_) | Verdict::Granted(_) | Verdict::Finished(()) | Verdict::Forgotten(()), _) => {}
             (Verdict::Staged(_) | Verdict::Followers(_) | Verdict::Replies(_), _) => {}
             (Verdict::Confirmed(()) | Verdict::Reserved(_), _) => {}
@@ -508,7 +509,7 @@ impl Transaction {
         }
     }
 
-    /// Takes the outcome of a Prepare.
+    /// Handles the outcome of the vote: commit, or a participant's refusal.
     pub(super) fn handle_vote(&mut self, id: Id, vote: Result<(), Refusal>, context: &mut Context<'_>) {
         match vote {
             _ if !matches!(self.phase, Phase::Voting(own) if own == id) => {}
@@ -517,7 +518,7 @@ impl Transaction {
         }
     }
 
-    /// An attempt has failed, and has changed nothing.
+    /// Reports an aborted attempt to the driver, and counts it if it was a conflict.
     fn refuse(&mut self, refusal: Refusal, context: &mut Context<'_>) {
         context.counts.conflicts += u64::from(refusal.why.is_none());
         self.emit(Event::Refused(refusal));
@@ -528,7 +529,7 @@ impl Transaction {
         match refusal.why {
             Some(RefusalReason::Stalled(range)) => {
                 self.was_revoked = context.outbox.ranges.participant(RangeId(range)).is_some();
-                self.emit(Event::Obstructed(Obstacle::Range(RangeId(range))))
+                self.emit(Event::Obstructed(StallCause::Range(RangeId(range))))
             }
             Some(RefusalReason::WatchedKeyChanged(())) => self.emit(Event::Failed(Done::Block(None))),
             Some(RefusalReason::TooLarge(())) => {
@@ -539,40 +540,43 @@ impl Transaction {
                 self.begin_attempt(context);
             }
             Some(RefusalReason::Overtaken(())) => {
-                self.evaluation.iter().for_each(|evaluation| self.locking.want_ranges(evaluation, &context.outbox));
+                self.evaluation
+                    .iter()
+                    .for_each(|evaluation| self.locking.lock_whole_ranges(evaluation, &context.outbox));
                 self.refuse(Refusal::default(), context);
             }
             Some(RefusalReason::Busy(range)) => {
                 mark!(TransactionBusy);
-                // A congested leader admits a Prepare under locks. Without locks, one large part could keep the next one out at every attempt.
+                // Retry with locks: an overloaded leader still admits a Prepare that holds them. Otherwise other large transactions could starve this
+                // one.
                 self.evaluation.iter().for_each(|evaluation| self.locking.want(evaluation, &context.outbox));
-                self.emit(Event::Obstructed(Obstacle::Busy(RangeId(range))));
+                self.emit(Event::Obstructed(StallCause::Busy(RangeId(range))));
             }
             Some(RefusalReason::InDoubt(in_doubt)) => {
                 mark!(TransactionInDoubt);
-                self.emit(Event::Obstructed(Obstacle::InDoubt(in_doubt)));
+                self.emit(Event::Obstructed(StallCause::InDoubt(in_doubt)));
             }
-            // The clients that can meet `Observed` or `Dismissed` handle them by themselves.
+            // Treat these as conflicts. The drivers that can get `Observed` or `Dismissed` have handled them before.
             None | Some(RefusalReason::Observed(()) | RefusalReason::Dismissed(_)) => {
                 mark!(TransactionHolds);
                 self.evaluation.iter().for_each(|evaluation| self.locking.want(evaluation, &context.outbox));
                 self.conflicts += 1;
-                if self.conflicts < QUICK_CONFLICTS && context.now < self.deadline {
+                if self.conflicts < IMMEDIATE_RETRIES_MAX && context.now < self.deadline {
                     self.begin_attempt(context)
                 } else {
-                    self.emit(Event::Obstructed(Obstacle::Conflicts))
+                    self.emit(Event::Obstructed(StallCause::Conflicts))
                 }
             }
         }
     }
 
     /// Ends the attempt, and begins the next one after a delay.
-    pub(super) fn back_off(&mut self, obstacle: Obstacle, context: &mut Context<'_>) {
+    pub(super) fn back_off(&mut self, obstacle: StallCause, context: &mut Context<'_>) {
         self.end(context);
         self.phase = Phase::Backoff;
         self.obstacle = obstacle;
         self.timer = context.now + BACKOFF;
-        if self.is_hopeless(context) {
+        if self.needs_down_range(context) {
             self.time_out(context);
         }
     }
@@ -580,23 +584,25 @@ impl Transaction {
     pub(super) fn handle_timeout(&mut self, context: &mut Context<'_>) {
         self.timer = context.now + context.interval;
         if self.awaits_evaluation() {
-            self.prolong(context);
+            self.extend_deadline(context);
         }
-        self.prolong_commit(context);
+        self.extend_commit_deadline(context);
         let is_late = context.now >= self.deadline;
         match &self.phase {
-            // A Finish is late, so reply now. A tracking client then gets its invalidation after the reply.
+            // The commit is slow to apply, so reply now. A tracking client then gets its invalidation after the reply.
             Phase::Voting(id) if context.commits.is_committed(*id) && !self.changes_metadata => {
                 self.handle_vote(*id, Ok(()), context)
             }
             Phase::Voting(_) if is_late => self.emit(Event::Lost),
             Phase::Validating { pending, .. } if !pending.is_empty() => {
-                self.emit(Event::Obstructed(Obstacle::Range(pending[0].range)))
+                self.emit(Event::Obstructed(StallCause::Range(pending[0].range)))
             }
             _ if is_late => self.time_out(context),
             Phase::Backoff => self.begin_attempt(context),
             Phase::Idle => self.emit(Event::Timeout),
-            &Phase::Locking(Awaits::Replica(range)) if self.locking.has_lagged_too_long(range, &mut context.outbox) => {
+            &Phase::Locking(LockWait::Replica(range))
+                if self.locking.has_lagged_too_long(range, &mut context.outbox) =>
+            {
                 self.emit(Event::Lagged)
             }
             // A metadata change releases its locks even after its long evaluation has begun, because they block all clients.
@@ -659,10 +665,10 @@ impl Transaction {
         self.versions.get(name).copied()
     }
 
-    /// Ends the attempt, and lets the next blocked client have its turn.
+    /// Ends the attempt, and gives up a woken client's priority over the other blocked clients.
     pub(super) fn end(&mut self, context: &mut Context<'_>) {
         self.end_attempt(context);
-        self.locking.end_turn(&mut context.outbox);
+        self.locking.release_priority(&mut context.outbox);
     }
 
     /// Drops the evaluation and the locks of this attempt.

@@ -5,10 +5,10 @@ use dstore_storage::RangeId;
 use dstore_transaction::messages::{Id, InDoubt};
 use dstore_wire::waits::Cause;
 
-use super::{Obstacle, Phase, Transaction};
+use super::{Phase, StallCause, Transaction};
 use crate::cache::RangeCache;
 use crate::commit::commits::Commits;
-use crate::commit::locking::Awaits;
+use crate::commit::locking::LockWait;
 use crate::status::OpenTransaction;
 
 impl Transaction {
@@ -17,16 +17,16 @@ impl Transaction {
         let at_leader = |cause, range| ranges.leader(range).map_or((Cause::Leader, None), |node| (cause, Some(node)));
         Some(match &self.phase {
             Phase::Backoff => match self.obstacle {
-                Obstacle::Range(_) => (Cause::Leader, None),
-                Obstacle::Busy(range) => at_leader(Cause::Peer, range),
-                Obstacle::Replicas => (Cause::Peer, None),
-                Obstacle::InDoubt(_) | Obstacle::Conflicts | Obstacle::Prepared | Obstacle::Queue => {
+                StallCause::Range(_) => (Cause::Leader, None),
+                StallCause::Busy(range) => at_leader(Cause::Peer, range),
+                StallCause::Replicas => (Cause::Peer, None),
+                StallCause::InDoubt(_) | StallCause::Conflicts | StallCause::Prepared | StallCause::Queue => {
                     (Cause::Lock, None)
                 }
             },
-            Phase::Locking(Awaits::Leader(_)) => (Cause::Leader, None),
-            Phase::Locking(Awaits::Grant(range)) => at_leader(Cause::Lock, *range),
-            Phase::Locking(Awaits::Replica(range)) => at_leader(Cause::Peer, *range),
+            Phase::Locking(LockWait::Leader(_)) => (Cause::Leader, None),
+            Phase::Locking(LockWait::Grant(range)) => at_leader(Cause::Lock, *range),
+            Phase::Locking(LockWait::Replica(range)) => at_leader(Cause::Peer, *range),
             Phase::Validating { pending, .. } => at_leader(Cause::Peer, pending.first()?.range),
             Phase::Staging(staging) => at_leader(Cause::Peer, staging.range()?),
             Phase::Voting(id) if ranges.leader(commits.awaited(*id)?).is_none() => (Cause::Leader, None),
@@ -40,13 +40,13 @@ impl Transaction {
         match &self.phase {
             Phase::Voting(id) => commits.pending(*id).iter().any(|participant| participant.range == range),
             Phase::Validating { pending, .. } => pending.iter().any(|participant| participant.range == range),
-            Phase::Locking(awaits) => matches!(awaits, Awaits::Grant(asked) if *asked == range),
+            Phase::Locking(awaits) => matches!(awaits, LockWait::Grant(asked) if *asked == range),
             Phase::Staging(staging) => staging.range() == Some(range),
             Phase::Backoff | Phase::Evaluating { .. } | Phase::Idle | Phase::Ended => false,
         }
     }
 
-    /// Whether the transaction waits for the leaders to confirm this attempt, or to log its portions.
+    /// Whether the transaction waits for the leaders to vote on this attempt, or to replicate its large values.
     pub(in crate::commit) fn awaits_answers(&self, attempt: Id) -> bool {
         matches!(self.phase, Phase::Voting(id) | Phase::Validating { id, .. } if id == attempt)
             || matches!(self.phase, Phase::Staging(_))
@@ -54,8 +54,8 @@ impl Transaction {
 
     pub(in crate::commit) fn status(&self, ranges: &RangeCache, commits: &Commits) -> OpenTransaction {
         let (phase, range) = match (&self.phase, &self.obstacle) {
-            (Phase::Backoff, Obstacle::Range(range) | Obstacle::Busy(range)) => ("backoff", Some(*range)),
-            (Phase::Backoff, Obstacle::InDoubt(InDoubt { participants, .. })) => (
+            (Phase::Backoff, StallCause::Range(range) | StallCause::Busy(range)) => ("backoff", Some(*range)),
+            (Phase::Backoff, StallCause::InDoubt(InDoubt { participants, .. })) => (
                 "backoff",
                 participants
                     .iter()
@@ -63,8 +63,8 @@ impl Transaction {
                     .find(|range| ranges.participant(*range).is_none()),
             ),
             (Phase::Backoff | Phase::Ended, _) => ("backoff", None),
-            (Phase::Locking(Awaits::Leader(range) | Awaits::Grant(range)), _) => ("holding", Some(*range)),
-            (Phase::Locking(Awaits::Replica(range)), _) => ("catching-up", Some(*range)),
+            (Phase::Locking(LockWait::Leader(range) | LockWait::Grant(range)), _) => ("holding", Some(*range)),
+            (Phase::Locking(LockWait::Replica(range)), _) => ("catching-up", Some(*range)),
             (Phase::Evaluating { .. }, _) => ("drafting", None),
             (Phase::Validating { pending, .. }, _) => {
                 ("validating", pending.first().map(|participant| participant.range))
@@ -74,7 +74,7 @@ impl Transaction {
             (Phase::Idle, _) => ("blocked", None),
         };
         OpenTransaction {
-            awaits_lock: matches!(self.phase, Phase::Locking(Awaits::Grant(_))),
+            awaits_lock: matches!(self.phase, Phase::Locking(LockWait::Grant(_))),
             conflicts: self.conflicts,
             ..OpenTransaction::waiting(phase, range)
         }

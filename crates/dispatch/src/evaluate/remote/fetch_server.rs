@@ -1,4 +1,4 @@
-//! [`Pages`]: answers the fetches of evaluations for the ranges that this node leads.
+//! [`FetchServer`]: serves other nodes' remote reads (fetches) of the ranges that this node leads.
 //!
 //! The event loop answers only from memory. Other threads read the disk, and the *pins*: snapshots that are kept for an evaluation's later fetches.
 
@@ -20,7 +20,7 @@ use crate::evaluate::job::{JobDone, JobResult, job};
 use crate::evaluate::source::state_of;
 use crate::search::shard_executor::ShardExecutor;
 
-/// The limit on unanswered fetches plus pins. Further fetches are refused.
+/// The limit on unanswered fetches plus pinned snapshots. Further fetches are refused.
 const FETCHES_MAX: usize = 16_384;
 
 /// The most fetches that run on other threads at a time.
@@ -29,18 +29,19 @@ const JOBS_MAX: usize = 8;
 /// The most concurrent jobs with a search's shard request, which can take long.
 const SHARD_REQUESTS_MAX: usize = 3;
 
-/// The most engine snapshots for pins. Each may keep a copy of the write buffer.
-const VIEWS_MAX: usize = 32;
+/// The maximum number of engine snapshots kept for remote readers. Each may keep a copy of the write buffer.
+const PINNED_SNAPSHOTS_MAX: usize = 32;
 
-/// A pin expires after this many election timeouts without renewal.
-const PIN_TIMEOUTS: u32 = 3;
+/// A pinned snapshot expires after this many election timeouts without renewal.
+const PIN_TTL_ELECTION_TIMEOUTS: u32 = 3;
 
 /// An action for the node.
 #[derive(Debug)]
 pub(crate) enum PageOutput {
-    /// Send this page to the node of its subject.
+    /// Send this response to the node that asked for it.
     Page(Page),
-    /// Send this page, which was read for a backup point. The range stays in the page's state until the node handles further input.
+    /// Send this response, which was read for `KV.BACKUP POINT`. The range's state stays as read until the node handles
+    /// further input.
     Point(Page),
     /// Run this job on another thread.
     Job(Job<JobDone>),
@@ -54,22 +55,22 @@ struct PinnedView {
     _counted: Arc<()>,
 }
 
-/// One range in a pinned view.
+/// The state of one range in a pinned engine snapshot.
 #[derive(Clone)]
 struct Pinned {
     frozen: Arc<PinnedView>,
     ownership: Arc<Ownership>,
     state: State,
-    /// The prepared parts whose outcome is known. Empty if the state is kept for later fetches.
+    /// The prepared transactions whose outcome is known. Empty if the state is kept for later fetches.
     decided: Decided,
     shard_executor: ShardExecutor,
 }
 
-/// A state that is kept for later fetches.
+/// A range's snapshot that is kept for a transaction's later fetches.
 struct KeptPin {
     pinned: Pinned,
     used_at: Time,
-    /// See [`ShardExecutor::pin`].
+    /// Dropping this cancels the searches that run on the snapshot.
     _alive: Arc<()>,
 }
 
@@ -81,13 +82,13 @@ enum FetchWait {
     Thread,
 }
 
-/// Answers the fetches of evaluations for the ranges that this node leads.
-pub(crate) struct Pages {
+/// Serves other nodes' remote reads (fetches) of the ranges that this node leads.
+pub(crate) struct FetchServer {
     pool: NodePool,
     limits: NodeLimits,
     /// The waiting fetches, each with the time of its arrival.
     queue: VecDeque<(Fetch, Time)>,
-    /// The number of queued fetches that are still to be tried in this loop turn.
+    /// The number of queued fetches that are still to be tried in this event loop iteration.
     due: usize,
     /// The fetches in the queue and on other threads, by evaluation, range and number.
     open: BTreeMap<((Id, RangeId), u64), FetchWait>,
@@ -100,11 +101,11 @@ pub(crate) struct Pages {
     views: Arc<()>,
 }
 
-impl Pages {
-    /// Creates the state for a node.
-    pub(crate) fn new(pool: NodePool, limits: &NodeLimits) -> Pages {
+impl FetchServer {
+    /// Creates a server with no pending fetches and no snapshots.
+    pub(crate) fn new(pool: NodePool, limits: &NodeLimits) -> FetchServer {
         let (queue, open, shard_requests, pins, expires_at, latest, views) = Default::default();
-        Pages {
+        FetchServer {
             pool,
             limits: limits.clone(),
             queue,
@@ -119,7 +120,7 @@ impl Pages {
         }
     }
 
-    /// Queues a fetch. Returns a page only to refuse the fetch, or to report that a repeated one is still pending.
+    /// Queues a fetch. Returns a response only to refuse the fetch, or to report that a repeated one is still pending.
     pub(crate) fn handle_fetch(&mut self, now: Time, fetch: Fetch) -> Option<Page> {
         self.handle_pin(now, Pin { subject: fetch.subject, is_needed: true });
         let name = (name_of(fetch.subject), fetch.number);
@@ -136,7 +137,7 @@ impl Pages {
         }
     }
 
-    /// Renews or releases a pin.
+    /// Renews or releases a pinned snapshot.
     pub(crate) fn handle_pin(&mut self, now: Time, Pin { subject, is_needed }: Pin) {
         if is_needed {
             self.pins.entry(name_of(subject)).and_modify(|pin| pin.used_at = now);
@@ -145,23 +146,25 @@ impl Pages {
         }
     }
 
-    /// A job has read this page.
+    /// Records that a background job has finished reading this response.
     pub(crate) fn handle_read(&mut self, page: &Page) {
         self.jobs -= 1;
         self.open.remove(&(name_of(page.subject), page.number));
     }
 
-    /// The ranges have ended their turn: [`Pages::poll`] tries each fetch once.
+    /// Makes [`FetchServer::poll`] retry each waiting fetch once, and expires unused snapshots. Call it after the ranges have
+    /// applied entries.
     #[inline]
     pub(crate) fn wake(&mut self, now: Time) {
         self.due = self.queue.len();
         if !self.pins.is_empty() && now >= self.expires_at {
             self.expires_at = now + self.limits.election_timeout;
-            self.pins.retain(|_, pin| now.since(pin.used_at) < self.limits.election_timeout * PIN_TIMEOUTS);
+            self.pins
+                .retain(|_, pin| now.since(pin.used_at) < self.limits.election_timeout * PIN_TTL_ELECTION_TIMEOUTS);
         }
     }
 
-    /// Time until [`Pages::poll`] has work.
+    /// Time until [`FetchServer::poll`] has work.
     #[inline]
     pub(crate) fn poll_timeout(&self) -> Duration {
         if self.due > 0 { Duration::ZERO } else { Duration::MAX }
@@ -185,7 +188,7 @@ impl Pages {
             self.due -= 1;
             let name = (name_of(fetch.subject), fetch.number);
             let is_cold = self.open.remove(&name) == Some(FetchWait::Thread);
-            let led = ranges.clone().filter(|range| range.leads() && !range.is_being_replaced());
+            let led = ranges.clone().filter(|range| range.leads() && !range.is_receiving_snapshot());
             match self.serve(now, &fetch, is_cold, led)? {
                 Ok(served) => return Ok(Some(served)),
                 Err(FetchWait::Entries) if now.mono.since(arrived) > self.limits.election_timeout => {
@@ -209,7 +212,8 @@ impl Pages {
     ) -> Result<Result<PageOutput, FetchWait>, NodeError> {
         let (range, refused) = (fetch.subject.range, || Ok(Ok(PageOutput::Page(refusal(fetch)))));
         let pin = (Id { number: fetch.pinned_by.unwrap_or(fetch.subject.id.number), ..fetch.subject.id }, range);
-        // Writers wait for a shared snapshot's pin, so it skips the threads. Other work must notice a stalled disk while it can still release locks.
+        // Pinning a search snapshot blocks writers, so it does not wait for a thread. Other fetches do, to notice a
+        // stalled disk while they can still release their locks.
         let is_empty = fetch.keys.is_empty() && fetch.scans.is_empty();
         let only_pins = fetch.purpose == Some(Purpose::SharedSnapshot(())) && is_empty && !self.pins.contains_key(&pin);
         if (is_cold || fetch.pins) && !only_pins && !self.has_thread_for(fetch) {
@@ -276,7 +280,7 @@ impl Pages {
         led: impl Iterator<Item = &'a Range<E>>,
     ) -> Option<Arc<PinnedView>> {
         let latest = self.latest.upgrade().filter(|frozen| frozen.applied.get(&fetch.subject.range) == Some(&index));
-        if latest.is_some() || (fetch.pins && Arc::strong_count(&self.views) > VIEWS_MAX) {
+        if latest.is_some() || (fetch.pins && Arc::strong_count(&self.views) > PINNED_SNAPSHOTS_MAX) {
             return latest;
         }
         let walks = fetch.scans.iter().any(|scan| scan.leaps);

@@ -1,4 +1,4 @@
-//! [`Excerpt`]: the records that an evaluation has fetched from one applied state of a range.
+//! [`FetchedRecords`]: the records that an evaluation has fetched from one applied state of a range.
 //!
 //! The latest records are in memory, and a long evaluation may have [spilled](super::spill) earlier ones. All layers are of the same state, so any
 //! layer that covers a key can answer for it.
@@ -12,30 +12,30 @@ use dstore_transaction::messages::Id;
 use dstore_transaction::messages::fetch::{Page, State};
 use dstore_transaction::{KeyBag, KeySet};
 
-use super::layer::{Layer, is_stub};
+use super::layer::{RecordLayer, is_stub};
 use super::spill::SpilledLayer;
 
 /// A partial copy of a remote range, at one applied state.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Excerpt {
+pub(crate) struct FetchedRecords {
     state: State,
-    latest: Layer,
+    latest: RecordLayer,
     spilled: Vec<Arc<SpilledLayer>>,
     locked: KeyBag,
-    /// See [`Page::after`].
+    /// The committed but unapplied transactions whose writes the fetched records include.
     after: Vec<Id>,
 }
 
 /// The rest of a scan, from the first key that is not fetched yet.
-pub(crate) struct Gap {
+pub(crate) struct UnfetchedSpan {
     pub(crate) span: Range<Bytes>,
     /// Whether an earlier scan has ended at the start of the gap.
     pub(crate) continues: bool,
 }
 
-impl Gap {
-    pub(crate) fn new(span: Range<&[u8]>, continues: bool) -> Gap {
-        Gap { span: Bytes::copy_from_slice(span.start)..Bytes::copy_from_slice(span.end), continues }
+impl UnfetchedSpan {
+    pub(crate) fn new(span: Range<&[u8]>, continues: bool) -> UnfetchedSpan {
+        UnfetchedSpan { span: Bytes::copy_from_slice(span.start)..Bytes::copy_from_slice(span.end), continues }
     }
 
     /// The key at which the scan resumes.
@@ -44,14 +44,19 @@ impl Gap {
     }
 
     /// Scans a layer, and returns the rest of the span that it does not cover. None if the scan has ended.
-    fn after(layer: &Layer, span: Range<&[u8]>, direction: Direction, visit: &mut Visitor<'_>) -> Option<Gap> {
+    fn after(
+        layer: &RecordLayer,
+        span: Range<&[u8]>,
+        direction: Direction,
+        visit: &mut Visitor<'_>,
+    ) -> Option<UnfetchedSpan> {
         let ControlFlow::Continue(rest) = layer.scan(span, direction, visit) else { return None };
-        let gap = (!rest.is_empty()).then(|| Gap::new(rest, false))?;
-        Some(Gap { continues: layer.span_at(gap.edge(direction)).is_some(), ..gap })
+        let gap = (!rest.is_empty()).then(|| UnfetchedSpan::new(rest, false))?;
+        Some(UnfetchedSpan { continues: layer.span_at(gap.edge(direction)).is_some(), ..gap })
     }
 }
 
-impl Excerpt {
+impl FetchedRecords {
     pub(crate) fn state(&self) -> State {
         self.state
     }
@@ -60,17 +65,17 @@ impl Excerpt {
         &self.after
     }
 
-    /// Some of the keys that prepared parts write. Validation finds the others.
+    /// The fetched keys that prepared transactions write. The set may be incomplete; validation finds the others.
     pub(crate) fn locked(&self) -> &KeyBag {
         &self.locked
     }
 
-    /// An upper bound for the memory of the latest records.
+    /// An upper bound for the memory of the records that are not spilled to disk.
     pub(super) fn bytes(&self) -> u64 {
         self.latest.bytes()
     }
 
-    /// Adds the page that answers a fetch of `keys`.
+    /// Adds the response that answers a fetch of `keys`.
     pub(super) fn add(&mut self, state: State, keys: &[(Bytes, bool)], page: &Page) {
         let mut locked = KeySet::default();
         for ((key, _), value) in keys.iter().zip(&page.values) {
@@ -87,8 +92,8 @@ impl Excerpt {
         (self.state, self.after) = (state, page.after.clone());
     }
 
-    /// Takes the in-memory records for spilling. They must come back by [`Excerpt::add_spilled`] before the next pass.
-    pub(super) fn take_latest(&mut self) -> Layer {
+    /// Takes the in-memory records for spilling. They must come back by [`FetchedRecords::add_spilled`] before the next execution pass.
+    pub(super) fn take_latest(&mut self) -> RecordLayer {
         std::mem::take(&mut self.latest)
     }
 
@@ -96,7 +101,8 @@ impl Excerpt {
         self.spilled.push(layer);
     }
 
-    /// Looks up a record: `None` if it is not fetched, `Some(None)` if it is absent. Returns a stub only if no layer has the whole record.
+    /// Looks up a record: `None` if it is not fetched, `Some(None)` if it is absent. Prefers a whole record to one that
+    /// was fetched without its value.
     pub(crate) fn get(&self, key: &[u8]) -> Result<Option<Option<Bytes>>, ViewError> {
         let mut known = self.latest.get(key);
         for layer in &self.spilled {
@@ -114,15 +120,16 @@ impl Excerpt {
         span: Range<&[u8]>,
         direction: Direction,
         visit: &mut Visitor<'_>,
-    ) -> Result<Option<Gap>, ViewError> {
-        let Some(mut gap) = Gap::after(&self.latest, span, direction, visit) else { return Ok(None) };
+    ) -> Result<Option<UnfetchedSpan>, ViewError> {
+        let Some(mut gap) = UnfetchedSpan::after(&self.latest, span, direction, visit) else { return Ok(None) };
         // Try the layers round-robin, the in-memory one last, until none advances the scan.
         let (mut at, mut stuck) = (0, 1);
         while stuck <= self.spilled.len() {
             let block =
                 self.spilled.get(at).map(|layer| layer.block_to_scan(gap.edge(direction), direction)).transpose()?;
             if let Some(layer) = block.as_ref().map_or(Some(&self.latest), Option::as_deref) {
-                let Some(rest) = Gap::after(layer, &gap.span.start[..]..&gap.span.end[..], direction, visit) else {
+                let Some(rest) = UnfetchedSpan::after(layer, &gap.span.start[..]..&gap.span.end[..], direction, visit)
+                else {
                     return Ok(None);
                 };
                 if rest.span != gap.span {

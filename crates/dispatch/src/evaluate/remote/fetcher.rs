@@ -1,7 +1,7 @@
-//! [`Fetcher`]: fills the [`Excerpt`] of one range for one evaluation, with one fetch in flight.
+//! [`Fetcher`]: fills the [`FetchedRecords`] of one range for one evaluation, with one fetch in flight.
 //!
-//! An excerpt never mixes states. Without a *pin* (a snapshot that the leader keeps), each fetch asks for all records again, and its page replaces
-//! the excerpt. With a pin, pages accumulate.
+//! All fetched records must come from one applied state. Without a *pin* (a snapshot that the leader keeps), each fetch
+//! asks for all records again, and its response replaces the earlier ones. With a pin, responses accumulate.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -13,12 +13,13 @@ use dstore_transaction::messages::Subject;
 use dstore_transaction::messages::fetch::{Fetch, Page, Pin, SHARD_REQUEST_PREFIX, Scan, State};
 use dstore_wire::planted;
 
-use super::fetched_records::Excerpt;
-use crate::evaluate::misses::{Wanted, record_bytes};
+use super::fetched_records::FetchedRecords;
+use crate::evaluate::misses::{RangeMisses, record_bytes};
 use crate::evaluate::source::Location;
 
-/// After this many fetches, the leader is asked to pin its state. A pin costs the leader a copy of its write buffer.
-const UNPINNED_MAX: u64 = 6;
+/// After this many fetches, the leader is asked to keep a snapshot for the following ones. That costs it a copy of its
+/// write buffer.
+const UNPINNED_FETCHES_MAX: u64 = 6;
 
 /// A fetch fails if the leader is silent for more than this many ticks.
 pub(super) const SILENT_TICKS_MAX: u32 = 4;
@@ -35,13 +36,13 @@ enum Phase {
 #[derive(Clone, Debug)]
 pub(super) struct Fetcher {
     node: NodeId,
-    /// The current fetch, without keys and scans.
+    /// The template for the current fetch request; keys and scans are added when it is sent.
     fetch: Fetch,
-    /// The keys to fetch, each with whether a stub is enough.
+    /// The keys to fetch, each with whether its header and value length are enough.
     keys: Vec<(Bytes, bool)>,
     scans: Vec<Scan>,
     phase: Phase,
-    excerpt: Option<Arc<Excerpt>>,
+    excerpt: Option<Arc<FetchedRecords>>,
     #[cfg(feature = "planted")]
     pub(super) planted: Option<dstore_wire::Planted>,
 }
@@ -78,7 +79,7 @@ impl Fetcher {
         self.excerpt.as_ref().map_or(0, |excerpt| excerpt.bytes())
     }
 
-    pub(super) fn excerpt_mut(&mut self) -> Option<&mut Excerpt> {
+    pub(super) fn records_mut(&mut self) -> Option<&mut FetchedRecords> {
         self.excerpt.as_mut().map(Arc::make_mut)
     }
 
@@ -88,16 +89,16 @@ impl Fetcher {
         self.excerpt.clone().filter(|_| is_usable).map_or(Location::Unreachable, Location::Fetched)
     }
 
-    pub(super) fn want(&mut self, wanted: Wanted) {
+    pub(super) fn want(&mut self, wanted: RangeMisses) {
         if self.phase == Phase::Failed {
             return;
         }
         if planted!(self, MixFetchedStates) {
             (self.keys, self.scans) = Default::default();
         } else if !self.fetch.pins {
-            (self.excerpt, self.fetch.pins) = (None, self.fetch.number >= UNPINNED_MAX);
+            (self.excerpt, self.fetch.pins) = (None, self.fetch.number >= UNPINNED_FETCHES_MAX);
         }
-        // Always pin for a search's shard request: it costs too much to be repeated with each fetch.
+        // Always pin a snapshot for a remote search, which costs too much to be repeated with each fetch.
         self.fetch.pins |= wanted.keys.keys().next_back().is_some_and(|key| key.starts_with(&SHARD_REQUEST_PREFIX));
         self.keys.extend(wanted.keys);
         self.scans.extend(wanted.scans.into_iter().map(|(scan, _)| scan));
@@ -113,7 +114,7 @@ impl Fetcher {
         })
     }
 
-    /// Builds the next fetch, with no more keys and scans than one page can answer.
+    /// Builds the next fetch, with no more keys and scans than one response can answer.
     fn message(&self, page_bytes: u64) -> Fetch {
         let mut used = 0;
         let mut fits = |bytes: u64| {
@@ -126,7 +127,7 @@ impl Fetcher {
         Fetch { keys, takes_stubs, scans, ..self.fetch.clone() }
     }
 
-    /// Handles a leader's answer. False if the page is not the awaited one.
+    /// Handles a leader's answer. False if the response is not the awaited one.
     pub(super) fn handle_page(&mut self, from: NodeId, page: &Page) -> bool {
         let is_awaited = (from, page.subject, page.number) == (self.node, self.fetch.subject, self.fetch.number)
             && matches!(self.phase, Phase::Sent { .. });
@@ -143,7 +144,7 @@ impl Fetcher {
         let Some(state) = page.state.filter(is_sound) else {
             return Phase::Failed;
         };
-        // A different state means that the leader has lost the pin and made a new one.
+        // A different applied state means that the leader has lost the pinned snapshot and taken a new one.
         let is_other = self.excerpt.as_ref().is_some_and(|excerpt| excerpt.state() != state);
         if (is_other && !planted!(self, MixFetchedStates)) || keys > self.keys.len() || scans > self.scans.len() {
             return Phase::Failed;
@@ -163,7 +164,7 @@ impl Fetcher {
     /// Counts a tick without an answer. Returns the fetch if it must be resent.
     pub(super) fn tick(&mut self, leader: Option<NodeId>, page_bytes: u64) -> Option<Fetch> {
         let Phase::Sent { silent_ticks } = self.phase else { return None };
-        // A leader change fails the fetch only if there is no excerpt yet, because a pin outlasts the term.
+        // A leader change fails the fetch only if nothing was fetched yet, because a pinned snapshot outlasts the term.
         if silent_ticks >= SILENT_TICKS_MAX || (self.excerpt.is_none() && leader != Some(self.node)) {
             self.phase = Phase::Failed;
             return None;
@@ -172,7 +173,7 @@ impl Fetcher {
         (silent_ticks > 0).then(|| self.message(page_bytes))
     }
 
-    /// The message that renews or releases the fetcher's pin, if it has one.
+    /// The message that renews or releases this fetcher's snapshot at the leader, if it has one.
     pub(super) fn pin(&self, is_needed: bool) -> Option<Pin> {
         (self.fetch.pins && self.fetch.pinned_by.is_none()).then_some(Pin { subject: self.fetch.subject, is_needed })
     }

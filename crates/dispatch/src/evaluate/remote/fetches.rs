@@ -1,4 +1,4 @@
-//! [`Fetches`]: the rounds of fetches of this node's evaluations, and the limits of their memory.
+//! [`Fetches`]: reads records from remote ranges for this node's transactions, in rounds and within memory limits.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, OnceLock};
@@ -23,24 +23,24 @@ use crate::evaluate::misses::Misses;
 use crate::evaluate::source::Source;
 use crate::evaluation::EvaluationRequest;
 
-/// After this many rounds, an evaluation restarts as a long one. Its time and local data are then fixed, so that each round gets further than the
-/// last.
+/// After this many rounds of fetches, an evaluation restarts on a snapshot with a fixed time, so that each round gets
+/// further than the last.
 const SHORT_ROUNDS_MAX: u32 = 24;
 
-/// An evaluation also restarts as a long one if its fetches have cost more than this many full pages.
+/// An evaluation restarts as long-running once it has fetched more than this many full-size responses.
 const SHORT_PAGES_MAX: u64 = 4;
 
-/// After this many rounds, an evaluation also fetches the neighbours of its last miss.
-const NARROW_ROUNDS_MAX: u32 = 5;
+/// After this many rounds of fetches, an evaluation also prefetches the neighbours of the last key that it lacked.
+const PREFETCH_AFTER_ROUNDS: u32 = 5;
 
 /// The read-ahead of continued scans is capped at this size, or at the total of all earlier rounds if that is more.
-const FAR_BYTES: u64 = 256 << 20;
+const SCAN_READ_AHEAD_BYTES: u64 = 256 << 20;
 
-/// New scans read ahead eagerly until the evaluation has fetched this much and has filled its memory. After that, many records would be fetched
-/// twice.
-const EAGER_BYTES_MIN: u64 = 8 << 20;
+/// New scans read far ahead until the evaluation has fetched this much and has filled its memory budget. After that,
+/// many records would be fetched twice.
+const EAGER_READ_AHEAD_BYTES_MIN: u64 = 8 << 20;
 
-/// The layer that a spill job has written for each range. Unset until the job has succeeded.
+/// The records that a spill job has written to disk, by range. Unset until the job has succeeded.
 type SpillResult = Arc<OnceLock<Vec<(RangeId, Arc<SpilledLayer>)>>>;
 
 /// An action for the node.
@@ -48,16 +48,16 @@ type SpillResult = Arc<OnceLock<Vec<(RangeId, Arc<SpilledLayer>)>>>;
 pub(crate) enum EvaluationOutput {
     /// Pass this fetch to a node, which may be this one. It may be lost.
     Fetch(NodeId, Box<Fetch>),
-    /// Pass the renewal or release of a pin to a node, which may be this one. It may be lost.
+    /// Renew or release a pinned snapshot on a node, which may be this one. The message may be lost.
     Pin(NodeId, Pin),
     /// Run this job on another thread.
     Job(Job<JobDone>),
 }
 
-/// How a round has ended.
+/// The outcome of a round of fetches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum RoundEnd {
-    /// Each range has answered, or is given up.
+pub(crate) enum FetchRoundOutcome {
+    /// Every range has answered, or counts as unreachable.
     Done,
     /// A short evaluation exceeds its limit, or a long one has no room on the disk.
     TooMuch,
@@ -65,7 +65,7 @@ pub(crate) enum RoundEnd {
 
 /// The fetches of one evaluation.
 #[derive(Debug, Default)]
-struct Fetching {
+struct FetchState {
     id: Id,
     is_long: bool,
     ranges: BTreeMap<RangeId, Fetcher>,
@@ -74,15 +74,15 @@ struct Fetching {
     cost: u64,
     /// Charges the in-memory records and the index of the spilled ones to the reply budget.
     charge: Option<Charge>,
-    /// The excerpts of a long evaluation go to the disk when they exceed its memory.
+    /// The temporary file for the fetched records that exceed a long evaluation's memory budget.
     spill: Option<Spill>,
     spilled_bytes: u64,
     index_bytes: usize,
-    /// While a job writes the excerpts, no fetch is sent and the round does not end.
+    /// Set while a job spills the fetched records to disk. Meanwhile no fetch is sent, and the round does not end.
     spilling: Option<SpillResult>,
 }
 
-impl Fetching {
+impl FetchState {
     fn bytes(&self) -> u64 {
         self.ranges.values().map(Fetcher::bytes).sum()
     }
@@ -93,7 +93,7 @@ impl Fetching {
         self.spilled_bytes += self.bytes();
         let filled = self.ranges.iter_mut().filter(|(_, fetcher)| fetcher.bytes() > 0);
         let layers =
-            Vec::from_iter(filled.filter_map(|(range, fetcher)| Some((*range, fetcher.excerpt_mut()?.take_latest()))));
+            Vec::from_iter(filled.filter_map(|(range, fetcher)| Some((*range, fetcher.records_mut()?.take_latest()))));
         let id = self.id;
         let (spill, result) =
             (self.spill.get_or_insert_default().clone(), self.spilling.insert(Arc::default()).clone());
@@ -111,14 +111,14 @@ impl Fetching {
 
 /// The remote reads of all evaluations on this node. A *round* fetches the records that one pass has missed.
 pub(crate) struct Fetches {
-    all: BTreeMap<TransactionName, Fetching>,
+    all: BTreeMap<TransactionName, FetchState>,
     scratch: Arc<dyn Scratch>,
     last_id: Id,
     ticks_at: Time,
     limits: NodeLimits,
     replies: ReplyBudget,
     outputs: VecDeque<EvaluationOutput>,
-    ended: VecDeque<(TransactionName, RoundEnd)>,
+    ended: VecDeque<(TransactionName, FetchRoundOutcome)>,
     #[cfg(feature = "planted")]
     pub(crate) planted: Option<dstore_wire::Planted>,
 }
@@ -152,20 +152,20 @@ impl Fetches {
                 source.set_location(fetcher.location(source.span()));
             }
         }
-        if is_keys(&request.batch) { usize::MAX } else { fetching.map_or(0, |fetching| fetching.ranges.len()) }
+        if is_keys_command(&request.batch) { usize::MAX } else { fetching.map_or(0, |fetching| fetching.ranges.len()) }
     }
 
-    /// Lets an evaluation that has fetched nothing yet read the states that another has pinned.
+    /// Lets transaction `name` read the remote snapshots that `owner` has pinned, unless it has already fetched records.
     pub(crate) fn share_pins(&mut self, owner: TransactionName, name: TransactionName, is_long: bool) {
         let Some(pinned) = self.all.get(&owner).filter(|_| !self.all.contains_key(&name)) else { return };
         self.last_id.number += 1;
         let id = self.last_id;
         let ranges =
             pinned.ranges.iter().map(|(&range, fetcher)| (range, fetcher.share(Subject { range, id, name }))).collect();
-        self.all.insert(name, Fetching { id, is_long, ranges, ..Fetching::default() });
+        self.all.insert(name, FetchState { id, is_long, ranges, ..FetchState::default() });
     }
 
-    /// Begins a round, after a pass that has cost `spent`.
+    /// Begins to fetch the records that an execution pass lacked. `spent` is the metered cost of that pass.
     pub(crate) fn begin_round(
         &mut self,
         (request, is_long): (&EvaluationRequest, bool),
@@ -173,18 +173,19 @@ impl Fetches {
         cache: &RangeCache,
     ) {
         mark!(DraftFetches);
-        let (name, eager) = (request.name, self.bytes_max().max(EAGER_BYTES_MIN));
+        let (name, eager) = (request.name, self.bytes_max().max(EAGER_READ_AHEAD_BYTES_MIN));
         let fetching = self.all.entry(name).or_insert_with(|| {
             self.last_id.number += 1;
-            Fetching { id: self.last_id, is_long, ..Fetching::default() }
+            FetchState { id: self.last_id, is_long, ..FetchState::default() }
         });
         (fetching.rounds, fetching.is_waiting) = (fetching.rounds + 1, true);
-        // Read-ahead is proportional to the cost of the pass. So the fetched data grows geometrically, and its limit bounds the total work.
+        // Read-ahead is proportional to the cost of the execution pass. So the fetched data grows geometrically, and
+        // its limit bounds the total work.
         let bytes = fetching.bytes() + fetching.spilled_bytes;
-        let far = spent.min(bytes.max(FAR_BYTES));
+        let far = spent.min(bytes.max(SCAN_READ_AHEAD_BYTES));
         let near = (spent / if bytes < eager { 4 } else { 32 }).min(eager);
-        let (near, far) = if is_keys(&request.batch) { (u64::MAX, u64::MAX) } else { (near, far) };
-        let widens = fetching.rounds > NARROW_ROUNDS_MAX;
+        let (near, far) = if is_keys_command(&request.batch) { (u64::MAX, u64::MAX) } else { (near, far) };
+        let widens = fetching.rounds > PREFETCH_AFTER_ROUNDS;
         for (range, wanted) in misses.read_ahead(near, far, widens) {
             let fetcher = fetching.ranges.entry(range).or_insert_with(|| {
                 let fetch = Fetch {
@@ -227,11 +228,11 @@ impl Fetches {
         let result = fetching.spilling.take().unwrap_or_default();
         let Some(layers) = result.get() else {
             fetching.is_waiting = false;
-            return self.ended.push_back((name, RoundEnd::TooMuch));
+            return self.ended.push_back((name, FetchRoundOutcome::TooMuch));
         };
         for (range, layer) in layers {
             fetching.index_bytes += layer.index_bytes();
-            if let Some(excerpt) = fetching.ranges.get_mut(range).and_then(Fetcher::excerpt_mut) {
+            if let Some(excerpt) = fetching.ranges.get_mut(range).and_then(Fetcher::records_mut) {
                 excerpt.add_spilled(layer.clone());
             }
         }
@@ -255,7 +256,7 @@ impl Fetches {
             self.outputs.push_back(EvaluationOutput::Job(fetching.begin_spill(self.scratch.clone())));
         } else if !fits || !fetching.ranges.values().any(Fetcher::is_busy) {
             fetching.is_waiting = false;
-            self.ended.push_back((name, if fits { RoundEnd::Done } else { RoundEnd::TooMuch }));
+            self.ended.push_back((name, if fits { FetchRoundOutcome::Done } else { FetchRoundOutcome::TooMuch }));
         } else {
             for fetcher in fetching.ranges.values_mut() {
                 self.outputs.extend(
@@ -270,14 +271,14 @@ impl Fetches {
         self.all.get(&name).into_iter().flat_map(|fetching| fetching.ranges.keys().copied())
     }
 
-    /// Drops the excerpts of an evaluation, and releases its pins.
+    /// Drops an evaluation's fetched records, and releases its snapshots at the leaders.
     pub(crate) fn end(&mut self, name: TransactionName) {
         let Some(fetching) = self.all.remove(&name) else { return };
         self.ended.retain(|(ended, _)| *ended != name);
         for fetcher in fetching.ranges.values() {
             self.outputs.extend(fetcher.pin(false).map(|pin| EvaluationOutput::Pin(fetcher.node(), pin)));
         }
-        // Freeing millions of records, or a file, would stall the loop.
+        // Freeing millions of records, or a file, would stall the event loop.
         if fetching.spill.is_some() || fetching.bytes() > SHORT_PAGES_MAX * page_bytes(&self.limits) {
             self.outputs.push_back(EvaluationOutput::Job(job(move || {
                 drop(fetching);
@@ -286,7 +287,7 @@ impl Fetches {
         }
     }
 
-    /// Repeats fetches and renews pins, if that is due.
+    /// Resends unanswered fetches and renews pinned snapshots, if the timer is due.
     #[inline]
     pub(crate) fn maybe_tick(&mut self, now: Time, cache: &RangeCache) {
         if self.all.is_empty() || now < self.ticks_at {
@@ -320,9 +321,9 @@ impl Fetches {
         self.all.is_empty() && self.outputs.is_empty()
     }
 
-    /// The next transaction whose round has ended.
+    /// The next transaction whose round of fetches has ended.
     #[inline]
-    pub(crate) fn poll_round(&mut self) -> Option<(TransactionName, RoundEnd)> {
+    pub(crate) fn poll_round(&mut self) -> Option<(TransactionName, FetchRoundOutcome)> {
         self.ended.pop_front()
     }
 }
@@ -332,7 +333,7 @@ fn only_command(batch: &Batch) -> Option<&Command> {
 }
 
 /// Whether the work is a single KEYS, which reads its span to the end and so gets unlimited read-ahead.
-fn is_keys(batch: &Batch) -> bool {
+fn is_keys_command(batch: &Batch) -> bool {
     only_command(batch).is_some_and(|command| command.spec.id == CommandId::Keys)
 }
 

@@ -1,4 +1,4 @@
-//! [`Layer`]: fetched records in memory, and the spans in which none is missing.
+//! [`RecordLayer`]: a sorted in-memory set of fetched records, with the key spans that were fetched completely.
 
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Included, Unbounded};
@@ -13,15 +13,15 @@ use crate::evaluate::misses::record_bytes;
 
 /// A sorted set of fetched records. It tells records that are absent from records that are not fetched yet.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Layer {
-    /// None for a record that is known to be absent.
+pub(super) struct RecordLayer {
+    /// The fetched records by key. The value is none for a key that is known to be absent.
     records: BTreeMap<Bytes, Option<Bytes>>,
-    /// Start and end of the spans whose records are all known. No two touch.
+    /// The completely fetched spans, as a map from start to end. They neither overlap nor adjoin.
     known: BTreeMap<Bytes, Bytes>,
     bytes: u64,
 }
 
-/// A layer in a scratch file.
+/// The encoding of a `RecordLayer` in a temporary file.
 #[derive(prost::Message)]
 struct StoredLayer {
     #[prost(message, repeated, tag = "1")]
@@ -43,7 +43,7 @@ pub(super) fn is_stub(key: &[u8], record: Option<&Bytes>) -> bool {
     record.is_some_and(|record| Stub::decode(key, record).is_some())
 }
 
-impl Layer {
+impl RecordLayer {
     /// An upper bound for the layer's memory.
     pub(super) fn bytes(&self) -> u64 {
         self.bytes
@@ -53,8 +53,8 @@ impl Layer {
         self.records.keys()
     }
 
-    /// From the start of the layer's first span to the end of its last.
-    pub(super) fn hull(&self) -> Option<Range<&Bytes>> {
+    /// The smallest span that contains all completely fetched spans.
+    pub(super) fn bounding_span(&self) -> Option<Range<&Bytes>> {
         Some(self.known.first_key_value()?.0..self.known.last_key_value()?.1)
     }
 
@@ -76,12 +76,12 @@ impl Layer {
         self.known.insert(start, end);
     }
 
-    /// The last known span that starts at this key or before it.
+    /// The last completely fetched span that starts at or before `key`.
     fn span_from(&self, key: &[u8]) -> Option<(&Bytes, &Bytes)> {
         self.known.range::<[u8], _>((Unbounded, Included(key))).next_back()
     }
 
-    /// The known span that has this key or ends at it.
+    /// The completely fetched span that contains `key` or ends at it.
     pub(super) fn span_at(&self, key: &[u8]) -> Option<Range<&[u8]>> {
         self.span_from(key).map(|(start, end)| &start[..]..&end[..]).filter(|span| key <= span.end)
     }
@@ -110,7 +110,7 @@ impl Layer {
     }
 
     /// Divides the layer into blocks of about `block_bytes`, in descending key order. Each comes with its start key.
-    pub(super) fn into_blocks(mut self, block_bytes: u64) -> impl Iterator<Item = (Bytes, Layer)> {
+    pub(super) fn into_blocks(mut self, block_bytes: u64) -> impl Iterator<Item = (Bytes, RecordLayer)> {
         let mut sizes = Vec::from_iter(self.sizes());
         sizes.sort_by_key(|(key, _)| *key);
         let (mut starts, mut used) = (Vec::<Bytes>::new(), block_bytes);
@@ -129,18 +129,18 @@ impl Layer {
     }
 
     /// Moves the records and spans from `start` on into a new layer.
-    fn split_off(&mut self, start: Bytes) -> Layer {
+    fn split_off(&mut self, start: Bytes) -> RecordLayer {
         let (records, mut known) = (self.records.split_off(&start), self.known.split_off(&start));
         if let Some(end) = self.known.values_mut().next_back().filter(|end| **end > start) {
             known.insert(start.clone(), std::mem::replace(end, start));
         }
-        Layer::of(records, known)
+        RecordLayer::of(records, known)
     }
 
-    fn of(records: BTreeMap<Bytes, Option<Bytes>>, known: BTreeMap<Bytes, Bytes>) -> Layer {
-        let layer = Layer { records, known, bytes: 0 };
+    fn of(records: BTreeMap<Bytes, Option<Bytes>>, known: BTreeMap<Bytes, Bytes>) -> RecordLayer {
+        let layer = RecordLayer { records, known, bytes: 0 };
         let bytes = layer.sizes().map(|(_, bytes)| bytes).sum();
-        Layer { bytes, ..layer }
+        RecordLayer { bytes, ..layer }
     }
 
     /// The memory of each record and span, with its first key.
@@ -155,9 +155,9 @@ impl Layer {
         StoredLayer { records, bounds: self.known.into_iter().flat_map(<[Bytes; 2]>::from).collect() }.encode_to_vec()
     }
 
-    pub(super) fn decode(stored: Bytes) -> Option<Layer> {
+    pub(super) fn decode(stored: Bytes) -> Option<RecordLayer> {
         let StoredLayer { records, bounds } = StoredLayer::decode(stored).ok()?;
         let known = bounds.as_chunks::<2>().0.iter().cloned().map(<(Bytes, Bytes)>::from).collect();
-        Some(Layer::of(records.into_iter().map(|record| (record.key, record.value)).collect(), known))
+        Some(RecordLayer::of(records.into_iter().map(|record| (record.key, record.value)).collect(), known))
     }
 }

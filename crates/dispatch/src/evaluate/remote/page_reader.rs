@@ -14,16 +14,16 @@ use crate::evaluate::misses::record_bytes;
 use crate::search::shard_executor::ShardExecutor;
 use dstore_range::eval::Barrier;
 
-/// A value up to this size is sent although a stub would do. It costs about as much as its key.
+/// A value up to this size is sent even if only its length is needed. It costs about as much as its key.
 const TINY_VALUE_BYTES_MAX: usize = 32;
 
 /// A string up to this size is sent if a script may read it next, which would otherwise cost a round trip.
 const SCRIPT_STRING_BYTES_MAX: usize = 256;
 
 /// A search's top-k documents are prefetched only up to their first field above this size, since the search may not need it.
-const UNASKED_BYTES_MAX: usize = 64 << 10;
+const PREFETCHED_FIELD_BYTES_MAX: usize = 64 << 10;
 
-/// Answers a fetch until the page has cost `cost_max`.
+/// Reads the keys and scans of a fetch request, until the cost reaches `cost_max`.
 pub(super) fn read(
     fetch: &Fetch,
     view: &dyn View,
@@ -59,7 +59,7 @@ pub(super) fn read(
 
 struct PageReader<'a> {
     page: Page,
-    /// See [`Purpose::Names`].
+    /// The glob pattern, if only the names of matching keys are fetched.
     pattern: Option<&'a [u8]>,
     cost: u64,
     cost_max: u64,
@@ -70,7 +70,7 @@ impl PageReader<'_> {
         self.cost < self.cost_max
     }
 
-    /// Answers a search's shard request. Also adds the top-k documents while the page has room, which saves a round trip.
+    /// Answers a search's shard request. Also adds the top-k documents while the response has room, which saves a round trip.
     fn shard_request(
         &mut self,
         shard_executor: &ShardExecutor,
@@ -90,9 +90,9 @@ impl PageReader<'_> {
             let head = key::encode(0, name);
             let Some(record) = view.get(&head)? else { continue };
             self.take(&head, &record, false);
-            if let Some(end) = leap(&head, &record, Direction::Forward) {
-                let mut records = Scan { start: after(&head), end, bytes: u64::MAX, ..Scan::default() };
-                self.scan_to_leap(&mut records, UNASKED_BYTES_MAX, view)?;
+            if let Some(end) = seek_target(&head, &record, Direction::Forward) {
+                let mut records = Scan { start: key_successor(&head), end, bytes: u64::MAX, ..Scan::default() };
+                self.scan_until_seek(&mut records, PREFETCHED_FIELD_BYTES_MAX, view)?;
             }
         }
         Ok(answer.encode_to_vec().into())
@@ -101,16 +101,16 @@ impl PageReader<'_> {
     fn scan(&mut self, mut rest: Scan, view: &dyn View) -> Result<(), ViewError> {
         let is_left = |rest: &Scan| rest.start < rest.end && rest.bytes > 0;
         while is_left(&rest) && self.has_room() {
-            self.scan_to_leap(&mut rest, usize::MAX, view)?;
+            self.scan_until_seek(&mut rest, usize::MAX, view)?;
         }
         self.page.scans += 1;
         self.page.rest = Some(rest).filter(is_left);
         Ok(())
     }
 
-    /// Reads records until the scan must seek past a key's sub-records (a *leap*), and advances `rest` over all of these.
-    /// A forward scan ends before a value of more than `value_bytes_max`.
-    fn scan_to_leap(&mut self, rest: &mut Scan, value_bytes_max: usize, view: &dyn View) -> Result<(), ViewError> {
+    /// Reads records until the scan must seek past the internal records of a large value, and advances `rest` to the
+    /// seek target. A forward scan ends before a value of more than `value_bytes_max`.
+    fn scan_until_seek(&mut self, rest: &mut Scan, value_bytes_max: usize, view: &dyn View) -> Result<(), ViewError> {
         let Scan { start, end, is_backward, leaps, .. } = rest.clone();
         let direction = if is_backward { Direction::Backward } else { Direction::Forward };
         let mut edge = if is_backward { start.clone() } else { end.clone() };
@@ -121,11 +121,11 @@ impl PageReader<'_> {
                 return ControlFlow::Break(());
             }
             rest.bytes = rest.bytes.saturating_sub(self.take(key, value, rest.takes_stubs));
-            landing = leaps.then(|| leap(key, value, direction)).flatten();
+            landing = leaps.then(|| seek_target(key, value, direction)).flatten();
             if landing.is_none() && rest.bytes > 0 && self.has_room() {
                 return ControlFlow::Continue(());
             }
-            edge = if is_backward { Bytes::copy_from_slice(key) } else { after(key) };
+            edge = if is_backward { Bytes::copy_from_slice(key) } else { key_successor(key) };
             ControlFlow::Break(())
         })?;
         self.cost += record_bytes(&start, &end);
@@ -144,7 +144,7 @@ impl PageReader<'_> {
         Ok(())
     }
 
-    /// The stub (header and value length) of a head record; none if the value should be sent whole.
+    /// The stub (header and value length) of a main record; none if the value should be sent whole.
     fn stub_of(&mut self, key: &[u8], record: &[u8], is_for_script: bool) -> Option<Bytes> {
         let decoded = Head::decode(record).ok().filter(|_| key::is_head(key) == Ok(true))?;
         let (head, value) = record.split_at(decoded.encoded_len());
@@ -158,7 +158,7 @@ impl PageReader<'_> {
         })
     }
 
-    /// Adds a record to the page, or only as much of it as the evaluation needs. Returns the bytes added.
+    /// Adds a record to the response, or only as much of it as the evaluation needs. Returns the bytes added.
     fn take(&mut self, key: &[u8], mut value: &[u8], takes_stub: bool) -> u64 {
         if let Some(pattern) = self.pattern
             && let Ok(name) = key::decode(key)
@@ -179,16 +179,16 @@ impl PageReader<'_> {
 }
 
 /// The immediate successor of `key` in byte order.
-fn after(key: &[u8]) -> Bytes {
+fn key_successor(key: &[u8]) -> Bytes {
     [key, &[0]].concat().into()
 }
 
 /// The seek target that skips the sub-records of this record's key; none if the scan just goes on with the next record.
-fn leap(key: &[u8], value: &[u8], direction: Direction) -> Option<Bytes> {
+fn seek_target(key: &[u8], value: &[u8], direction: Direction) -> Option<Bytes> {
     let head = key::head(key).ok()?;
     let is_sub = head.len() < key.len();
     match direction {
-        Direction::Backward => is_sub.then(|| after(head)),
+        Direction::Backward => is_sub.then(|| key_successor(head)),
         Direction::Forward if is_sub || Head::decode(value).ok()?.generation.is_some() => {
             key::prefix_successor(head).map(Bytes::from)
         }

@@ -1,6 +1,6 @@
-//! [`Spill`]: the scratch file of a long evaluation, for the fetched records that exceed its memory.
+//! [`Spill`]: the temporary file of a long evaluation, for the fetched records that exceed its memory.
 //!
-//! A [`Layer`] is written in blocks, each a layer for adjacent keys. Memory keeps an index: a few percent of their size.
+//! A [`RecordLayer`] is written in blocks of adjacent keys. The block index stays in memory, and takes a few percent of their size.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -12,7 +12,7 @@ use crc32c::crc32c;
 use dstore_kv::{Direction, ViewError};
 use dstore_range::{BlockAddress, Scratch, ScratchBlocks};
 
-use super::layer::Layer;
+use super::layer::RecordLayer;
 
 /// Each read of a record decodes a block of about this size.
 const BLOCK_BYTES: u64 = 8 << 10;
@@ -20,13 +20,14 @@ const BLOCK_BYTES: u64 = 8 << 10;
 /// The cache of decoded blocks is emptied at this size.
 const CACHE_BYTES_MAX: u64 = 4 << 20;
 
-/// The limit of the file: more than any write or script may read.
+/// The size limit of the spill file: more than any write or script may read.
 const FILE_BYTES_MAX: u64 = 16 << 30;
 
-/// The limit of the index: enough for some 40 million small records, which is more than any write or script may read.
+/// The size limit of the in-memory block index: enough for some 40 million small records, which is more than any write
+/// or script may read.
 const INDEX_BYTES_MAX: usize = 128 << 20;
 
-/// A handle to an evaluation's scratch file and its block cache. Clones share the file.
+/// A handle to an evaluation's temporary file and its block cache. Clones share the file.
 #[derive(Clone, Default)]
 pub(super) struct Spill(Arc<Mutex<SpillFile>>);
 
@@ -34,16 +35,16 @@ pub(super) struct Spill(Arc<Mutex<SpillFile>>);
 struct SpillFile {
     file: ScratchBlocks,
     index_bytes: usize,
-    cache: BTreeMap<BlockAddress, Arc<Layer>>,
+    cache: BTreeMap<BlockAddress, Arc<RecordLayer>>,
     cache_bytes: u64,
 }
 
-/// A layer in the file.
+/// A sorted run of fetched records in the spill file, with its block index.
 #[derive(Debug)]
 pub(super) struct SpilledLayer {
     spill: Spill,
-    /// See [`Layer::hull`].
-    hull: Range<Vec<u8>>,
+    /// The smallest span that contains all completely fetched spans.
+    bounding_span: Range<Vec<u8>>,
     /// The blocks, in the order of their keys.
     blocks: Vec<BlockHandle>,
     /// The memory of `blocks`.
@@ -60,13 +61,16 @@ struct BlockHandle {
 }
 
 impl Spill {
-    pub(super) fn write(&self, layer: Layer, scratch: &dyn Scratch) -> io::Result<SpilledLayer> {
+    pub(super) fn write(&self, layer: RecordLayer, scratch: &dyn Scratch) -> io::Result<SpilledLayer> {
         let spill = &mut *self.lock();
-        let hull = layer.hull().map(|hull| hull.start.to_vec()..hull.end.to_vec()).unwrap_or_default();
+        let bounding_span = layer
+            .bounding_span()
+            .map(|bounding_span| bounding_span.start.to_vec()..bounding_span.end.to_vec())
+            .unwrap_or_default();
         let (mut blocks, index_bytes_before) = (Vec::new(), spill.index_bytes);
         for (start, block) in layer.into_blocks(BLOCK_BYTES) {
             let fingerprints: Box<[u16]> = block.keys().map(|key| fingerprint(key)).collect();
-            let (has_spans, stored) = (block.hull().is_some(), block.encode());
+            let (has_spans, stored) = (block.bounding_span().is_some(), block.encode());
             spill.index_bytes += size_of::<BlockHandle>() + start.len() + size_of_val(&*fingerprints);
             if spill.file.bytes() + stored.len() as u64 > FILE_BYTES_MAX || spill.index_bytes > INDEX_BYTES_MAX {
                 return Err(io::ErrorKind::FileTooLarge.into());
@@ -75,17 +79,22 @@ impl Spill {
         }
         blocks.reverse();
         blocks.shrink_to_fit();
-        Ok(SpilledLayer { spill: self.clone(), hull, blocks, index_bytes: spill.index_bytes - index_bytes_before })
+        Ok(SpilledLayer {
+            spill: self.clone(),
+            bounding_span,
+            blocks,
+            index_bytes: spill.index_bytes - index_bytes_before,
+        })
     }
 
-    fn read(&self, block: &BlockHandle) -> Result<Arc<Layer>, ViewError> {
+    fn read(&self, block: &BlockHandle) -> Result<Arc<RecordLayer>, ViewError> {
         let spill = &mut *self.lock();
         if let Some(layer) = spill.cache.get(&block.address) {
             return Ok(layer.clone());
         } else if spill.cache_bytes >= CACHE_BYTES_MAX {
             (spill.cache, spill.cache_bytes) = Default::default();
         }
-        let layer = spill.file.read(block.address, Layer::decode)?;
+        let layer = spill.file.read(block.address, RecordLayer::decode)?;
         spill.cache_bytes += layer.bytes();
         Ok(spill.cache.entry(block.address).or_insert(Arc::new(layer)).clone())
     }
@@ -107,7 +116,7 @@ impl SpilledLayer {
         self.index_bytes
     }
 
-    /// See [`Layer::get`].
+    /// Looks up a record: `None` if this run does not cover the key, `Some(None)` if the key is absent.
     pub(super) fn get(&self, key: &[u8]) -> Result<Option<Option<Bytes>>, ViewError> {
         match self.block_at(key, Direction::Forward) {
             Some(block) if self.may_span(block, key) || block.fingerprints.contains(&fingerprint(key)) => {
@@ -118,7 +127,11 @@ impl SpilledLayer {
     }
 
     /// The block in which a scan resumes at `key`; none if the layer has no fully fetched span there.
-    pub(super) fn block_to_scan(&self, key: &[u8], direction: Direction) -> Result<Option<Arc<Layer>>, ViewError> {
+    pub(super) fn block_to_scan(
+        &self,
+        key: &[u8],
+        direction: Direction,
+    ) -> Result<Option<Arc<RecordLayer>>, ViewError> {
         let block = self.block_at(key, direction).filter(|block| self.may_span(block, key));
         block.map(|block| self.spill.read(block)).transpose()
     }
@@ -130,7 +143,7 @@ impl SpilledLayer {
     }
 
     fn may_span(&self, block: &BlockHandle, key: &[u8]) -> bool {
-        block.has_spans && (&self.hull.start[..]..=&self.hull.end[..]).contains(&key)
+        block.has_spans && (&self.bounding_span.start[..]..=&self.bounding_span.end[..]).contains(&key)
     }
 }
 

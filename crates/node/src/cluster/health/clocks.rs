@@ -13,8 +13,8 @@
 //!
 //! What must hold:
 //!
-//! 1. A clock strays if the clocks of more than half of the voters are certainly more than [`BOUND_MS`] behind it, or
-//!    more than [`BOUND_MS`] ahead. So at least one voter never strays, and in a cluster of one or two no node does.
+//! 1. A clock strays if the clocks of more than half of the voters are certainly more than [`CLOCK_SKEW_MS_MAX`] behind it, or
+//!    more than [`CLOCK_SKEW_MS_MAX`] ahead. So at least one voter never strays, and in a cluster of one or two no node does.
 //! 2. A node whose clock strays stamps its entries by the other clocks, and does not lead while another node can.
 //! 3. A range with fewer than three voters cannot outvote a clock, and may have a leader before any report has come. So other nodes
 //!    [judge](Clocks::verdict_for_few) for it, and it serves only after one of them was heard.
@@ -22,7 +22,7 @@
 use std::collections::BTreeMap;
 
 use dstore_raft::{NodeId, Time};
-use dstore_range::{BOUND_MS, Verdict, monotonic_ms, own_epoch_ms};
+use dstore_range::{CLOCK_SKEW_MS_MAX, ClockEstimate, monotonic_ms, own_epoch_ms};
 use dstore_wire::Now;
 use dstore_wire::messages::Report;
 
@@ -110,7 +110,7 @@ impl Clocks {
     }
 
     /// Computes the verdict of the voters other than `me`.
-    pub(super) fn verdict(&self, now: Time, voters: &[NodeId], me: NodeId) -> Verdict {
+    pub(super) fn verdict(&self, now: Time, voters: &[NodeId], me: NodeId) -> ClockEstimate {
         let others = voters.iter().filter(|voter| **voter != me);
         let epochs: Vec<(i64, i64)> =
             others.filter_map(|voter| self.peers.get(voter)).map(|other| other.epoch_at(now)).collect();
@@ -124,36 +124,36 @@ impl Clocks {
         latest.retain(|epoch| *epoch < i64::MAX);
         let is_silent = voters.len() > 2 && latest.len() + 1 < voters.len();
         let heard_ms = if is_silent { latest } else { Vec::new() };
-        Verdict::new(epoch_ms, heard_ms)
+        ClockEstimate::new(epoch_ms, heard_ms)
     }
 
     /// The verdict for a range with fewer than three voters, by the clocks of `judges`. With `may_wait`, it is pending until one is heard.
-    pub(super) fn verdict_for_few(&self, now: Time, judges: &[NodeId], me: NodeId, may_wait: bool) -> Verdict {
+    pub(super) fn verdict_for_few(&self, now: Time, judges: &[NodeId], me: NodeId, may_wait: bool) -> ClockEstimate {
         let others = judges.iter().filter(|judge| **judge != me).filter_map(|judge| self.peers.get(judge));
         let heard_ms = Vec::from_iter(others.map(|other| other.epoch_at(now).1).filter(|epoch| *epoch < i64::MAX));
         if heard_ms.is_empty() && may_wait {
-            Verdict::pending()
+            ClockEstimate::pending()
         } else if judges.len() == 2 {
             // Neither of two clocks strays. If they differ, the log decides, so that the later one cannot expire the other's keys.
-            Verdict::new((i64::MIN, i64::MAX), heard_ms)
+            ClockEstimate::new((i64::MIN, i64::MAX), heard_ms)
         } else {
             self.verdict(now, judges, me)
         }
     }
 
-    /// Logs when this node's clock begins or ceases to stray. `stray_ms` is its deviation, 0 if it does not stray.
-    pub(super) fn log_deviation(&mut self, stray_ms: i64) {
-        match (std::mem::replace(&mut self.logged_ms, stray_ms), stray_ms) {
+    /// Logs when this node's clock begins or ceases to stray. `skew_ms` is its deviation, 0 if it does not stray.
+    pub(super) fn log_deviation(&mut self, skew_ms: i64) {
+        match (std::mem::replace(&mut self.logged_ms, skew_ms), skew_ms) {
             (0, 0) => {}
             (_, 0) => tracing::info!("the clock of this node agrees with those of the others again"),
             (0, _) => {
                 mark!(ClockStrays);
                 let (seconds, side) =
-                    (stray_ms.unsigned_abs() as f64 / 1000.0, if stray_ms > 0 { "ahead of" } else { "behind" });
+                    (skew_ms.unsigned_abs() as f64 / 1000.0, if skew_ms > 0 { "ahead of" } else { "behind" });
                 tracing::warn!(
                     "the clock of this node is {seconds:.1} s {side} those of most voters, and should differ by no more than {} s: \
                      others lead while they can, and date what is written",
-                    BOUND_MS / 1000
+                    CLOCK_SKEW_MS_MAX / 1000
                 );
             }
             _ => {}
@@ -161,11 +161,11 @@ impl Clocks {
     }
 
     /// Whether another node's clock agrees with most voters of a range.
-    pub(super) fn agrees(&self, now: Now, node: NodeId, verdict: &Verdict) -> bool {
-        let date = own_epoch_ms(now) - verdict.stray_ms(now);
+    pub(super) fn agrees(&self, now: Now, node: NodeId, verdict: &ClockEstimate) -> bool {
+        let date = own_epoch_ms(now) - verdict.skew_ms(now);
         let epoch = self.peers.get(&node).map(|other| other.epoch_at(now.mono));
         epoch.is_some_and(|(earliest, latest)| {
-            earliest <= date.saturating_add(BOUND_MS) && date.saturating_sub(BOUND_MS) <= latest
+            earliest <= date.saturating_add(CLOCK_SKEW_MS_MAX) && date.saturating_sub(CLOCK_SKEW_MS_MAX) <= latest
         })
     }
 }
@@ -197,12 +197,12 @@ mod tests {
             Now { wall_us: (self.date_ms + ms) * 1000, mono: Time::from_millis(self.monotonic_ms + ms) }
         }
 
-        fn verdict(&self, ms: u64, voters: &[NodeId]) -> Verdict {
+        fn verdict(&self, ms: u64, voters: &[NodeId]) -> ClockEstimate {
             self.clocks.verdict(self.at(ms).mono, voters, NodeId(self.id))
         }
 
-        fn stray_ms(&self, ms: u64) -> i64 {
-            self.verdict(ms, &VOTERS).stray_ms(self.at(ms))
+        fn skew_ms(&self, ms: u64) -> i64 {
+            self.verdict(ms, &VOTERS).skew_ms(self.at(ms))
         }
 
         fn date_ms(&self, ms: u64, last_ms: u64) -> u64 {
@@ -236,12 +236,12 @@ mod tests {
     fn of_three_the_odd_one_strays_and_dates_by_the_others() {
         for (odd_ms, sign) in [(9 * HOUR_MS, 1), (7 * HOUR_MS, -1)] {
             let mut nodes = [machine(1, odd_ms), machine(2, 8 * HOUR_MS), machine(3, 8 * HOUR_MS + 50)];
-            assert_eq!(nodes[0].stray_ms(0), 0, "nobody has said anything");
+            assert_eq!(nodes[0].skew_ms(0), 0, "nobody has said anything");
             exchange_reports(&mut nodes, 0, 10);
-            let stray_ms = nodes[0].stray_ms(100);
-            assert!((stray_ms - sign * HOUR_MS as i64).abs() < 200, "{stray_ms}");
+            let skew_ms = nodes[0].skew_ms(100);
+            assert!((skew_ms - sign * HOUR_MS as i64).abs() < 200, "{skew_ms}");
             assert!(nodes[0].date_ms(100, 1).abs_diff(8 * HOUR_MS + 100) < 200);
-            assert_eq!([nodes[1].stray_ms(100), nodes[2].stray_ms(100)], [0, 0]);
+            assert_eq!([nodes[1].skew_ms(100), nodes[2].skew_ms(100)], [0, 0]);
             assert_eq!(nodes[1].date_ms(100, 1), 8 * HOUR_MS + 100, "its own date, to the millisecond");
         }
     }
@@ -260,13 +260,13 @@ mod tests {
         let mut nodes = [machine(1, HOUR_MS), machine(2, HOUR_MS), machine(3, HOUR_MS)];
         exchange_reports(&mut nodes, 0, 10);
         nodes[0].date_ms += HOUR_MS;
-        assert!(nodes[0].stray_ms(5000) > 3_500_000);
+        assert!(nodes[0].skew_ms(5000) > 3_500_000);
         assert!(nodes[0].date_ms(5000, 1).abs_diff(HOUR_MS + 5000) < 200);
         // If the other two jump as well, the first jump was right.
         nodes[1].date_ms += HOUR_MS;
         nodes[2].date_ms += HOUR_MS;
         exchange_reports(&mut nodes, 6000, 10);
-        assert_eq!(nodes[0].stray_ms(6100), 0);
+        assert_eq!(nodes[0].skew_ms(6100), 0);
     }
 
     #[test]
@@ -274,7 +274,7 @@ mod tests {
         let mut nodes = [machine(1, HOUR_MS), machine(2, HOUR_MS), machine(3, HOUR_MS)];
         exchange_reports(&mut nodes, 0, 60_000);
         for node in &nodes {
-            assert_eq!(node.stray_ms(300_000), 0);
+            assert_eq!(node.skew_ms(300_000), 0);
             assert_eq!(node.date_ms(300_000, 1), HOUR_MS + 300_000);
         }
     }
@@ -284,10 +284,10 @@ mod tests {
         let mut nodes = [machine(1, HOUR_MS), machine(2, 2 * HOUR_MS), machine(3, 3 * HOUR_MS)];
         exchange_reports(&mut nodes, 0, 10);
         for node in &nodes[..2] {
-            assert_eq!(node.verdict(100, &VOTERS[..2]).stray_ms(node.at(100)), 0);
+            assert_eq!(node.verdict(100, &VOTERS[..2]).skew_ms(node.at(100)), 0);
             assert_eq!(node.verdict(100, &VOTERS[..2]).date_ms(node.at(100), Stamp::ZERO), node.date_ms + 100);
         }
-        assert!(nodes[0].stray_ms(100) < 0 && nodes[1].stray_ms(100) == 0 && nodes[2].stray_ms(100) > 0);
+        assert!(nodes[0].skew_ms(100) < 0 && nodes[1].skew_ms(100) == 0 && nodes[2].skew_ms(100) > 0);
     }
 
     #[test]
@@ -313,7 +313,7 @@ mod tests {
                 node.clocks.handle_report(node.at(0), NodeId(from), &reported);
                 node.clocks.fill_report(node.at(HOUR_MS), NodeId(from), &mut Report::default());
             }
-            let _any = (node.stray_ms(HOUR_MS), node.date_ms(HOUR_MS, 1));
+            let _any = (node.skew_ms(HOUR_MS), node.date_ms(HOUR_MS, 1));
         }
     }
 }

@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use dstore_kv::Growth;
 use dstore_raft::{NodeId, PeerStatus, Time};
-use dstore_range::{RangeCommand, ReplicaStatus, SYSTEM_RANGE, Verdict};
+use dstore_range::{ClockEstimate, RangeCommand, ReplicaStatus, SYSTEM_RANGE};
 use dstore_storage::RangeId;
 use dstore_wire::Now;
 use dstore_wire::messages::{REPORT, Report};
@@ -123,9 +123,10 @@ impl Health {
             self.report_to_all(now, ranges, out);
         }
         self.update_verdicts(now, ranges);
-        let stray_ms = ranges.statuses().map(|replica| replica.verdict.stray_ms(now)).find(|ms| *ms != 0).unwrap_or(0);
-        self.clocks.log_deviation(stray_ms);
-        ranges.send_all(now, &RangeCommand::HoldBack { is_stalled: self.disks.is_stalled(), strays: stray_ms != 0 });
+        let skew_ms = ranges.statuses().map(|replica| replica.verdict.skew_ms(now)).find(|ms| *ms != 0).unwrap_or(0);
+        self.clocks.log_deviation(skew_ms);
+        ranges
+            .send_all(now, &RangeCommand::AvoidElections { is_stalled: self.disks.is_stalled(), strays: skew_ms != 0 });
         self.handed_over_at.retain(|_, at| now.mono.since(*at) < HAND_OVER_INTERVAL);
         self.served.retain(|range, _| ranges.status(*range).is_some());
         let served = ranges.served();
@@ -134,7 +135,7 @@ impl Health {
         }
         let ids = BTreeSet::from_iter(served.into_iter().chain(self.served.keys().copied()));
         self.update_refusals(now, ids, registry, ranges);
-        self.update_fitness(now.mono, stray_ms != 0, ranges);
+        self.update_fitness(now.mono, skew_ms != 0, ranges);
     }
 
     /// An operator has moved this node's leaders: no node moves any for balance for a while.
@@ -227,12 +228,12 @@ impl Health {
             changed.extend((verdict != *replica.verdict).then_some((replica.id, verdict)));
         }
         for (range, verdict) in changed {
-            ranges.send(now, range, RangeCommand::SetVerdict(verdict));
+            ranges.send(now, range, RangeCommand::SetClockEstimate(verdict));
         }
     }
 
     /// The verdict of the system range's voters, or of all nodes if those are fewer than three. None if no other node can judge.
-    fn verdict_for_few(&mut self, now: Time, ranges: &impl Store) -> Option<Verdict> {
+    fn verdict_for_few(&mut self, now: Time, ranges: &impl Store) -> Option<ClockEstimate> {
         let waited = now.since(*self.started_at.get_or_insert(now));
         let (me, core) = (ranges.me(), ranges.status(SYSTEM_RANGE)?.members);
         let judges = if core.voters().len() >= 3 { core.voters().to_vec() } else { Vec::from_iter(core.members()) };
@@ -282,7 +283,7 @@ impl Health {
         let stalled = self.disks.is_stalled();
         let for_disk = stalled || self.disks.space() > Space::Ample;
         let tried = self.handed_over_at.contains_key(&range);
-        if tried || !(for_disk || replica.verdict.stray_ms(now) != 0) {
+        if tried || !(for_disk || replica.verdict.skew_ms(now) != 0) {
             return;
         }
         let eligible = |peer: &PeerStatus| {

@@ -296,7 +296,7 @@ impl Membership {
             self.sync_peers(ranges, out);
         }
         let mut left = Vec::new();
-        for range in ranges.statuses().filter(|replica| !replica.is_being_replaced).map(|replica| replica.id) {
+        for range in ranges.statuses().filter(|replica| !replica.is_receiving_snapshot).map(|replica| replica.id) {
             left.extend(self.is_removal_applied(record.id(), range, ranges)?.then_some(range.0));
         }
         let (nodes, horizon) = (self.registry.all().cloned().collect(), ranges.descriptors().horizon());

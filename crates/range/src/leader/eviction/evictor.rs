@@ -18,7 +18,7 @@ use crate::context::Context;
 use crate::eval::view::OverlayView;
 use crate::job::{Read, Token};
 use crate::leader::sweep::SWEEP_INTERVAL;
-use crate::shares::{Allowance, divide};
+use crate::shares::{EvictionAllowance, divide};
 
 /// The memory for the candidates of all leaders on a node, and the least that one quota of one range gets.
 const CANDIDATES_BYTES_MAX: usize = 8 << 20;
@@ -35,30 +35,32 @@ const CANDIDATES_MIN: u64 = 16;
 const TTL_SAMPLING_FACTOR: u64 = 2;
 
 /// The next scan begins when only 1/N of the candidates are left.
-const REFILL_SHARE: usize = 4;
+const REFILL_DIVISOR: usize = 4;
 
 /// The sample is outdated when the range has gained or lost more than 1/N of its keys, not counting evictions.
-const CHANGED_SHARE: u64 = 4;
+const STALE_SAMPLE_DIVISOR: u64 = 4;
 
 /// Any write also outdates a sample that is older than both this age and `SAMPLE_AGE_IN_SCANS` times the duration of its scan.
 const SAMPLE_AGE_MIN: Duration = Duration::from_secs(2);
 const SAMPLE_AGE_IN_SCANS: u32 = 50;
 
 /// The minimum pause before the next scan, if no candidate of the last scan was evicted.
-const FRUITLESS_PAUSE: Duration = Duration::from_millis(10);
+const RESCAN_DELAY_MIN: Duration = Duration::from_millis(10);
 
 /// A scan walks the expiry index instead of all keys if fewer than 1/N of the keys have an expiry.
-const INDEX_SHARE: u64 = 8;
+const EXPIRY_SCAN_DIVISOR: u64 = 8;
 
-/// The ranks in the sorted sample at which the histogram buckets of [`Scores`] begin. Buckets are finest at the lowest scores, which matter most.
-const STEP_PLACES: [usize; 18] = [0, 1, 2, 3, 4, 5, 6, 8, 11, 16, 22, 30, 40, 52, 72, 104, 152, 208];
+/// The ranks in the sorted sample at which the buckets of the eviction score histogram begin. Buckets are finest at the
+/// lowest scores, which are evicted first.
+const BUCKET_START_RANKS: [usize; 18] = [0, 1, 2, 3, 4, 5, 6, 8, 11, 16, 22, 30, 40, 52, 72, 104, 152, 208];
 
-/// The maximum length of `Evictor::orphans`. Their bytes count as freed, so without this bound a sweep that never catches up would lift the quota.
+/// The maximum number of entries for evicted collections that await garbage collection. Their bytes count as freed, so
+/// an unbounded backlog would defeat the quota.
 const ORPHANS_MAX: usize = 100;
 
 /// The range's size and key counts in the quota's databases, including unapplied writes.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Stock {
+pub(super) struct QuotaUsage {
     pub(super) bytes: u64,
     pub(super) keys: u64,
     /// The number of keys in the applied data, which is all that a scan sees.
@@ -69,18 +71,18 @@ pub(super) struct Stock {
 
 /// A candidate scan that is running on a background thread.
 #[derive(Debug)]
-struct Running {
+struct RunningScan {
     token: Token,
     /// Dropping this cancels the scan.
     _wanted: Arc<()>,
-    began: Began,
+    began: ScanStart,
     /// Whether the scan covers the whole range, and so finds its lowest scores.
     is_whole: bool,
 }
 
 /// The state of the range when a scan began.
 #[derive(Clone, Copy, Debug)]
-struct Began {
+struct ScanStart {
     at: Time,
     index: LogIndex,
     keys: u64,
@@ -88,14 +90,15 @@ struct Began {
 
 /// The result of the last full pass over the range's keys.
 #[derive(Debug)]
-struct Sampled {
+struct CompletedSample {
     sample: Sample,
-    began: Began,
+    began: ScanStart,
     /// After this time, any write outdates the sample.
     fresh_until: Time,
     /// The number of keys evicted since the pass.
     evicted: u64,
-    /// Keys below this score are evicted or were deleted, if the candidates are the lowest of the range.
+    /// The score below which all keys are already evicted or deleted. Known only if the candidates are the lowest of
+    /// the whole range.
     passed_score: Option<u64>,
 }
 
@@ -103,7 +106,7 @@ struct Sampled {
 #[derive(Debug)]
 pub(super) struct Evictor {
     pub(super) quota: Quota,
-    stock: Stock,
+    usage: QuotaUsage,
     /// Sorted by score, lowest first. The first `passed` of them are already evicted or skipped.
     candidates: Vec<Candidate>,
     passed: usize,
@@ -111,29 +114,30 @@ pub(super) struct Evictor {
     /// Whether a key was evicted since the last scan ended. `had_evicted` is the corresponding flag for the scan before.
     has_evicted: bool,
     had_evicted: bool,
-    sampled: Option<Sampled>,
+    sampled: Option<CompletedSample>,
     /// An unfinished pass over the keys, which the next scan resumes.
     lap: Option<Lap>,
-    running: Option<Running>,
+    running: Option<RunningScan>,
     /// The keys evicted since the last scan ended. They must be removed from the next scan's sample.
     evicted: Vec<KeyHash>,
     pauses_until: Time,
     /// While a scan waits for a burst of writes to be applied: the lowest key count, with unapplied writes, since the wait began.
     awaited_keys: Option<u64>,
     /// This range's share of the cluster's evictions. None if the key space is not split: the only range evicts the whole excess.
-    allowance: Option<Allowance>,
-    /// Whether a random policy still waits for the cluster's lowest score. Scores that start from zero would rank below those of all other ranges.
+    allowance: Option<EvictionAllowance>,
+    /// Whether a random eviction policy still waits to learn the cluster's lowest score. Starting from zero would make
+    /// this range evict before all others.
     lacks_floor: bool,
-    /// The size of the members of evicted collections, and the time from which the sweep removes them; oldest first.
+    /// Evicted collections that await garbage collection: their size, and when they become due; oldest first.
     orphans: VecDeque<(u64, Time)>,
 }
 
 impl Evictor {
-    /// `is_late` is true for a new leader: the other ranges may have begun to evict long ago.
+    /// Creates an evictor for a quota. `is_late` is true for a new leader: the other ranges may have begun to evict long ago.
     pub(super) fn new(quota: Quota, is_split: bool, is_late: bool) -> Evictor {
         Evictor {
             quota,
-            stock: Stock::default(),
+            usage: QuotaUsage::default(),
             candidates: Vec::new(),
             passed: 0,
             ranking: None,
@@ -145,37 +149,37 @@ impl Evictor {
             evicted: Vec::new(),
             pauses_until: Time::default(),
             awaited_keys: None,
-            allowance: is_split.then(Allowance::default),
+            allowance: is_split.then(EvictionAllowance::default),
             lacks_floor: is_split && is_late && matches!(quota.policy, Policy::AllRandom | Policy::VolatileRandom),
             orphans: VecDeque::new(),
         }
     }
 
-    pub(super) fn allow(&mut self, allowance: Allowance) {
+    pub(super) fn allow(&mut self, allowance: EvictionAllowance) {
         (self.allowance, self.lacks_floor) = (Some(allowance), false);
     }
 
-    pub(super) fn set_stock(&mut self, stock: Stock) {
-        self.stock = stock;
+    pub(super) fn set_usage(&mut self, usage: QuotaUsage) {
+        self.usage = usage;
     }
 
-    /// Notes that the sweep has deleted the members of all evicted collections that were due by `now`.
-    pub(super) fn swept(&mut self, now: Time) {
+    /// Notes that the expiry sweep has deleted the members of all evicted collections that were due by `now`.
+    pub(super) fn record_sweep(&mut self, now: Time) {
         self.orphans.retain(|(_, due)| now < *due);
     }
 
     /// The number of keys that the policy may evict. If the range has not counted them, it is estimated from the last full pass.
     fn eligible(&self) -> u64 {
-        self.stock.eligible.or(self.sampled.as_ref().map(|it| it.sample.visited)).unwrap_or(self.stock.keys)
+        self.usage.eligible.or(self.sampled.as_ref().map(|it| it.sample.visited)).unwrap_or(self.usage.keys)
     }
 
-    /// Whether nothing can be evicted, and the sweep will not make room either.
+    /// Whether no key can be evicted, and pending garbage collection will not make room either.
     pub(super) fn is_exhausted(&self) -> bool {
         self.eligible() == 0 && self.orphans.is_empty()
     }
 
-    /// How many bytes to evict now. Members of evicted collections that await the sweep are subtracted from `excess`, so that no
-    /// further keys are evicted for them.
+    /// How many bytes to evict now. Members of evicted collections that await the expiry sweep are subtracted from
+    /// `excess`, so that no further keys are evicted for them.
     pub(super) fn bytes_wanted(&self, excess: u64) -> u64 {
         let excess = excess.saturating_sub(self.orphans.iter().map(|(bytes, _)| bytes).sum());
         self.allowance.map_or(excess, |allowance| excess.min(allowance.bytes))
@@ -188,7 +192,7 @@ impl Evictor {
         Some((left, self.ranking?, self.had_evicted))
     }
 
-    /// Advances past the candidates that an eviction step has evicted or skipped, and updates the sample and the allowance.
+    /// Advances past the candidates that were just evicted or skipped, and updates the sample and the bytes left to evict.
     pub(super) fn note_evicted(&mut self, now: Time, done: &Evicted) {
         self.passed += done.passed;
         self.has_evicted |= !done.keys.is_empty();
@@ -212,14 +216,15 @@ impl Evictor {
     fn scores(&self, uses: Option<&UseRecorder>, now_ms: u64) -> Scores {
         let (databases, policy) = (self.quota.databases.0.into(), self.quota.policy as u32);
         let mut scores = Scores { databases, policy, steps: Vec::new(), is_exhausted: self.is_exhausted() };
-        let Some(Sampled { sample, passed_score, .. }) = self.sampled.as_ref().filter(|_| self.eligible() > 0) else {
+        let Some(CompletedSample { sample, passed_score, .. }) = self.sampled.as_ref().filter(|_| self.eligible() > 0)
+        else {
             return scores;
         };
         let mut all = sample.scores(uses, now_ms);
         all.retain(|score| Some(*score) >= *passed_score);
-        let bytes_each = sample.weight() * self.stock.bytes as f64 / self.stock.keys.max(1) as f64;
-        let ends = STEP_PLACES.into_iter().skip(1).chain([all.len()]);
-        for (start, end) in STEP_PLACES.into_iter().zip(ends).take_while(|(start, _)| *start < all.len()) {
+        let bytes_each = sample.weight() * self.usage.bytes as f64 / self.usage.keys.max(1) as f64;
+        let ends = BUCKET_START_RANKS.into_iter().skip(1).chain([all.len()]);
+        for (start, end) in BUCKET_START_RANKS.into_iter().zip(ends).take_while(|(start, _)| *start < all.len()) {
             let step = &all[start..end.min(all.len())];
             let bytes = (bytes_each * step.len() as f64) as u64;
             scores.steps.push(ScoreStep { score: step[(step.len() - 1) / 2], bytes });
@@ -229,15 +234,15 @@ impl Evictor {
 
     /// The score histogram to report to nodes, which know only the `applied` size. That size still includes the keys that were just
     /// evicted, so their bytes are added to the first bucket. Otherwise other ranges would evict more valuable keys in their place.
-    pub(super) fn told_scores(&self, applied: &PerDatabase, uses: Option<&UseRecorder>, now_ms: u64) -> Scores {
+    pub(super) fn reported_scores(&self, applied: &PerDatabase, uses: Option<&UseRecorder>, now_ms: u64) -> Scores {
         let mut scores = self.scores(uses, now_ms);
         if let Some(first) = scores.steps.first_mut() {
-            first.bytes += self.quota.databases.sum(applied).saturating_sub(self.stock.bytes);
+            first.bytes += self.quota.databases.sum(applied).saturating_sub(self.usage.bytes);
         }
         scores
     }
 
-    /// Whether the candidates that the range wants exceed its memory budget. Its first full pass then takes long.
+    /// Whether the range needs more eviction candidates than fit into its memory budget. Its first full scan then takes long.
     pub(super) fn is_large(&self, context: &Context<'_, impl Engine>) -> bool {
         self.candidates_wanted(context) > (candidates_bytes_max(context) / CANDIDATE_BYTES) as u64
     }
@@ -247,16 +252,16 @@ impl Evictor {
     }
 
     fn candidates_wanted(&self, context: &Context<'_, impl Engine>) -> u64 {
-        let seen = self.eligible().min(self.stock.applied_keys);
+        let seen = self.eligible().min(self.usage.applied_keys);
         (self.sampling_factor() * seen / context.executor.settings().limits.commands.maxmemory_samples as u64)
             .max(CANDIDATES_MIN)
     }
 
     /// Whether the sample of the last full pass no longer represents the range.
     fn is_outdated(&self, context: &Context<'_, impl Engine>) -> bool {
-        let Some(Sampled { sample, began, fresh_until, evicted, .. }) = &self.sampled else { return true };
+        let Some(CompletedSample { sample, began, fresh_until, evicted, .. }) = &self.sampled else { return true };
         let is_written = context.replica.state().applied().position.index > began.index;
-        let changes_max = self.sampling_factor() * began.keys / CHANGED_SHARE;
+        let changes_max = self.sampling_factor() * began.keys / STALE_SAMPLE_DIVISOR;
         let has_changed = (self.eligible() + evicted).abs_diff(began.keys) > changes_max;
         let is_old = context.now.mono >= *fresh_until && !self.is_large(context);
         is_written && (sample.is_empty() || is_old || (has_changed && self.lap.is_none()))
@@ -265,15 +270,15 @@ impl Evictor {
     /// Starts a scan if the candidates run low while the range must evict (`has_work`), or if the sample is outdated. A scan waits for
     /// the cluster's lowest score only while the data `is_near` its limit, because nodes provide that score only then.
     pub(super) fn maybe_sample(&mut self, has_work: bool, is_near: bool, context: &mut Context<'_, impl Engine>) {
-        let is_low = self.candidates.len() - self.passed <= self.candidates.len() / REFILL_SHARE;
+        let is_low = self.candidates.len() - self.passed <= self.candidates.len() / REFILL_DIVISOR;
         let is_idle = self.running.is_none() && (self.has_evicted || context.now.mono >= self.pauses_until);
         let is_due = is_idle
             && !(self.lacks_floor && is_near)
-            && self.stock.eligible != Some(0)
+            && self.usage.eligible != Some(0)
             && ((is_low && has_work) || self.is_outdated(context));
         // Until a burst of writes is applied, a scan would see only the older keys, and make even the hottest of them candidates.
-        let keys = self.awaited_keys.map_or(self.stock.keys, |awaited| awaited.min(self.stock.keys));
-        self.awaited_keys = (is_due && self.stock.applied_keys < keys - keys / CHANGED_SHARE).then_some(keys);
+        let keys = self.awaited_keys.map_or(self.usage.keys, |awaited| awaited.min(self.usage.keys));
+        self.awaited_keys = (is_due && self.usage.applied_keys < keys - keys / STALE_SAMPLE_DIVISOR).then_some(keys);
         if is_due && self.awaited_keys.is_none() {
             self.sample_keys(is_low, context);
         }
@@ -281,12 +286,13 @@ impl Evictor {
 
     fn sample_keys(&mut self, is_low: bool, context: &mut Context<'_, impl Engine>) {
         let (uses, now_ms) = (context.executor.settings().state.uses.clone(), context.replica.date_ms(context.now));
-        let Allowance { floor, ceiling, .. } =
+        let EvictionAllowance { floor, ceiling, .. } =
             self.allowance.unwrap_or_else(|| divide(&[&self.scores(uses.as_deref(), now_ms).steps], 0)[0]);
-        // Without a sample, the distribution of scores is unknown, so there is no ceiling.
+        // Without a sample, the distribution of scores is unknown, so the scan gets no upper score limit.
         let has_sample = self.sampled.as_ref().is_some_and(|sampled| !sampled.sample.is_empty());
         let ceiling = (is_low && has_sample && self.is_large(context)).then_some(ceiling);
-        // Since the floor was received, the other ranges have evicted up to the same score as this one.
+        // The cluster's lowest score may be stale. Assume that the other ranges have since evicted up to the same score
+        // as this one.
         let floor = self.candidates[..self.passed].last().map_or(floor, |last| floor.max(last.score));
         let mut lap = self.lap.take().filter(|_| ceiling.is_some()).unwrap_or_else(|| {
             let ranking = Ranking {
@@ -294,15 +300,15 @@ impl Evictor {
                 seed: context.now.mono.as_nanos() ^ context.replica.id().0.rotate_right(16),
                 floor,
             };
-            Lap::new(self.quota.databases, ranking, self.eligible() < self.stock.keys / INDEX_SHARE)
+            Lap::new(self.quota.databases, ranking, self.eligible() < self.usage.keys / EXPIRY_SCAN_DIVISOR)
         });
         let bytes_max = candidates_bytes_max(context);
         let limits = SamplingLimits { keys_max: self.candidates_wanted(context) as usize, bytes_max, ceiling };
         let (state, token, wanted) = (context.replica.state(), context.scheduler.next_token(), Arc::new(()));
         let (data, owner, is_wanted) =
             (state.engine().freeze(Caching::Pass), state.owner().clone(), Arc::downgrade(&wanted));
-        let began = Began { at: context.now.mono, index: state.applied().position.index, keys: self.eligible() };
-        self.running = Some(Running { token, _wanted: wanted, began, is_whole: ceiling.is_none() });
+        let began = ScanStart { at: context.now.mono, index: state.applied().position.index, keys: self.eligible() };
+        self.running = Some(RunningScan { token, _wanted: wanted, began, is_whole: ceiling.is_none() });
         context.scheduler.spawn(owner.range, token, move || {
             let view = OverlayView::frozen(owner.range, &*data);
             let found =
@@ -317,7 +323,7 @@ impl Evictor {
 
     /// Stores the result of the scan that this evictor [awaits](Self::awaits).
     pub(super) fn take_sample(&mut self, now: Time, mut lap: Lap, mut found: Vec<Candidate>) {
-        let Some(Running { began, is_whole, .. }) = self.running.take() else { return };
+        let Some(RunningScan { began, is_whole, .. }) = self.running.take() else { return };
         self.evicted.drain(..).for_each(|key| lap.sample.remove(key));
         if !is_whole {
             mark!(SurveyInParts);
@@ -328,11 +334,11 @@ impl Evictor {
         }
         self.had_evicted = std::mem::take(&mut self.has_evicted) || self.passed == 0;
         (self.candidates, self.passed, self.ranking) = (found, 0, Some(lap.sample.ranking));
-        self.pauses_until = now + FRUITLESS_PAUSE.max(now.since(began.at));
+        self.pauses_until = now + RESCAN_DELAY_MIN.max(now.since(began.at));
         if lap.is_complete() {
             let fresh_until = now + SAMPLE_AGE_MIN.max(SAMPLE_AGE_IN_SCANS * now.since(began.at));
             let (sample, passed_score) = (lap.sample, is_whole.then_some(0));
-            self.sampled = Some(Sampled { sample, began, fresh_until, evicted: 0, passed_score });
+            self.sampled = Some(CompletedSample { sample, began, fresh_until, evicted: 0, passed_score });
         } else {
             self.sampled.iter_mut().for_each(|sampled| sampled.passed_score = None);
             self.lap = Some(lap);
@@ -343,7 +349,7 @@ impl Evictor {
 fn candidates_bytes_max(context: &Context<'_, impl Engine>) -> usize {
     let settings = context.executor.settings();
     let quotas = settings.state.shared.quotas().filter(Quota::evicts).count().max(1);
-    // Small nodes have a small cache.
+    // Scale the budget with the cache size, so that small nodes spend less.
     let all = CANDIDATES_BYTES_MAX.min(settings.limits.cache_bytes_max / 4);
     (all / context.executor.pool().log_cache.shares() / quotas).max(CANDIDATES_BYTES_MIN.min(all)).max(CANDIDATE_BYTES)
 }

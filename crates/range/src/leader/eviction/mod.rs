@@ -16,7 +16,7 @@ use dstore_storage::layout::Stamp;
 use dstore_wire::eviction::Scores;
 use dstore_wire::{Batch, Command, planted};
 
-use self::evictor::{Evictor, Stock};
+use self::evictor::{Evictor, QuotaUsage};
 use super::proposals::Proposals;
 use super::sweep::Sweeper;
 use super::{Leader, unsplit};
@@ -30,30 +30,30 @@ use crate::format::level::BACKUP_RECORDS;
 use crate::job::Token;
 use crate::pool::data_size::DataSize;
 use crate::replica::Replica;
-use crate::shares::Allowance;
+use crate::shares::EvictionAllowance;
 
 /// Writes wait for eviction no longer than this, so that they do not fail when the limit is lowered by much.
 pub const WAIT_MAX: Duration = Duration::from_millis(500);
 
-/// Keys are ranked once the data is within 1/N of its limit. Evictors are created, and large ranges begin to rank, earlier: at `LARGE_NEAR_SHARE`.
-pub const NEAR_SHARE: u64 = 64;
-const LARGE_NEAR_SHARE: u64 = 8;
+/// Keys are ranked once the data is within 1/N of its limit. Evictors are created, and large ranges begin to rank, earlier: at `EARLY_RANKING_DIVISOR`.
+pub const NEAR_LIMIT_DIVISOR: u64 = 64;
+const EARLY_RANKING_DIVISOR: u64 = 8;
 
-/// Candidates that one step looks at. Bounds how long it blocks the loop.
+/// The maximum number of candidates in one eviction step. Bounds how long it blocks the event loop.
 const STEP_KEYS_MAX: usize = 1_000;
 
 /// The key names of one step may fill 1/N of a log entry. Each name is repeated in the expiry index, and in the keys of up to 64 chunks.
-const ENTRY_SHARE: usize = 256;
+const ENTRY_BYTES_DIVISOR: usize = 256;
 
 /// A leader's eviction state for all quotas.
 #[derive(Debug, Default)]
 pub(crate) struct Eviction {
-    /// One for each quota that evicts and is near its limit.
+    /// One evictor for each quota that has an eviction policy and is near its limit.
     evictors: Vec<Evictor>,
     /// Whether the node has suspended expiry sweeps, which also suspends eviction.
     is_held: bool,
     /// Whether this leader has checked the quotas before. If a quota nears its limit after that, all ranges begin to rank their keys together.
-    has_looked: bool,
+    has_checked_quotas: bool,
     prefetches: Prefetches,
 }
 
@@ -66,8 +66,8 @@ pub fn may_grow(batch: &Batch, databases: DatabaseSet) -> bool {
 
 impl Eviction {
     /// Notes that an expiry sweep has run. `has_more` is true if it has left due records for the next sweep.
-    pub(super) fn swept(&mut self, now: Time, has_more: bool) {
-        self.evictors.iter_mut().filter(|_| !has_more).for_each(|evictor| evictor.swept(now));
+    pub(super) fn record_sweep(&mut self, now: Time, has_more: bool) {
+        self.evictors.iter_mut().filter(|_| !has_more).for_each(|evictor| evictor.record_sweep(now));
     }
 
     pub(super) fn hold(&mut self, is_held: bool) {
@@ -87,7 +87,7 @@ impl Eviction {
     /// The range's histogram of eviction scores, for each quota that is near its limit.
     pub(crate) fn scores(&self, applied: &PerDatabase, now_ms: u64, executor: &Executor) -> Vec<Scores> {
         let uses = executor.settings().state.uses.as_deref();
-        self.evictors.iter().map(|evictor| evictor.told_scores(applied, uses, now_ms)).collect()
+        self.evictors.iter().map(|evictor| evictor.reported_scores(applied, uses, now_ms)).collect()
     }
 
     /// The databases of each quota that has nothing left to evict.
@@ -96,15 +96,16 @@ impl Eviction {
     }
 
     /// Sets what the range may evict for a quota.
-    pub(crate) fn allow(&mut self, quota: &Quota, allowance: Allowance) {
+    pub(crate) fn allow(&mut self, quota: &Quota, allowance: EvictionAllowance) {
         self.evictors.iter_mut().filter(|it| it.quota == *quota).for_each(|evictor| evictor.allow(allowance));
     }
 
     /// Keeps one evictor for each quota that is near its limit. An evictor keeps its candidates if only the limit has changed.
     fn follow(&mut self, quotas: impl Iterator<Item = Quota>, size: &DataSize, is_split: bool) {
         let mut before = std::mem::take(&mut self.evictors);
-        let is_late = !std::mem::replace(&mut self.has_looked, true);
-        for quota in quotas.filter(|it| it.evicts() && it.excess(&size.bytes, it.bytes_max / LARGE_NEAR_SHARE) > 0) {
+        let is_late = !std::mem::replace(&mut self.has_checked_quotas, true);
+        for quota in quotas.filter(|it| it.evicts() && it.excess(&size.bytes, it.bytes_max / EARLY_RANKING_DIVISOR) > 0)
+        {
             let is_alike = |it: &Evictor| (it.quota.databases, it.quota.policy) == (quota.databases, quota.policy);
             let kept = before.iter().position(is_alike).map(|at| before.swap_remove(at));
             let mut evictor = kept.unwrap_or_else(|| Evictor::new(quota, is_split, is_late));
@@ -137,9 +138,9 @@ impl Eviction {
             {
                 self.evict_some(place, bytes, proposals, concurrency, context)?;
             }
-            let (stock, evictor) = (stock(&quota, proposals, context.replica)?, &mut self.evictors[place]);
-            evictor.set_stock(stock);
-            let is_near = quota.excess(&size.bytes, quota.bytes_max / NEAR_SHARE) > 0;
+            let (usage, evictor) = (usage(&quota, proposals, context.replica)?, &mut self.evictors[place]);
+            evictor.set_usage(usage);
+            let is_near = quota.excess(&size.bytes, quota.bytes_max / NEAR_LIMIT_DIVISOR) > 0;
             if is_near || evictor.is_large(context) {
                 evictor.maybe_sample(bytes > 0, is_near, context);
             }
@@ -147,7 +148,7 @@ impl Eviction {
                 && !evictor.is_exhausted()
                 && quota.excess(&unsplit::data_size(self, proposals, context.replica, context.executor).bytes, 0) > 0
             {
-                sweeper.hurry(context.now.mono);
+                sweeper.schedule_soon(context.now.mono);
             }
         }
         Ok(())
@@ -164,7 +165,7 @@ impl Eviction {
     ) -> Result<(), ViewError> {
         let Some((left, ranking, spares_used)) = self.evictors[place].next() else { return Ok(()) };
         let (settings, now_ms) = (context.executor.settings().clone(), context.replica.date_ms(context.now));
-        let candidates = first_step(left, settings.limits.entry_bytes_max / ENTRY_SHARE, bytes);
+        let candidates = candidates_for_step(left, settings.limits.entry_bytes_max / ENTRY_BYTES_DIVISOR, bytes);
         let is_locked = |data_key: &[u8]| concurrency.is_locked(data_key) && !planted!(context.replica, EvictLocked);
         let wanted = Wanted { candidates, ranking, spares_used, is_locked: &is_locked, bytes };
         let (mode, io) = (proposals.mode(context.now, context.replica), self.prefetches.io());
@@ -187,7 +188,7 @@ impl Eviction {
                 self.evictors[place].note_evicted(context.now.mono, &done);
                 context.executor.pool().removals().count_evicted(&done.keys);
             }
-            // The open entry is full. Retry in the next event loop iteration, with a new entry.
+            // The current log entry is full. Retry in the next event loop iteration, with a new entry.
             Ok((None, _)) => {}
             Err(ViewError::NotInMemory) => self.prefetch_candidates(place, context),
             Err(error) => return Err(error),
@@ -220,9 +221,9 @@ impl Eviction {
 impl Leader {
     /// Whether a batch must wait for backpressure: eviction lags behind the writes to its database, or indexing behind the writes to its keys.
     #[inline]
-    pub(crate) fn is_outrun_by(&self, batch: &Batch, replica: &Replica<impl Engine>, executor: &Executor) -> bool {
+    pub(crate) fn must_throttle(&self, batch: &Batch, replica: &Replica<impl Engine>, executor: &Executor) -> bool {
         let shared = &executor.settings().state.shared;
-        self.is_index_outrun_by(batch)
+        self.index_lags_for(batch)
             || shared.has_limit()
                 && may_grow(
                     batch,
@@ -234,7 +235,7 @@ impl Leader {
     #[inline]
     pub(crate) fn evict(&mut self, context: &mut Context<'_, impl Engine>) -> Result<(), ViewError> {
         if self.eviction.evictors.is_empty() && !context.executor.settings().state.shared.has_limit() {
-            self.eviction.has_looked = true;
+            self.eviction.has_checked_quotas = true;
             return Ok(());
         }
         if !self.serves(context.replica) {
@@ -245,7 +246,7 @@ impl Leader {
 }
 
 /// The candidates for one step: at least one, and no more than fit into an entry.
-fn first_step(candidates: &[Candidate], names_bytes_max: usize, bytes_wanted: u64) -> &[Candidate] {
+fn candidates_for_step(candidates: &[Candidate], names_bytes_max: usize, bytes_wanted: u64) -> &[Candidate] {
     // Most steps evict only a few keys, and should not sum the lengths of a thousand candidates.
     let keys_max = STEP_KEYS_MAX.min(64 + (bytes_wanted / 32) as usize);
     let mut bytes = 0;
@@ -256,7 +257,7 @@ fn first_step(candidates: &[Candidate], names_bytes_max: usize, bytes_wanted: u6
     &candidates[..fitting.count().max(1)]
 }
 
-fn stock(quota: &Quota, proposals: &Proposals, replica: &Replica<impl Engine>) -> Result<Stock, ViewError> {
+fn usage(quota: &Quota, proposals: &Proposals, replica: &Replica<impl Engine>) -> Result<QuotaUsage, ViewError> {
     let (sizes, view) = (proposals.sizes().bytes(), proposals.view(IoMode::Blocking, replica));
     let used = quota.databases.iter().filter(|db| sizes.is_none_or(|sizes| sizes[usize::from(*db)] > 0));
     let (applied, mut keys, mut applied_keys) = (replica.state().view(IoMode::Blocking), 0, 0);
@@ -268,5 +269,5 @@ fn stock(quota: &Quota, proposals: &Proposals, replica: &Replica<impl Engine>) -
         true => expiring_counts(&view, replica.id())?.map(|counts| quota.databases.sum(&counts)),
         false => Some(keys),
     };
-    Ok(Stock { bytes: quota.databases.sum(&sizes.unwrap_or_default()), keys, applied_keys, eligible })
+    Ok(QuotaUsage { bytes: quota.databases.sum(&sizes.unwrap_or_default()), keys, applied_keys, eligible })
 }

@@ -1,4 +1,5 @@
-//! Builds the updates of key counts, sizes and feeds that the log entry of a split or a merge carries beside the new `Shape`.
+//! Builds the updates of key counts, sizes and change feeds that the log entry of a split or a merge carries beside the
+//! new range descriptor.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -12,13 +13,14 @@ use dstore_wire::DATABASES;
 
 use crate::format::feeds::{LocalFeeds, covers};
 use crate::format::spans::UNSHARDED;
-use crate::tally::Tally;
+use crate::tally::KeyStats;
 
-/// The operations for a cluster's first split: the only range begins to store its size, and its feeds among its own records.
-pub(super) fn of_sharding(range: RangeId, all: &Tally, view: &dyn View) -> Result<Vec<WriteOp>, ViewError> {
+/// The operations for a cluster's first split: the only range begins to store its size, and to keep its change feeds
+/// under range-local keys.
+pub(super) fn for_first_split(range: RangeId, all: &KeyStats, view: &dyn View) -> Result<Vec<WriteOp>, ViewError> {
     let mut ops = Vec::new();
     for (db, bytes) in (0..).zip(all.bytes()) {
-        ops.extend(added(local::size_key(range, db), bytes, view)?);
+        ops.extend(add_to_counter(local::size_key(range, db), bytes, view)?);
     }
     let feeds = LocalFeeds { view, range: UNSHARDED }.all()?;
     ops.extend(feeds.into_iter().map(|(prefix, feed)| put_feed(range, &prefix, feed)));
@@ -26,11 +28,11 @@ pub(super) fn of_sharding(range: RangeId, all: &Tally, view: &dyn View) -> Resul
 }
 
 /// The operations for a split: they subtract the child's key counts and sizes from the parent's.
-pub(super) fn of_split(range: RangeId, child: &Tally, view: &dyn View) -> Result<Vec<WriteOp>, ViewError> {
+pub(super) fn for_split(range: RangeId, child: &KeyStats, view: &dyn View) -> Result<Vec<WriteOp>, ViewError> {
     let mut ops = Vec::new();
     for (db, (keys, bytes)) in (0..).zip(child.keys().into_iter().zip(child.bytes())) {
-        ops.extend(added(local::count_key(range, db), keys.wrapping_neg(), view)?);
-        ops.extend(added(local::size_key(range, db), bytes.wrapping_neg(), view)?);
+        ops.extend(add_to_counter(local::count_key(range, db), keys.wrapping_neg(), view)?);
+        ops.extend(add_to_counter(local::size_key(range, db), bytes.wrapping_neg(), view)?);
     }
     ops.extend(
         expiring_counts(view, range)?.map(|own| put_expiring(range, own, child.expiring(), u64::saturating_sub)),
@@ -40,7 +42,7 @@ pub(super) fn of_split(range: RangeId, child: &Tally, view: &dyn View) -> Result
 
 /// The operations for a merge: they add the right range's counts, sizes, suspect replicas and feeds to the left range's. `versions`
 /// are reserved for this entry: one for each feed of the right range, and one more.
-pub(super) fn of_merge(
+pub(super) fn for_merge(
     (left, left_span): (RangeId, &Range<Bytes>),
     (right, right_span): (RangeId, &Range<Bytes>),
     mut versions: Range<u64>,
@@ -49,7 +51,7 @@ pub(super) fn of_merge(
     let mut ops = Vec::new();
     let numbers = (0..DATABASES).flat_map(|db| [local::count_key(right, db), local::size_key(right, db)]);
     for key in numbers.chain([local::balance_key(right)]) {
-        ops.extend(added(local::moved_to(left, &key), number(&key, view)?, view)?);
+        ops.extend(add_to_counter(local::moved_to(left, &key), number(&key, view)?, view)?);
     }
     ops.extend(match (expiring_counts(view, left)?, expiring_counts(view, right)?) {
         (Some(ours), Some(theirs)) => Some(put_expiring(left, ours, theirs, u64::saturating_add)),
@@ -87,7 +89,7 @@ fn number(key: &[u8], view: &dyn View) -> Result<u64, ViewError> {
 }
 
 /// Adds to a stored number, modulo 2^64.
-fn added(key: Bytes, more: u64, view: &dyn View) -> Result<Option<WriteOp>, ViewError> {
+fn add_to_counter(key: Bytes, more: u64, view: &dyn View) -> Result<Option<WriteOp>, ViewError> {
     Ok(match number(&key, view)?.wrapping_add(more) {
         _ if more == 0 => None,
         0 => Some(WriteOp::Delete { key }),

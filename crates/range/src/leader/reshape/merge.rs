@@ -1,5 +1,5 @@
-//! The merge protocol, for the leaders of both ranges. Each acts on the other range's applied `Shape`. The right range *seals* itself
-//! (stops serving), and is *ready* once all its replicas have that entry.
+//! The merge protocol, for the leaders of both ranges. Each acts on the other range's applied descriptor (`Shape`). The
+//! right range *seals* itself (stops serving), and is *ready* once all its replicas have that entry.
 //!
 //! A range *declines* by taking the plan's number as its generation, and keeping its span. The right range may decline until it is
 //! ready, and later only after the left one has. The left one absorbs only a ready range. So they never decide differently.
@@ -10,7 +10,7 @@ use dstore_storage::{Engine, LogIndex, Position, RangeId};
 use dstore_wire::plan::Plan;
 use dstore_wire::planted;
 
-use super::{Activity, Job, Reshaper, entries};
+use super::{InFlightWork, Job, SplitMergeDriver, entries};
 use crate::context::Context;
 use crate::error::NodeError;
 use crate::eval::ownership::stored_shape;
@@ -21,21 +21,21 @@ use crate::leader::proposals::Proposals;
 use crate::replica::applied::Applied;
 
 /// The number of election timeouts for which the right range waits for long writes, long transactions and lagging replicas.
-const WAITS_FOR: u32 = 3;
+const MERGE_WAIT_TIMEOUTS: u32 = 3;
 
 /// The progress of the right range of a merge.
 #[derive(Debug)]
-pub(super) enum Sealing {
+pub(super) enum MergeFreeze {
     /// The range waits until it has no long-running work and no lagging replica.
     Waiting { plan: u64, until: Time },
     /// The range refuses new transactions, and waits until it has no transaction record.
     Draining { plan: u64, until: Time },
-    /// The range is sealed at this log position, and has waited since this time for all replicas to store that entry.
+    /// The range has stopped serving at this log position, and has waited since this time for all replicas to store that entry.
     Sealed(Time, Position),
 }
 
 /// Whether no membership change is under way, and all replicas are replicating and have the log durably up to `index`.
-fn have_all(index: LogIndex, context: &Context<'_, impl Engine>) -> bool {
+fn all_replicas_have(index: LogIndex, context: &Context<'_, impl Engine>) -> bool {
     let status = context.replica.raft().status();
     let follows = |peer: &dstore_raft::PeerStatus| {
         peer.state == ProgressState::Replicate && context.now.mono.since(peer.heard_at) < context.election_timeout() / 2
@@ -45,8 +45,9 @@ fn have_all(index: LogIndex, context: &Context<'_, impl Engine>) -> bool {
         && status.peers.iter().all(|peer| follows(peer) && peer.matched >= index)
 }
 
-impl Reshaper {
-    /// Begins to seal the range once both ranges are idle; and opens it again if the left one has declined.
+impl SplitMergeDriver {
+    /// The right range's side of a merge: begins to freeze the range once both ranges are idle, and unfreezes it if the
+    /// left one has aborted.
     pub(super) fn follow_merge_as_right(
         &mut self,
         plan: &Plan,
@@ -57,8 +58,8 @@ impl Reshaper {
         let Some(left) = left.filter(|left| left.span.end == context.shape().span.start) else { return false };
         self.job = match self.job {
             None if left.phase.is_none() && left.generation < plan.number => {
-                let until = context.now.mono + WAITS_FOR * context.election_timeout();
-                Some(Job::Seal(Sealing::Waiting { plan: plan.number, until }))
+                let until = context.now.mono + MERGE_WAIT_TIMEOUTS * context.election_timeout();
+                Some(Job::Seal(MergeFreeze::Waiting { plan: plan.number, until }))
             }
             None | Some(Job::Seal(_)) if left.generation == plan.number => {
                 self.decline(plan.number, proposals, context)
@@ -70,15 +71,15 @@ impl Reshaper {
 
     pub(super) fn step_sealing(
         &mut self,
-        sealing: Sealing,
-        activity: &Activity<'_>,
+        sealing: MergeFreeze,
+        activity: &InFlightWork<'_>,
         proposals: &mut Proposals,
         context: &mut Context<'_, impl Engine>,
     ) -> Option<Job> {
         let (now, timeout, shape) = (context.now.mono, context.election_timeout(), context.shape());
-        let is_good_moment = !activity.has_long_work && have_all(LogIndex(1), context);
+        let is_good_moment = !activity.has_long_work && all_replicas_have(LogIndex(1), context);
         match (sealing, &shape.phase) {
-            (Sealing::Waiting { plan, .. } | Sealing::Draining { plan, .. }, _)
+            (MergeFreeze::Waiting { plan, .. } | MergeFreeze::Draining { plan, .. }, _)
                 if (activity.participant.is_empty() || planted!(context.replica, SealPastPrepared))
                     && is_good_moment =>
             {
@@ -90,16 +91,16 @@ impl Reshaper {
                 );
                 Some(Job::Resume)
             }
-            (Sealing::Waiting { plan, .. }, _) if is_good_moment => {
-                Some(Job::Seal(Sealing::Draining { plan, until: now + timeout * 3 / 4 }))
+            (MergeFreeze::Waiting { plan, .. }, _) if is_good_moment => {
+                Some(Job::Seal(MergeFreeze::Draining { plan, until: now + timeout * 3 / 4 }))
             }
-            (Sealing::Waiting { plan, until } | Sealing::Draining { plan, until }, _) if until <= now => {
+            (MergeFreeze::Waiting { plan, until } | MergeFreeze::Draining { plan, until }, _) if until <= now => {
                 self.decline(plan, proposals, context)
             }
-            (sealing @ Sealing::Sealed(since, Position { index, term }), Some(Phase::Sealed(sealed)))
+            (sealing @ MergeFreeze::Sealed(since, Position { index, term }), Some(Phase::Sealed(sealed)))
                 if sealed.seal.is_none() =>
             {
-                if have_all(index, context) {
+                if all_replicas_have(index, context) {
                     let members = context.replica.raft().configuration().members().iter().map(|node| node.0).collect();
                     let ready =
                         Sealed { plan: sealed.plan, seal: Some(Seal { index: index.0, term: term.0 }), members };
@@ -113,7 +114,7 @@ impl Reshaper {
         }
     }
 
-    /// Ends a merge without effect. Returns the next job.
+    /// Aborts a merge. Returns the next state.
     fn decline(&mut self, plan: u64, proposals: &mut Proposals, context: &mut Context<'_, impl Engine>) -> Option<Job> {
         tracing::info!(
             "range {}: a merge is declined, since a node lags or work on the keys does not end",
@@ -122,17 +123,19 @@ impl Reshaper {
         self.log_declined(plan, proposals, context)
     }
 
-    /// Absorbs the right range once it is ready, if every member of this range has stored the right range's seal entry; otherwise declines.
+    /// The left range's side of a merge: absorbs the frozen right range if every node of this range has stored the
+    /// entry that froze it; otherwise aborts.
     pub(super) fn follow_merge_as_left(
         &mut self,
         plan: &Plan,
-        activity: &Activity<'_>,
+        activity: &InFlightWork<'_>,
         proposals: &mut Proposals,
         context: &mut Context<'_, impl Engine>,
     ) -> Result<bool, NodeError> {
         let (right, now) = (RangeId(plan.right), context.now.mono);
         let shape = stored_shape(context.replica.state().engine(), right)?;
-        // This node has no replica of the right range, and might never get one, because a sealed range adds no members.
+        // This node has no replica of the right range, and might never get one, because a range that is frozen for a
+        // merge adds no replicas.
         if shape.is_none() && self.job.is_none() && context.shape().phase.is_none() {
             self.job = self.decline(plan.number, proposals, context);
             return Ok(true);
@@ -150,8 +153,9 @@ impl Reshaper {
             Some(_) => return Ok(false),
         };
         let have_seal = context.replica.raft().configuration().members().iter().all(|node| members.contains(&node.0));
-        // A member without data could still get a snapshot from before the merge, when it has no right range any more.
-        self.job = if have_seal && have_all(LogIndex(1), context) && !activity.has_long_work {
+        // All replicas must have data. An empty one could still get a snapshot from before the merge, when its node has
+        // no right range any more.
+        self.job = if have_seal && all_replicas_have(LogIndex(1), context) && !activity.has_long_work {
             self.pause(proposals, context);
             self.log_merge(
                 plan.number,
@@ -184,12 +188,12 @@ impl Reshaper {
             dstore_storage::Reader::get(context.replica.state().engine(), &Applied::key(id))?.as_deref(),
         )?;
         let above = if planted!(context.replica, KeepLeftStamp) { Stamp::ZERO } else { applied.stamp };
-        proposals.begin_above(context.now, above, context.replica);
+        proposals.open_entry_after(context.now, above, context.replica);
         let feeds = LocalFeeds { view: &context.replica.state().view(IoMode::Blocking), range: id }.all()?.len() as u64;
         let first = proposals.reserve(context.now, feeds + 1, context.replica);
         let view = proposals.view(IoMode::Blocking, context.replica);
         let ops =
-            entries::of_merge((context.replica.id(), &left.span), (id, &right.span), first..first + feeds + 1, &view)?;
+            entries::for_merge((context.replica.id(), &left.span), (id, &right.span), first..first + feeds + 1, &view)?;
         let ops = if planted!(context.replica, DropRightCounts) { Vec::new() } else { ops };
         ops.into_iter().for_each(|op| proposals.put(context.now, op, context.replica));
         let span = left.span.start..right.span.end.clone();

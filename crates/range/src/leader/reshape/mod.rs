@@ -1,4 +1,4 @@
-//! [`Reshaper`]: the leader's side of a range split or merge. `docs/internals/ranges.md` has the protocol.
+//! [`SplitMergeDriver`]: the leader's side of a range split or merge. `docs/internals/ranges.md` has the protocol.
 //!
 //! ```text
 //!  split.rs   count and copy ──> drain ──> pause ──> Divided ─┐
@@ -24,8 +24,8 @@ use dstore_transaction::Locks;
 use dstore_wire::plan::{Plan, ReshapeKind};
 use dstore_wire::planted;
 
-use self::merge::Sealing;
-use self::mover::Mover;
+use self::merge::MergeFreeze;
+use self::mover::RecordMover;
 use self::split::Split;
 use super::Leader;
 use super::long_writes::LongWrites;
@@ -42,7 +42,7 @@ use crate::scheduler::Scheduler;
 
 /// The state machine that takes a leader through a split or a merge.
 #[derive(Debug, Default)]
-pub(super) struct Reshaper {
+pub(super) struct SplitMergeDriver {
     job: Option<Job>,
     is_paused: bool,
     /// The last log entry of the previous step. The next step waits until it is applied.
@@ -56,36 +56,36 @@ pub(super) struct Reshaper {
 enum Job {
     Split(Box<Split>),
     /// The right range of a merge stops serving, so that the left one can absorb it.
-    Seal(Sealing),
+    Seal(MergeFreeze),
     /// The left range waits until this time for its members to answer.
     Absorb(Time),
     /// The leader's state is rebuilt once the last step is applied.
     Resume,
     /// The cleanup after a split or a merge: trims the expiry index, or moves inherited records.
-    Tidy(Mover),
+    Cleanup(RecordMover),
 }
 
 /// The work in a range that a split or a merge waits for.
-struct Activity<'a> {
+struct InFlightWork<'a> {
     participant: &'a ParticipantState,
     /// Whether a pause would abort a long write or long transaction. Under constant splits and merges, such work would never finish.
     has_long_work: bool,
 }
 
-impl Reshaper {
+impl SplitMergeDriver {
     /// Resumes the phase of the applied state. A split whose entry is not logged yet restarts from its plan.
-    pub(super) fn new(now: Time, replica: &Replica<impl Engine>) -> Reshaper {
-        let Some(shape) = replica.state().shape() else { return Reshaper::default() };
+    pub(super) fn new(now: Time, replica: &Replica<impl Engine>) -> SplitMergeDriver {
+        let Some(shape) = replica.state().shape() else { return SplitMergeDriver::default() };
         let job = match &shape.phase {
             None | Some(Phase::Dividing(_)) => None,
-            Some(Phase::Divided(_)) => Some(Job::Tidy(Mover::trim(replica.id(), shape.span.end.clone()))),
+            Some(Phase::Divided(_)) => Some(Job::Cleanup(RecordMover::trim(replica.id(), shape.span.end.clone()))),
             Some(Phase::Sharded(()) | Phase::Absorbed(_)) => {
-                shape.inherited().map(|annex| Job::Tidy(Mover::inherit(replica.id(), annex)))
+                shape.inherited().map(|annex| Job::Cleanup(RecordMover::inherit(replica.id(), annex)))
             }
-            Some(Phase::Sealed(_)) => Some(Job::Seal(Sealing::Sealed(now, replica.state().applied().position))),
+            Some(Phase::Sealed(_)) => Some(Job::Seal(MergeFreeze::Sealed(now, replica.state().applied().position))),
         };
         let is_paused = shape.is_sealed() && !planted!(replica, ServeWhileSealed);
-        Reshaper { has_more: job.is_some(), job, is_paused, ..Reshaper::default() }
+        SplitMergeDriver { has_more: job.is_some(), job, is_paused, ..SplitMergeDriver::default() }
     }
 
     #[inline]
@@ -112,8 +112,8 @@ impl Reshaper {
     pub(super) fn refuses(&self, locks: &Locks) -> bool {
         match &self.job {
             Some(Job::Split(split)) => split.refuses(locks),
-            Some(Job::Seal(sealing)) => matches!(sealing, Sealing::Draining { .. }),
-            Some(Job::Absorb(_) | Job::Resume | Job::Tidy(_)) | None => false,
+            Some(Job::Seal(sealing)) => matches!(sealing, MergeFreeze::Draining { .. }),
+            Some(Job::Absorb(_) | Job::Resume | Job::Cleanup(_)) | None => false,
         }
     }
 
@@ -126,7 +126,7 @@ impl Reshaper {
         &mut self,
         plan: &Plan,
         left: Option<&Shape>,
-        activity: &Activity<'_>,
+        activity: &InFlightWork<'_>,
         proposals: &mut Proposals,
         context: &mut Context<'_, impl Engine>,
     ) -> Result<bool, NodeError> {
@@ -149,11 +149,12 @@ impl Reshaper {
         }
     }
 
-    /// Whether the range may decline its plan now. Once the right range of a merge is ready, only the left one decides.
+    /// Whether the range may still abort its split or merge. Once all replicas of a merge's right range are frozen,
+    /// only the left range decides.
     fn may_decline(&self, plan: u64, context: &Context<'_, impl Engine>) -> bool {
         let is_undecided = |shape: &Shape| match &shape.phase {
             None => true,
-            // This node's copy of the system range may lag, and the phase be that of a later plan.
+            // Compare the plan numbers: this node's copy of the system range may lag, so the phase may belong to a later plan.
             Some(Phase::Dividing(child)) => *child == plan,
             Some(Phase::Sealed(sealed)) => sealed.plan == plan && sealed.seal.is_none(),
             Some(Phase::Divided(_) | Phase::Sharded(()) | Phase::Absorbed(_)) => false,
@@ -161,7 +162,8 @@ impl Reshaper {
         !matches!(self.job, Some(Job::Resume)) && context.replica.state().shape().is_some_and(is_undecided)
     }
 
-    /// Takes the plan's number as the generation, and keeps the span. So no later leader carries the plan out. Returns the next job.
+    /// Aborts a split or merge: raises the range's generation to the plan's number and keeps the span, so no later
+    /// leader executes the plan. Returns the next state.
     fn log_declined(
         &mut self,
         plan: u64,
@@ -181,7 +183,7 @@ impl Reshaper {
 
     fn step(
         &mut self,
-        activity: &Activity<'_>,
+        activity: &InFlightWork<'_>,
         sweeper: &mut Sweeper,
         proposals: &mut Proposals,
         context: &mut Context<'_, impl Engine>,
@@ -194,28 +196,28 @@ impl Reshaper {
             Some(Job::Split(split)) => Some(self.step_split(split, activity, proposals, context)?),
             Some(Job::Seal(sealing)) => self.step_sealing(sealing, activity, proposals, context),
 
-            Some(Job::Tidy(mover))
+            Some(Job::Cleanup(mover))
                 if mover.is_done()
                     || (planted!(context.replica, InheritNothing) && context.shape().annex().is_some()) =>
             {
                 self.log_shape(&Shape { phase: None, ..context.shape() }, proposals, context);
                 None
             }
-            Some(Job::Tidy(mut mover)) => {
+            Some(Job::Cleanup(mut mover)) => {
                 self.move_portion(&mut mover, proposals, context)?;
-                // The moved expiry index records may have times before the sweep's position.
+                // The moved expiry index records may have times before the expiry sweep's position.
                 sweeper.rewind(0);
-                Some(Job::Tidy(mover))
+                Some(Job::Cleanup(mover))
             }
             job @ (Some(Job::Resume | Job::Absorb(_)) | None) => job,
         };
         Ok(())
     }
 
-    /// Logs the mover's next group of records, or prefetches them if they are not in memory.
+    /// Logs the next chunk of the records that a split or merge must move, or prefetches them if they are not in memory.
     fn move_portion(
         &mut self,
-        mover: &mut Mover,
+        mover: &mut RecordMover,
         proposals: &mut Proposals,
         context: &mut Context<'_, impl Engine>,
     ) -> Result<(), ViewError> {
@@ -247,7 +249,7 @@ impl Reshaper {
         self.end_step(proposals, context);
     }
 
-    /// Adds the range's new shape (span, generation and phase) to the open entry, and proposes the entry.
+    /// Adds the range's new descriptor to the current log entry, and proposes the entry.
     fn log_shape(&mut self, shape: &Shape, proposals: &mut Proposals, context: &mut Context<'_, impl Engine>) {
         proposals.put(context.now, shape.put(context.replica.id()), context.replica);
         self.end_step(proposals, context);
@@ -274,7 +276,7 @@ impl Leader {
         context: &mut Context<'_, impl Engine>,
     ) -> Result<bool, NodeError> {
         let was_paused = self.reshaper.is_paused;
-        let activity = &Activity { participant: &self.participant, has_long_work: self.has_long_work() };
+        let activity = &InFlightWork { participant: &self.participant, has_long_work: self.has_long_work() };
         let has_stepped = self.reshaper.follow(plan, left, activity, &mut self.proposals, context)?;
         self.drop_waiters_at_pause(was_paused, context.scheduler);
         Ok(has_stepped)
@@ -290,7 +292,7 @@ impl Leader {
             return self.resume(context);
         }
         let was_paused = self.reshaper.is_paused;
-        let activity = &Activity { participant: &self.participant, has_long_work: self.has_long_work() };
+        let activity = &InFlightWork { participant: &self.participant, has_long_work: self.has_long_work() };
         self.reshaper.step(activity, &mut self.sweeper, &mut self.proposals, context)?;
         self.drop_waiters_at_pause(was_paused, context.scheduler);
         Ok(())
@@ -309,7 +311,8 @@ impl Leader {
         }
     }
 
-    /// Rebuilds the leader's state from the applied state. The vote floors, the gateways and the consistency check are kept: they last for the term.
+    /// Rebuilds the leader's state after a split or merge. The highest voted ids, the gateway table and the consistency
+    /// check are kept: they last for the term.
     fn resume(&mut self, context: &mut Context<'_, impl Engine>) -> Result<(), NodeError> {
         context.replica.state_mut().end_division();
         let before = std::mem::replace(

@@ -1,4 +1,5 @@
-//! [`Mover`]: copies, moves or deletes a range's expiry index, request records and feeds in a split or a merge, one portion for each log entry.
+//! [`RecordMover`]: copies, moves or deletes a range's expiry index, deduplication records and feeds in a split or a merge,
+//! one chunk for each log entry.
 //!
 //! Meanwhile the range also owns these records of the other range (the child, or the absorbed range): its *annex*.
 
@@ -21,7 +22,7 @@ const PORTION_BYTES_MAX: usize = 256 << 10;
 /// What is done with each record.
 #[derive(Clone, Debug)]
 enum Purpose {
-    /// Before a split: copies the records for the keys from `split_key` on to the child, and deletes stale copies.
+    /// Before a split: copies the records of the keys at or after `split_key` to the child, and deletes stale copies.
     Copy { child: RangeId, split_key: Bytes },
     /// After a split: deletes the expiry index records for the keys from `end` on.
     Trim { end: Bytes },
@@ -31,33 +32,34 @@ enum Purpose {
 
 /// A resumable scan over the per-range records that a split or a merge must copy, move or delete.
 #[derive(Clone, Debug)]
-pub(super) struct Mover {
+pub(super) struct RecordMover {
     range: RangeId,
     purpose: Purpose,
     /// The spans that remain to be scanned, in order.
     left: VecDeque<Range<Vec<u8>>>,
 }
 
-/// The data prefix of each feed, by its id.
+/// The encoded prefix of each feed, by its id.
 type Prefixes = BTreeMap<u64, Bytes>;
 
-impl Mover {
+impl RecordMover {
     /// A mover that copies records to the child. It scans the child's records first, because an earlier attempt may have left stale copies.
-    pub(super) fn copy(range: RangeId, child: RangeId, split_key: Bytes) -> Mover {
+    pub(super) fn copy(range: RangeId, child: RangeId, split_key: Bytes) -> RecordMover {
         let left = [child, range].into_iter().flat_map(local::annex_spans).collect();
-        Mover { range, purpose: Purpose::Copy { child, split_key }, left }
+        RecordMover { range, purpose: Purpose::Copy { child, split_key }, left }
     }
 
-    pub(super) fn trim(range: RangeId, end: Bytes) -> Mover {
-        Mover { range, purpose: Purpose::Trim { end }, left: [local::expiry_span(range)].into() }
+    pub(super) fn trim(range: RangeId, end: Bytes) -> RecordMover {
+        RecordMover { range, purpose: Purpose::Trim { end }, left: [local::expiry_span(range)].into() }
     }
 
-    /// A mover that takes over the records of `annex`. A feed's changes are moved before its own record, which maps their feed id to a prefix.
-    pub(super) fn inherit(range: RangeId, annex: RangeId) -> Mover {
+    /// A mover that takes over the records of `annex`. A feed's changes are moved before its own record, which maps
+    /// their feed id to a prefix.
+    pub(super) fn inherit(range: RangeId, annex: RangeId) -> RecordMover {
         let stored = |span: Range<[u8; 2]>| stored_key(annex, &span.start).into()..stored_key(annex, &span.end).into();
         let own = (annex != UNSHARDED).then(|| [local::request_span(annex), local::expiry_span(annex)]);
         let left = own.into_iter().flatten().chain([feed::changes(), feed::feeds()].map(stored)).collect();
-        Mover { range, purpose: Purpose::Inherit { annex }, left }
+        RecordMover { range, purpose: Purpose::Inherit { annex }, left }
     }
 
     pub(super) fn is_done(&self) -> bool {
@@ -150,7 +152,7 @@ impl Mover {
             let is_later = progress(value.clone()) > view.get(&key)?.and_then(progress);
             return Ok(is_later.then_some(WriteOp::Put { key, value }));
         }
-        // Only the changes of feeds are moved. The entry of the merge or first split has written the feeds' own records.
+        // Only the changes of feeds are moved. The entry of the merge or first split has written the change feeds' own records.
         let Some((id, version)) = feed::change_of(local::decode_feed(key).unwrap_or(key)) else { return Ok(None) };
         let own = LocalFeeds { view, range: self.range };
         let Some(feed) = prefixes.get(&id).map(|prefix| own.feed(prefix)).transpose()?.flatten() else {

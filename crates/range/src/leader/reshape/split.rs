@@ -13,8 +13,8 @@ use dstore_transaction::{KeySet, Locks};
 use dstore_wire::plan::Plan;
 use dstore_wire::planted;
 
-use super::mover::Mover;
-use super::{Activity, Job, Reshaper, entries};
+use super::mover::RecordMover;
+use super::{InFlightWork, Job, SplitMergeDriver, entries};
 use crate::context::Context;
 use crate::division::Division;
 use crate::error::NodeError;
@@ -23,11 +23,11 @@ use crate::format::shape::{Divided, Phase, Shape};
 use crate::format::spans::METADATA_RANGE;
 use crate::job::Read;
 use crate::leader::proposals::Proposals;
-use crate::tally::Tally;
+use crate::tally::KeyStats;
 
 /// The number of election timeouts for which a split waits for long writes and transactions. Then it forces them to restart, because
 /// such work may never cease, and later plans wait for this one.
-const YIELD_TIMEOUTS: u32 = 30;
+const SPLIT_WAIT_TIMEOUTS: u32 = 30;
 
 /// The state of a split whose entry is not logged yet.
 #[derive(Debug)]
@@ -36,11 +36,11 @@ pub(super) struct Split {
     child: RangeId,
     /// The user keys that are counted: those of the child, or all if that is the metadata range.
     counted: Range<Bytes>,
-    mover: Option<Mover>,
+    mover: Option<RecordMover>,
     /// Until this time, transactions on the child's keys are refused, so that those in progress can end.
     drains_until: Option<Time>,
     /// If the transactions did not drain in time, the next attempt waits until this time.
-    rests_until: Time,
+    retry_at: Time,
     /// The end of the wait for long-running work. Set when the split first finds such work.
     yields_until: Option<Time>,
 }
@@ -65,12 +65,15 @@ fn begin_division(split: &mut Split, context: &mut Context<'_, impl Engine>) {
     let data = context.replica.state().engine().freeze(Caching::Pass);
     let (division, count) = Division::begin((range, token), split.counted.clone(), data);
     context.replica.state_mut().begin_division(division);
-    context.scheduler.spawn(range, token, || Ok(count()?.map_or(Read::Nothing, |tally| Read::Tally(Box::new(tally)))));
-    split.mover = (split.child != METADATA_RANGE).then(|| Mover::copy(range, split.child, split.counted.start.clone()));
+    context
+        .scheduler
+        .spawn(range, token, || Ok(count()?.map_or(Read::Nothing, |tally| Read::KeyStats(Box::new(tally)))));
+    split.mover =
+        (split.child != METADATA_RANGE).then(|| RecordMover::copy(range, split.child, split.counted.start.clone()));
     split.drains_until = None;
 }
 
-impl Reshaper {
+impl SplitMergeDriver {
     /// Begins the split of a plan, unless the range is busy with the previous plan. True if the split has begun.
     pub(super) fn begin_split(
         &mut self,
@@ -102,7 +105,7 @@ impl Reshaper {
             counted,
             mover: None,
             drains_until: None,
-            rests_until: context.now.mono,
+            retry_at: context.now.mono,
             yields_until: None,
         };
         context.replica.state_mut().end_division();
@@ -113,7 +116,7 @@ impl Reshaper {
     pub(super) fn step_split(
         &mut self,
         mut split: Box<Split>,
-        activity: &Activity<'_>,
+        activity: &InFlightWork<'_>,
         proposals: &mut Proposals,
         context: &mut Context<'_, impl Engine>,
     ) -> Result<Job, NodeError> {
@@ -150,17 +153,19 @@ impl Reshaper {
     fn drain_for_split(
         &mut self,
         split: &mut Split,
-        activity: &Activity<'_>,
+        activity: &InFlightWork<'_>,
         proposals: &mut Proposals,
         context: &mut Context<'_, impl Engine>,
     ) {
         let (now, timeout) = (context.now.mono, context.election_timeout());
         let is_changing = context.replica.raft().configuration().is_joint();
-        let yields = activity.has_long_work && now < *split.yields_until.get_or_insert(now + YIELD_TIMEOUTS * timeout);
-        // Without its own index sections, the child would answer searches slowly. They are not built while the disks are nearly full.
+        let yields =
+            activity.has_long_work && now < *split.yields_until.get_or_insert(now + SPLIT_WAIT_TIMEOUTS * timeout);
+        // Wait until the search indexes are split too, or the child would search slowly. Skip that while disks are
+        // nearly full, which stops indexing.
         let lacks_sections = split.split_key().is_some_and(|split_key| !proposals.indexer.is_divided_at(split_key))
             && context.executor.settings().state.growth.is_none();
-        if now < split.rests_until || yields || is_changing || lacks_sections {
+        if now < split.retry_at || yields || is_changing || lacks_sections {
             split.drains_until = None;
         } else if !activity
             .participant
@@ -170,15 +175,15 @@ impl Reshaper {
         {
             self.pause(proposals, context);
         } else if *split.drains_until.get_or_insert(now + timeout / 4) <= now {
-            (split.drains_until, split.rests_until) = (None, now + timeout);
+            (split.drains_until, split.retry_at) = (None, now + timeout);
         }
     }
 
-    /// Logs the entry that splits. Everything that the leader has served is applied, counted and copied.
+    /// Logs the split entry. All earlier writes must be applied, counted and copied.
     fn log_split(
         &mut self,
         split: &Split,
-        tally: &Tally,
+        tally: &KeyStats,
         proposals: &mut Proposals,
         context: &mut Context<'_, impl Engine>,
     ) -> Result<(), NodeError> {
@@ -190,13 +195,13 @@ impl Reshaper {
         }
         let (range, view) = (context.replica.id(), proposals.view(IoMode::Blocking, context.replica));
         let (ops, span, phase) = if split.child == METADATA_RANGE {
-            (entries::of_sharding(range, tally, &view)?, split.counted.clone(), Phase::Sharded(()))
+            (entries::for_first_split(range, tally, &view)?, split.counted.clone(), Phase::Sharded(()))
         } else {
             let Range { start: split_key, end } = split.counted.clone();
             let expiring = dstore_kv::expiring_counts(&view, range)?.map(|_| local::encode_counts(&tally.expiring()));
             let (keys, bytes) = (tally.keys().into(), tally.bytes().into());
             let child = Divided { child: split.child.0, end, keys, bytes, expiring };
-            (entries::of_split(range, tally, &view)?, context.shape().span.start..split_key, Phase::Divided(child))
+            (entries::for_split(range, tally, &view)?, context.shape().span.start..split_key, Phase::Divided(child))
         };
         let ops = if planted!(context.replica, KeepCounts) && split.mover.is_some() { Vec::new() } else { ops };
         let is_lost = |op: &WriteOp| {
