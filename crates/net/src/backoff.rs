@@ -6,6 +6,8 @@
 
 use std::time::Duration;
 
+use dstore_numbers::SplitMix64;
+
 /// The delays of one series of attempts.
 #[derive(Clone, Debug)]
 pub struct Backoff {
@@ -18,7 +20,7 @@ pub struct Backoff {
 impl Backoff {
     /// The first delay is at most `base`, and no delay is longer than `max`. Nodes should have different seeds.
     pub fn new(base: Duration, max: Duration, seed: u64) -> Self {
-        Backoff { base, max, attempts: 0, random: SplitMix64(seed) }
+        Backoff { base, max, attempts: 0, random: SplitMix64::new(seed) }
     }
 
     /// How long to wait before the next attempt.
@@ -26,7 +28,10 @@ impl Backoff {
         let ceiling = self.ceiling();
         self.attempts = self.attempts.saturating_add(1);
         let nanos = u64::try_from(ceiling.as_nanos()).unwrap_or(u64::MAX);
-        Duration::from_nanos(self.random.below_or_at(nanos))
+        Duration::from_nanos(match nanos.checked_add(1) {
+            Some(bound) => self.random.below(bound),
+            None => self.random.next_u64(),
+        })
     }
 
     /// Resets the delay after a successful attempt.
@@ -43,26 +48,6 @@ impl Backoff {
     fn ceiling(&self) -> Duration {
         let factor = 1u32.checked_shl(self.attempts).unwrap_or(u32::MAX);
         self.base.checked_mul(factor).map_or(self.max, |wait| wait.min(self.max))
-    }
-}
-
-/// Steele, Lea, Flood: *Fast splittable pseudorandom number generators*, 2014. Small, and good enough to spread waits.
-#[derive(Clone, Debug)]
-struct SplitMix64(u64);
-
-impl SplitMix64 {
-    fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
-    }
-
-    /// A uniformly random number in `0..=most`, with a bias of at most 2^-64.
-    fn below_or_at(&mut self, most: u64) -> u64 {
-        let wide = u128::from(self.next()) * (u128::from(most) + 1);
-        u64::try_from(wide >> 64).expect("less than 2^64 after the shift")
     }
 }
 

@@ -118,7 +118,6 @@ mod planted;
 mod progress;
 mod quorum;
 mod raft;
-mod random;
 mod reads;
 mod ready;
 mod rounds;

@@ -6,6 +6,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use dstore_numbers::{PowerHistogram, bucket_of_rank};
+
 use crate::status::Code;
 
 /// Maximum number of methods counted separately, for each direction.
@@ -13,9 +15,6 @@ pub const METHODS_MAX: usize = 128;
 
 /// Method number of the entry that methods beyond [`METHODS_MAX`] share.
 pub const METHOD_OTHER: u32 = u32::MAX;
-
-/// Number of buckets of a latency histogram. The last one counts everything from about 36 minutes.
-const BUCKETS: usize = 32;
 
 /// Counters of one connection, or the sum of several.
 #[derive(Clone, Debug, Default)]
@@ -145,47 +144,36 @@ impl MethodMetrics {
         }
         self.request_bytes += other.request_bytes;
         self.reply_bytes += other.reply_bytes;
-        self.latency.merge(&other.latency);
+        self.latency.micros.add(&other.latency.micros);
     }
 }
 
 /// Latencies in buckets that double: bucket `n` counts latencies from half of `2^n` up to `2^n` microseconds (exclusive).
+/// The last bucket also counts all longer latencies.
 #[derive(Clone, Debug, Default)]
 pub struct Histogram {
-    buckets: [u64; BUCKETS],
+    micros: PowerHistogram,
 }
 
 impl Histogram {
     pub(crate) fn record(&mut self, took: Duration) {
-        let us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
-        let bucket = (u64::BITS - us.leading_zeros()) as usize;
-        self.buckets[bucket.min(BUCKETS - 1)] += 1;
+        self.micros.record(u64::try_from(took.as_micros()).unwrap_or(u64::MAX));
     }
 
     /// Number of latencies recorded.
     pub fn count(&self) -> u64 {
-        self.buckets.iter().sum()
+        self.micros.count
     }
 
     /// The upper bound (exclusive) and count of each bucket.
     pub fn buckets(&self) -> impl Iterator<Item = (Duration, u64)> {
-        self.buckets.iter().enumerate().map(|(n, count)| (Duration::from_micros(1 << n), *count))
+        self.micros.buckets.iter().enumerate().map(|(n, count)| (Duration::from_micros(1 << n), *count))
     }
 
     /// An upper bound of the given `quantile` (0 to 1) of the recorded latencies; `None` if nothing was recorded.
     pub fn quantile(&self, quantile: f64) -> Option<Duration> {
         let rank = (self.count() as f64 * quantile).ceil().max(1.0) as u64;
-        let mut seen = 0;
-        self.buckets().find_map(|(bound, count)| {
-            seen += count;
-            (seen >= rank && seen > 0).then_some(bound)
-        })
-    }
-
-    fn merge(&mut self, other: &Histogram) {
-        for (sum, count) in self.buckets.iter_mut().zip(other.buckets) {
-            *sum += count;
-        }
+        bucket_of_rank(&self.micros.buckets, rank).map(|bucket| Duration::from_micros(1 << bucket))
     }
 }
 

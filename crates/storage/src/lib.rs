@@ -16,7 +16,6 @@ pub mod engine;
 mod join;
 pub mod layout;
 pub mod log;
-mod mix;
 mod position;
 pub mod snapshot;
 mod spans;

@@ -1,5 +1,6 @@
 //! Shows whether replicas of different ranges agree on their transactions, long after these are forgotten.
 
+use dstore_numbers::SplitMix64;
 use dstore_storage::RangeId;
 
 use crate::messages::{Id, Participant};
@@ -17,10 +18,7 @@ pub fn balance_of(id: Id, participants: &[Participant], range: RangeId) -> u64 {
         .map_or(0, |at| hash(at).wrapping_sub(hash(at + 1)))
 }
 
-/// A step of `SplitMix64`.
-fn mix(state: u64, word: u64) -> u64 {
-    let mut bits = (state ^ word).wrapping_add(0x9e37_79b9_7f4a_7c15);
-    bits = (bits ^ (bits >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    bits = (bits ^ (bits >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    bits ^ (bits >> 31)
+/// Adds a word to a hash.
+fn mix(hash: u64, word: u64) -> u64 {
+    SplitMix64::new(hash ^ word).next_u64()
 }

@@ -4,6 +4,7 @@
 //! server, and the evaluation with a simple model.
 
 use bytes::Bytes;
+use dstore_numbers::SplitMix64;
 
 /// SplitMix64: good enough for choosing test cases, and the same on every platform.
 #[derive(Clone, Debug)]
@@ -13,10 +14,10 @@ impl Random {
     /// The next random number.
     #[allow(clippy::should_implement_trait, reason = "there is always a next one")]
     pub fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        let z = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        let z = (z ^ (z >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        z ^ (z >> 31)
+        let mut generator = SplitMix64::new(self.0);
+        let number = generator.next_u64();
+        self.0 = generator.state();
+        number
     }
 
     /// A number below `bound`.

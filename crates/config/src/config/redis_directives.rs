@@ -266,18 +266,7 @@ fn matching(pattern: &Path) -> anyhow::Result<Vec<PathBuf>> {
 
 /// A size as Redis reads it: `1k` is 1000 bytes, and `1kb` is 1024.
 pub(super) fn memory(text: &str) -> Option<u64> {
-    let digits = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
-    let scale = match &*text[digits.len()..].to_ascii_lowercase() {
-        "" | "b" => 1,
-        "k" => 1000,
-        "kb" => 1 << 10,
-        "m" => 1_000_000,
-        "mb" => 1 << 20,
-        "g" => 1_000_000_000,
-        "gb" => 1 << 30,
-        _ => return None,
-    };
-    digits.parse::<u64>().ok()?.checked_mul(scale)
+    dstore_kv::parse_bytes(text.strip_prefix('+').unwrap_or(text).as_bytes())
 }
 
 #[cfg(test)]
@@ -304,5 +293,11 @@ mod tests {
         for line in ["dir \"a", "dir 'a\\'", "port", "port = 1", "*1 a"] {
             assert_eq!(directive(line), None, "{line}");
         }
+    }
+
+    #[test]
+    fn sizes_have_the_units_of_redis() {
+        assert_eq!(["7", "1k", "+1k", "1KB", "2gb"].map(memory), [7, 1000, 1000, 1024, 2 << 30].map(Some));
+        assert_eq!(["", "k", "-1", "1 k", "1kib", "99999999999gb"].map(memory), [None; 6]);
     }
 }

@@ -8,11 +8,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dstore_kv::CallCount;
+use dstore_numbers::bucket_of_rank;
 use dstore_resp::{COMMAND_COUNT, CommandId, CommandSpec, Reply};
 
 use crate::settings::Config;
 
-/// Buckets per power of two.
+/// Buckets per power of two. The percentiles of INFO need finer buckets than `PowerHistogram` has.
 const PARTS: usize = 4;
 /// Covers 2^40 microseconds, thirteen days.
 const BUCKETS: usize = 40 * PARTS;
@@ -132,14 +133,8 @@ impl Row {
     /// The latency that `percent` of the calls did not exceed, in microseconds.
     pub(crate) fn percentile(&self, percent: f64) -> u64 {
         let total: u64 = self.histogram.iter().sum();
-        let mut wanted = (total as f64 * percent / 100.0).ceil().max(1.0) as u64;
-        for (at, count) in self.histogram.iter().enumerate() {
-            if wanted <= *count {
-                return bucket_end(at);
-            }
-            wanted -= count;
-        }
-        0
+        let wanted = (total as f64 * percent / 100.0).ceil().max(1.0) as u64;
+        bucket_of_rank(&self.histogram, wanted).map_or(0, bucket_end)
     }
 
     /// The LATENCY HISTOGRAM reply: for each power of two, the number of calls within it.

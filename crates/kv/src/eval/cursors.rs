@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
+use dstore_numbers::SplitMix64;
 
 use crate::eval::key_sample::KeySample;
 
@@ -154,7 +155,7 @@ impl Cursors {
     fn next_cursor(&mut self, form: fn(u64) -> u64) -> u64 {
         loop {
             self.issued = self.issued.wrapping_add(1);
-            let cursor = form(scramble(self.seed, self.issued));
+            let cursor = form(SplitMix64::at(self.seed, self.issued));
             if !self.entries.contains_key(&cursor) {
                 return cursor;
             }
@@ -208,7 +209,7 @@ impl CursorTable for Cursors {
     fn draw(&mut self) -> u64 {
         self.drawn = self.drawn.wrapping_add(1);
         // A different sequence than that of the cursors, which clients see.
-        scramble(!self.seed, self.drawn)
+        SplitMix64::at(!self.seed, self.drawn)
     }
 
     fn key_sample(&self, db: u8) -> KeySample {
@@ -218,14 +219,6 @@ impl CursorTable for Cursors {
     fn keep_key_sample(&mut self, db: u8, sample: KeySample) {
         self.samples.insert(db, (sample, true));
     }
-}
-
-/// SplitMix64 (Steele, Lea and Flood, 2014): for each seed a permutation of the counter.
-pub(crate) fn scramble(seed: u64, counter: u64) -> u64 {
-    let mut z = seed.wrapping_add(counter.wrapping_mul(0x9E37_79B9_7F4A_7C15));
-    z = (z ^ (z >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-    z = (z ^ (z >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-    z ^ (z >> 31)
 }
 
 #[cfg(test)]

@@ -8,25 +8,18 @@ use std::time::Duration;
 
 use dstore_net::sys::sim::{Call, Outcome, Peer};
 use dstore_net::*;
+use dstore_numbers::SplitMix64;
 
 use crate::harness::*;
 
 /// An errno that nothing but an injected failure gives.
 const INJECTED: i32 = libc::EIO;
 
-struct Random(u64);
+struct Random(SplitMix64);
 
 impl Random {
-    fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
-    }
-
     fn below(&mut self, end: usize) -> usize {
-        (self.next() % end as u64) as usize
+        (self.0.next_u64() % end as u64) as usize
     }
 
     fn one_in(&mut self, n: usize) -> bool {
@@ -107,7 +100,7 @@ struct Run {
 
 impl Run {
     fn new(seed: u64) -> Run {
-        let mut random = Random(seed);
+        let mut random = Random(SplitMix64::new(seed));
         let config = ConnectionConfig {
             input_bytes_max: if random.one_in(4) { 20 } else { 1 << 20 },
             output_high_bytes: 300,
@@ -127,7 +120,7 @@ impl Run {
         let mut bench = Bench::with(loop_config, listener);
         bench.event_loop.app().stays_open = random.one_in(3);
         bench.event_loop.app().enough = [None, Some(1), Some(5)][random.below(3)];
-        bench.world.disturb(Some(random.next()));
+        bench.world.disturb(Some(random.0.next_u64()));
         bench.world.set_room([0, 1, 50, usize::MAX][random.below(4)]);
         Run {
             bench,
@@ -222,7 +215,7 @@ impl Run {
             }
             12 => {
                 let most = [1000, 9000, 40_000][self.random.below(3)];
-                self.bench.world.advance(Duration::from_millis(self.random.next() % most));
+                self.bench.world.advance(Duration::from_millis(self.random.0.next_u64() % most));
             }
             13 => self.settle_a_connect(),
             _ => self.application_call(),

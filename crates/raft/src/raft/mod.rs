@@ -14,12 +14,13 @@ mod start;
 mod status;
 mod step;
 
+use dstore_numbers::SplitMix64;
+
 use crate::config::Config;
 use crate::configuration::{Configuration, History};
 use crate::log::Log;
 use crate::message::{Body, Handover, Message, SnapshotMeta};
 use crate::progress::Progress;
-use crate::random::Random;
 use crate::reads::Reads;
 use crate::ready::{Leadership, Role};
 use crate::rounds::Rounds;
@@ -70,7 +71,8 @@ impl Outbox {
 pub struct Raft<S> {
     id: NodeId,
     config: Config,
-    random: Random,
+    /// Randomizes election timeouts. Two starts of a node must not use the same seed: see [`Reads`](crate::reads).
+    random: SplitMix64,
     /// The latest time passed in. Never moves back.
     now: Time,
 

@@ -1,11 +1,12 @@
 //! The start of a node from its durable state.
 
+use dstore_numbers::SplitMix64;
+
 use super::{Outbox, Raft};
 use crate::config::Config;
 use crate::configuration::{Configuration, History};
 use crate::log::{Gap, Log};
 use crate::message::Handover;
-use crate::random::Random;
 use crate::reads::Reads;
 use crate::ready::{Leadership, Role, StartError};
 use crate::rounds::Rounds;
@@ -65,7 +66,7 @@ impl<S: LogStorage> Raft<S> {
         let own_vote = hard_state.vote.is_none_or(|vote| vote == id);
         let alone = own_vote && configurations.since(log.commit()).all(|c| c.members() == [id]);
         let grace_until = if fresh || alone { now } else { now + config.lease };
-        let mut random = Random::new(seed);
+        let mut random = SplitMix64::new(seed);
         let reads = Reads::new(random.next_u64());
         let mut raft = Raft {
             id,

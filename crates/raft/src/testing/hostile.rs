@@ -2,12 +2,12 @@
 //! accepts it or returns an error.
 
 use bytes::Bytes;
+use dstore_numbers::SplitMix64;
 
 use super::host::{Host, Snapshots};
-use crate::random::Random;
 use crate::*;
 
-struct Liar(Random);
+struct Liar(SplitMix64);
 
 impl Liar {
     /// Mostly small numbers, which are likely to be valid; sometimes a huge one.
@@ -81,7 +81,7 @@ impl Liar {
 fn no_message_stops_a_node() {
     let (mut taken, mut refused) = (0, 0);
     for seed in 0..3000 {
-        let mut liar = Liar(Random::new(seed));
+        let mut liar = Liar(SplitMix64::new(seed));
         let id = NodeId(1);
         let first = Configuration::new((1..=1 + seed % 3).map(NodeId), [NodeId(4)]);
         let mut host = Host::new(id, Config::default(), first);

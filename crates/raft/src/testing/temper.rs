@@ -1,6 +1,6 @@
 //! [`Temper`]: the fault rates of a seed of the explorer.
 
-use crate::random::Random;
+use dstore_numbers::SplitMix64;
 
 /// The fault rates of a seed: some runs are calm, others harsh, each in its own way.
 pub(super) struct Temper {
@@ -31,7 +31,7 @@ pub(super) struct Temper {
 }
 
 impl Temper {
-    pub(super) fn new(r: &mut Random) -> Temper {
+    pub(super) fn new(r: &mut SplitMix64) -> Temper {
         let mut one_of = |choices: [u64; 4]| choices[r.below(4) as usize];
         Temper {
             loss_percent: one_of([0, 1, 5, 20]),

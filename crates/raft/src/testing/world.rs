@@ -5,12 +5,12 @@ mod healing;
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use dstore_numbers::SplitMix64;
 
 use super::host::{Host, Snapshots};
 use super::oracle::Oracle;
 use super::temper::Temper;
 use crate::planted::Bug;
-use crate::random::Random;
 use crate::*;
 
 /// An attack on a leader's lease: another node should lead and commit before the lease ends.
@@ -26,7 +26,7 @@ struct Scheme {
 }
 
 pub(super) struct World {
-    random: Random,
+    random: SplitMix64,
     temper: Temper,
     pub(super) hosts: Vec<Host>,
     /// The rate of each clock in parts per million, and its initial value.
@@ -62,7 +62,7 @@ pub(super) type Verdict = Result<(), String>;
 /// Far more than with real clocks, so that missing compensation is detected.
 const DRIFT_PPM: u64 = 500_000;
 
-fn config(temper: &Temper, bug: Option<Bug>, r: &mut Random) -> Config {
+fn config(temper: &Temper, bug: Option<Bug>, r: &mut SplitMix64) -> Config {
     Config {
         clock_drift_ppm_max: DRIFT_PPM as u32,
         lease_reads: temper.lease_reads,
@@ -78,7 +78,7 @@ fn config(temper: &Temper, bug: Option<Bug>, r: &mut Random) -> Config {
 
 impl World {
     pub(super) fn new(seed: u64, bug: Option<Bug>, trace: bool) -> World {
-        let mut random = Random::new(seed);
+        let mut random = SplitMix64::new(seed);
         let temper = Temper::new(&mut random);
         let n = 3 + random.below(5);
         let first_voters = (n / 2 + 1).max(3).min(n);

@@ -7,24 +7,21 @@ pub(crate) mod feed;
 pub(crate) mod golden;
 pub(crate) mod redis;
 
+use dstore_numbers::SplitMix64;
 use dstore_resp::{Decoded, Reply, ReplyDecoder, ReplyLimits, encode_request};
 pub(crate) use feed::{Outcome, RequestFeed, decode_hostile, decode_in_pieces};
 
-/// A small generator (splitmix64): the same seed gives the same test.
-pub(crate) struct Random(u64);
+/// A small generator: the same seed gives the same test.
+pub(crate) struct Random(SplitMix64);
 
 impl Random {
     /// Seeded by `DSTORE_SEED` if set; prints its seed, which the test harness shows when the test fails.
     pub(crate) fn from_environment() -> Random {
-        Random(dstore_testkit::seed::seed())
+        Random(SplitMix64::new(dstore_testkit::seed::seed()))
     }
 
     pub(crate) fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.0;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ (mixed >> 31)
+        self.0.next_u64()
     }
 
     /// A number below `bound`.

@@ -20,11 +20,11 @@ use std::ops::{Bound, Range};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use dstore_numbers::SplitMix64;
 
 use super::error::EngineError;
 use super::{Caching, Cursor, Direction, Engine, EngineStats, Reader, Stage};
 use crate::batch::WriteOp;
-use crate::mix::Mix;
 use crate::spans::Spans;
 
 type Map = BTreeMap<Bytes, Bytes>;
@@ -68,7 +68,7 @@ struct State {
 #[derive(Debug)]
 struct Cold {
     one_in: u64,
-    mix: Mix,
+    mix: SplitMix64,
     /// Keys that were recently read by a blocking call, and so stay in memory for a while.
     warm: Option<Warm>,
 }
@@ -90,7 +90,7 @@ impl MemoryEngine {
     pub fn lose_power(&self, seed: u64) {
         let mut state = self.lock();
         let waiting = state.unflushed.len() as u64;
-        let survivors = Mix::new(seed).up_to(waiting);
+        let survivors = SplitMix64::new(seed).up_to(waiting);
         state.persist(survivors as usize);
         state.unflushed.clear();
         state.current = Arc::new(state.persisted.clone());
@@ -112,7 +112,7 @@ impl MemoryEngine {
     pub fn flush_some(&self, seed: u64) {
         let mut state = self.lock();
         let waiting = state.unflushed.len() as u64;
-        state.persist(Mix::new(seed).up_to(waiting) as usize);
+        state.persist(SplitMix64::new(seed).up_to(waiting) as usize);
     }
 
     /// Makes the next `count` writes fail with [`EngineError::Busy`].
@@ -129,7 +129,7 @@ impl MemoryEngine {
     /// them instead of errors. False if there is nothing on disk.
     pub fn rot(&self, seed: u64, trusting: bool) -> bool {
         let mut state = self.lock();
-        let mut mix = Mix::new(seed);
+        let mut mix = SplitMix64::new(seed);
         let keys = state.persisted.len() as u64;
         let (first, length) = (mix.up_to(keys.saturating_sub(1)) as usize, 1 + mix.up_to(7) as usize);
         let block = state.persisted.keys().skip(first).take(length).cloned().collect();
@@ -155,7 +155,7 @@ impl MemoryEngine {
     /// From now on one in `one_in` non-blocking reads reports that its data is not in memory, chosen by `seed`; 0
     /// disables this. With `warms`, data read by blocking calls stays in memory for a while.
     pub fn set_cold(&self, one_in: u64, seed: u64, warms: bool) {
-        let cold = || Cold { one_in, mix: Mix::new(seed), warm: warms.then(Warm::default) };
+        let cold = || Cold { one_in, mix: SplitMix64::new(seed), warm: warms.then(Warm::default) };
         self.lock().cold = (one_in > 0).then(cold);
     }
 

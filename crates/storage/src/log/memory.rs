@@ -10,13 +10,13 @@ use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use dstore_ids::{LogIndex, RangeId, Term};
+use dstore_numbers::SplitMix64;
 
 use super::entry::Entry;
 use super::error::LogError;
 use super::index::{Found, RangeLogs};
 use super::op::LogOp;
 use super::{Completion, Log, LogStats, RangeStatus, torn};
-use crate::mix::Mix;
 
 /// Maximum payload, as in a segment log of usual size.
 const PAYLOAD_BYTES_MAX: usize = 32 << 20;
@@ -135,7 +135,7 @@ impl MemoryLog {
         let mut state = self.lock();
         let mut unsynced = std::mem::take(&mut state.doubtful);
         unsynced.extend(std::mem::take(&mut state.waiting).into_iter().flat_map(|waiting| waiting.ops));
-        let mut survivors = Mix::new(seed).up_to(record_count(&unsynced));
+        let mut survivors = SplitMix64::new(seed).up_to(record_count(&unsynced));
         for op in &unsynced {
             if survivors == 0 {
                 break;
@@ -163,7 +163,7 @@ impl MemoryLog {
         let mut unsynced = std::mem::take(&mut state.doubtful);
         unsynced.extend(std::mem::take(&mut state.waiting).into_iter().flat_map(|waiting| waiting.ops));
         if !unsynced.is_empty() {
-            for op in torn::survivors(&unsynced, &mut Mix::new(seed), trusting) {
+            for op in torn::survivors(&unsynced, &mut SplitMix64::new(seed), trusting) {
                 state.durable.apply(&op);
             }
         }
@@ -174,7 +174,7 @@ impl MemoryLog {
     /// Permanently damages one of the entries on disk. False if there are none.
     pub fn rot(&self, seed: u64) -> bool {
         let mut state = self.lock();
-        let mut mix = Mix::new(seed);
+        let mut mix = SplitMix64::new(seed);
         let ranges = state.durable.ranges();
         let Some(range) = ranges.get(mix.up_to(ranges.len().saturating_sub(1) as u64) as usize) else { return false };
         let Some(status) = state.durable.status(*range) else { return false };

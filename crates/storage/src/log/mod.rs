@@ -27,7 +27,6 @@
 pub mod disk;
 mod entry;
 mod error;
-mod histogram;
 mod index;
 pub mod memory;
 mod op;
@@ -39,9 +38,9 @@ use std::time::Duration;
 use dstore_ids::{LogIndex, RangeId, Term};
 
 use crate::position::Position;
+pub use dstore_numbers::PowerHistogram;
 pub use entry::{Entry, HardState};
 pub use error::LogError;
-pub use histogram::PowerHistogram;
 pub use memory::MemoryLog;
 pub use op::LogOp;
 pub use segment::inspect;

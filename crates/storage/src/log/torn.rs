@@ -2,18 +2,19 @@
 //! reach the disk, and the result is decoded as in recovery. Used by [`MemoryLog`](super::MemoryLog), which otherwise
 //! stores no bytes.
 
+use dstore_numbers::SplitMix64;
+
 use super::entry::Entry;
 use super::op::LogOp;
 use super::segment::format::{FRAME_HEADER_BYTES, FrameHeader, HEADER_BYTES, Life, Record, seal_frame};
-use crate::mix::Mix;
 use crate::position::Position;
 
 const SECTOR_BYTES: usize = 512;
 
 /// The operations that survive out of those being written. With `trusting`, checksums are corrected first, as if they
 /// were ignored: a planted bug.
-pub(super) fn survivors(ops: &[LogOp], mix: &mut Mix, trusting: bool) -> Vec<LogOp> {
-    let life = Life { segment: 1, salt: mix.next() };
+pub(super) fn survivors(ops: &[LogOp], mix: &mut SplitMix64, trusting: bool) -> Vec<LogOp> {
+    let life = Life { segment: 1, salt: mix.next_u64() };
     let mut image = vec![0; HEADER_BYTES as usize];
     let (mut rest, mut frames) = (ops, Vec::new());
     while !rest.is_empty() {
@@ -109,12 +110,12 @@ mod tests {
             (1..=4).map(|index| LogOp::Append { range: RangeId(1), entries: vec![entry(index)] }).collect();
         let mut lengths = [0; 5];
         for seed in 0..500 {
-            let found = survivors(&ops, &mut Mix::new(seed), false);
+            let found = survivors(&ops, &mut SplitMix64::new(seed), false);
             assert_eq!(found, ops[..found.len()], "seed {seed}");
             lengths[found.len()] += 1;
         }
         assert!(lengths.iter().all(|times| *times > 0), "{lengths:?}");
-        let trusting = (0..500).map(|seed| survivors(&ops, &mut Mix::new(seed), true));
+        let trusting = (0..500).map(|seed| survivors(&ops, &mut SplitMix64::new(seed), true));
         assert!(trusting.into_iter().any(|found| found != ops[..found.len().min(4)]), "a trusting reader takes zeros");
     }
 }

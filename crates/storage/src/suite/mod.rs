@@ -4,12 +4,12 @@
 //! that opens it and simulates power losses; the functions here panic if it violates the contract. Random tests print
 //! their seed on failure: set `DSTORE_SEED` to replay one, and `DSTORE_SEEDS` to run more of them.
 
+use dstore_numbers::SplitMix64;
+
 pub mod engine;
 pub mod log;
 pub mod sim_disk;
 pub mod snapshot;
-
-use crate::mix::Mix;
 
 /// The seeds for a random test: the one in `DSTORE_SEED`, or the first `count` (or `DSTORE_SEEDS`).
 ///
@@ -54,13 +54,13 @@ impl Drop for SaySeed {
 
 /// A source of random choices for the suites.
 #[derive(Debug)]
-pub struct Choices(Mix);
+pub struct Choices(SplitMix64);
 
 impl Choices {
     /// Creates the choices for `seed`.
     #[must_use]
     pub fn new(seed: u64) -> Choices {
-        Choices(Mix::new(seed))
+        Choices(SplitMix64::new(seed))
     }
 
     /// A number below `bound`, which must be above 0.
@@ -75,6 +75,6 @@ impl Choices {
 
     /// Any number.
     pub fn any(&mut self) -> u64 {
-        self.0.next()
+        self.0.next_u64()
     }
 }

@@ -14,8 +14,9 @@ use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use dstore_numbers::SplitMix64;
+
 use crate::log::disk::{Disk, DiskFile};
-use crate::mix::Mix;
 
 const SECTOR_BYTES: usize = 512;
 
@@ -99,7 +100,7 @@ impl SimDisk {
     #[must_use]
     pub fn lose_power(&self, seed: u64) -> SimDisk {
         let state = self.lock();
-        let mut mix = Mix::new(seed);
+        let mut mix = SplitMix64::new(seed);
         let mut names = state.durable_names.clone();
         let survivors = mix.up_to(state.name_changes.len() as u64) as usize;
         for change in &state.name_changes[..survivors] {
@@ -230,7 +231,7 @@ impl Content {
         }
     }
 
-    fn after_power_loss(&self, mix: &mut Mix) -> Vec<u8> {
+    fn after_power_loss(&self, mix: &mut SplitMix64) -> Vec<u8> {
         let mut content = self.durable.to_vec();
         // A slow disk, one that wrote everything, and one that wrote any part.
         let (some, all) = (mix.up_to(2), mix.up_to(1) == 1);

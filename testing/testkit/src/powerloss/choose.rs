@@ -17,39 +17,36 @@
 //! assert_eq!(seen, [(0, 0), (1, 0), (1, 1), (1, 2)]);
 //! ```
 
+use dstore_numbers::SplitMix64;
+
 /// A source of decisions.
 pub trait Choose {
     /// A number below `options`, which is at least 1.
     fn choose(&mut self, options: usize) -> usize;
 }
 
-/// Decides by a seed, with SplitMix64 (Steele, Lea, Flood: Fast splittable pseudorandom number generators, 2014).
+/// Decides by a seed.
 #[derive(Clone, Debug)]
 pub struct Seeded {
-    state: u64,
+    random: SplitMix64,
 }
 
 impl Seeded {
     /// Creates the source for `seed`.
     pub fn new(seed: u64) -> Seeded {
-        Seeded { state: seed }
+        Seeded { random: SplitMix64::new(seed) }
     }
 
     /// The next 64 random bits.
     pub fn next_u64(&mut self) -> u64 {
-        self.state = self.state.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.state;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
+        self.random.next_u64()
     }
 }
 
 impl Choose for Seeded {
     fn choose(&mut self, options: usize) -> usize {
         assert!(options > 0, "a choice among nothing");
-        // The high half of the product is below `options`; its bias, options / 2^64, is irrelevant for tests.
-        ((u128::from(self.next_u64()) * options as u128) >> 64) as usize
+        self.random.below(options as u64) as usize
     }
 }
 

@@ -3,10 +3,10 @@
 //! A score changes only when its key is used or written, not as time passes. So scores from different moments and different
 //! nodes can be compared.
 
+use dstore_numbers::SplitMix64;
 use dstore_storage::layout::Stamp;
 use dstore_storage::layout::head::Head;
 
-use crate::eval::cursors::scramble;
 use crate::eval::key_use::{KeyHash, UseRecorder, use_of};
 use crate::eval::settings::policy::Policy;
 
@@ -62,6 +62,6 @@ impl Ranking {
 
     /// A random number that is always the same for a key.
     pub(super) fn ticket(&self, key: KeyHash) -> u64 {
-        scramble(self.seed, key.0)
+        SplitMix64::at(self.seed, key.0)
     }
 }

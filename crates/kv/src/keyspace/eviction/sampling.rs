@@ -8,13 +8,13 @@ use std::collections::{BTreeMap, BinaryHeap};
 use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
+use dstore_numbers::SplitMix64;
 use dstore_storage::Direction;
 use dstore_storage::layout::head::Head;
 use dstore_storage::layout::{key, local};
 
 use super::ranking::{Ranked, Ranking};
 use crate::eval::change::Owner;
-use crate::eval::cursors::scramble;
 use crate::eval::error::ViewError;
 use crate::eval::key_use::{KeyHash, Use, UseRecorder};
 use crate::eval::settings::quota::DatabaseSet;
@@ -60,7 +60,7 @@ pub struct Sample {
 
 impl Sample {
     fn place(&self, key: KeyHash) -> u64 {
-        scramble(!self.ranking.seed, key.0)
+        SplitMix64::at(!self.ranking.seed, key.0)
     }
 
     fn offer(&mut self, key: Ranked) {

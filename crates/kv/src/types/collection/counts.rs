@@ -21,6 +21,7 @@
 use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
+use dstore_numbers::{encode_varint, put_varint, take_varint};
 use smallvec::SmallVec;
 
 use super::late::{self, Late, Steps};
@@ -117,40 +118,6 @@ fn corrupt(node: u32) -> ViewError {
     ViewError::corrupt(&node.to_be_bytes(), CorruptReason::Collection)
 }
 
-fn push_varint(out: &mut impl Extend<u8>, mut number: u64) {
-    while number >= 0x80 {
-        out.extend([number as u8 | 0x80]);
-        number >>= 7;
-    }
-    out.extend([number as u8]);
-}
-
-/// Reads a varint from the front.
-#[inline]
-fn take_varint(from: &mut &[u8]) -> Option<u64> {
-    // Most numbers are small.
-    if let [byte, rest @ ..] = *from
-        && *byte < 0x80
-    {
-        *from = rest;
-        return Some(u64::from(*byte));
-    }
-    take_long_varint(from)
-}
-
-fn take_long_varint(from: &mut &[u8]) -> Option<u64> {
-    let (mut number, mut shift) = (0u64, 0);
-    loop {
-        let (byte, rest) = from.split_first()?;
-        *from = rest;
-        number |= u64::from(byte & 0x7F).checked_shl(shift)?;
-        if *byte < 0x80 {
-            return Some(number);
-        }
-        shift += 7;
-    }
-}
-
 /// Iterates over the boundaries and ids of a node's children.
 struct Boundaries<'a> {
     rest: &'a [u8],
@@ -234,7 +201,7 @@ fn behind(stored: &[u8], of_nodes: bool, mut at: usize, children: usize) -> Opti
             continue;
         }
         let mut rest = &stored[at..];
-        let len = usize::try_from(take_long_varint(&mut rest)?).ok()?;
+        let len = usize::try_from(take_varint(&mut rest)?).ok()?;
         at = (stored.len() - rest.len() + id_bytes).checked_add(len)?;
     }
     (at <= stored.len()).then_some(at)
@@ -265,7 +232,7 @@ fn number_at(numbers: &[u8], index: usize) -> Option<usize> {
 
 fn varint(number: u64) -> SmallVec<[u8; 10]> {
     let mut out = SmallVec::new();
-    push_varint(&mut out, number);
+    encode_varint(number, |byte| out.push(byte));
     out
 }
 
@@ -284,7 +251,7 @@ fn elements(records: &Records<'_>, node: u32) -> Result<Vec<u64>, ViewError> {
 
 fn put_elements(records: &mut Records<'_>, node: u32, elements: impl Iterator<Item = u64>) {
     let mut out = Vec::with_capacity(2 * CHILDREN_MAX);
-    elements.for_each(|elements| push_varint(&mut out, elements));
+    elements.for_each(|elements| put_varint(&mut out, elements));
     records.put(Table::Counts, &node.to_be_bytes(), out.into());
 }
 
@@ -298,7 +265,7 @@ fn add(records: &mut Records<'_>, node: u32, changes: impl IntoIterator<Item = (
         let (before, mut from) = rest.split_at(start);
         let elements = take_varint(&mut from).ok_or_else(|| corrupt(node))?;
         out.extend_from_slice(before);
-        push_varint(&mut out, elements.saturating_add_signed(by));
+        encode_varint(elements.saturating_add_signed(by), |byte| out.push(byte));
         (rest, next) = (from, index + 1);
     }
     out.extend_from_slice(rest);
@@ -377,7 +344,7 @@ fn put_children(records: &mut Records<'_>, node: u32, level: u8, children: &[Chi
     put_elements(records, node, children.iter().map(|child| child.elements));
     let mut out = Vec::with_capacity(boundary_bytes(children));
     for child in children {
-        push_varint(&mut out, child.boundary.len() as u64);
+        put_varint(&mut out, child.boundary.len() as u64);
         out.extend_from_slice(&child.boundary);
         if level > 1 {
             out.extend_from_slice(&child.node.to_be_bytes());

@@ -25,7 +25,8 @@ impl Point {
         self.longitude.abs() <= LONGITUDE_MAX && self.latitude.abs() <= LATITUDE_MAX
     }
 
-    /// The distance to another point in metres.
+    /// The distance to another point in metres. The haversine formula of `dstore-search` rounds differently, so sharing it would
+    /// change which points lie on the edge of a circle.
     pub(super) fn distance(self, other: Point) -> f64 {
         let (from, to) = (self.latitude.to_radians(), other.latitude.to_radians());
         let v = ((other.longitude.to_radians() - self.longitude.to_radians()) / 2.0).sin();

@@ -12,6 +12,7 @@ use std::cmp::Ordering;
 use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
+use dstore_numbers::{encode_varint, take_varint};
 use dstore_storage::layout::head::Head;
 use smallvec::SmallVec;
 
@@ -92,17 +93,10 @@ impl<'p> Iterator for Entries<'p> {
 
     fn next(&mut self) -> Option<Entry<'p>> {
         let start = self.at;
-        let (score, rest) = self.page[start..].split_first_chunk()?;
-        let (mut len, mut shift, mut digits) = (0usize, 0, 0usize);
-        for byte in rest {
-            len |= usize::from(byte & 0x7F).checked_shl(shift)?;
-            (shift, digits) = (shift + 7, digits + 1);
-            if *byte < 0x80 {
-                break;
-            }
-        }
-        let member = rest.get(digits..digits.checked_add(len)?)?;
-        self.at = start + SCORE_BYTES + digits + len;
+        let (score, mut rest) = self.page[start..].split_first_chunk()?;
+        let len = usize::try_from(take_varint(&mut rest)?).ok()?;
+        let (member, rest) = rest.split_at_checked(len)?;
+        self.at = self.page.len() - rest.len();
         Some(Entry { start, end: self.at, score, member })
     }
 }
@@ -116,12 +110,7 @@ fn encode(place: &[u8]) -> SmallVec<[u8; 64]> {
     let (score, member) = place.split_at(SCORE_BYTES);
     let mut entry = SmallVec::with_capacity(place.len() + 3);
     entry.extend_from_slice(score);
-    let mut len = member.len();
-    while len >= 0x80 {
-        entry.push(len as u8 | 0x80);
-        len >>= 7;
-    }
-    entry.push(len as u8);
+    encode_varint(member.len() as u64, |byte| entry.push(byte));
     entry.extend_from_slice(member);
     entry
 }

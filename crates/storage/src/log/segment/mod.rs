@@ -32,6 +32,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use dstore_ids::{LogIndex, RangeId, Term};
+use dstore_numbers::SplitMix64;
 
 use self::file::{segment_name, segment_number};
 use self::format::{Header, Life};
@@ -45,7 +46,6 @@ use super::error::LogError;
 use super::index::{Found, Place, Slot};
 use super::op::LogOp;
 use super::{Completion, Log, LogStats, RangeStatus};
-use crate::mix::Mix;
 
 /// The settings of the log.
 #[derive(Clone, Debug)]
@@ -195,10 +195,10 @@ impl SegmentLog {
         numbers.sort_unstable();
         marker.check(&*disk, &numbers)?;
         recovery::check_numbers(&here, &numbers, &spares)?;
-        let mut salts = Mix::new(options.salt);
+        let mut salts = SplitMix64::new(options.salt);
         let created = numbers.is_empty();
         if created {
-            create_first(&*disk, options, salts.next())?;
+            create_first(&*disk, options, salts.next_u64())?;
             numbers.push(1);
         }
         // Makes renames durable that a previous process did not sync.

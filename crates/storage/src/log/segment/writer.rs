@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use dstore_ids::{LogIndex, RangeId};
+use dstore_numbers::SplitMix64;
 
 use super::file::{SegmentFile, segment_name};
 use super::format::{FRAME_HEADER_BYTES, HEADER_BYTES, Header, Life, Record, seal_frame};
@@ -19,7 +20,6 @@ use super::shared::{Numbered, Shared, Submission};
 use crate::log::Completion;
 use crate::log::disk::Disk;
 use crate::log::error::LogError;
-use crate::mix::Mix;
 
 /// Maximum size of a frame, so that a sync is short and its buffer small. Several values of a megabyte can share it.
 /// A single larger record gets its own frame.
@@ -37,7 +37,7 @@ pub(crate) struct Writer {
     pub(crate) shared: Arc<Shared>,
     pub(crate) keeper: Arc<Keeper>,
     pub(crate) ledger: Ledger,
-    pub(crate) salts: Mix,
+    pub(crate) salts: SplitMix64,
     /// The newest segment.
     pub(crate) segment: Arc<SegmentFile>,
     /// The offset of the next frame.
@@ -67,7 +67,7 @@ impl Writer {
         shared: Arc<Shared>,
         keeper: Arc<Keeper>,
         ledger: Ledger,
-        salts: Mix,
+        salts: SplitMix64,
         (segment, end, marker): (Arc<SegmentFile>, u32, Marker),
         oldest: u64,
     ) -> Writer {
@@ -235,7 +235,7 @@ impl Writer {
     /// name, and the name is durable before anything is written after the header.
     fn begin_segment(&mut self) -> Result<(), LogError> {
         let spare = self.keeper.take()?;
-        let life = Life { segment: self.segment.life.segment + 1, salt: self.salts.next() };
+        let life = Life { segment: self.segment.life.segment + 1, salt: self.salts.next_u64() };
         let name = segment_name(life.segment);
         let (from, path) = (self.disk.path(&spare.name), self.disk.path(&name));
         let bytes = spare.file.bytes_len().map_err(|error| LogError::io("look at", &from, error))?;

@@ -14,6 +14,7 @@
 
 use bytes::Bytes;
 use dstore_json::Type;
+use dstore_numbers::{put_varint, take_varint};
 
 use super::item::{Form, Item};
 use super::parts::{Part, Totals};
@@ -28,12 +29,8 @@ const TREE: usize = 3;
 const INLINE: usize = 8;
 
 fn put_numbers<const N: usize>(numbers: [usize; N], out: &mut Vec<u8>) {
-    for mut number in numbers {
-        while number >= 0x80 {
-            out.push(number as u8 | 0x80);
-            number >>= 7;
-        }
-        out.push(number as u8);
+    for number in numbers {
+        put_varint(out, number as u64);
     }
 }
 
@@ -104,15 +101,8 @@ impl Reader<'_> {
     }
 
     fn number(&mut self) -> Option<usize> {
-        let mut number = 0;
-        for shift in (0..63).step_by(7) {
-            let byte = *self.rest.split_off_first()?;
-            number |= usize::from(byte & 0x7F) << shift;
-            if byte < 0x80 {
-                return Some(number);
-            }
-        }
-        None
+        // No length or count reaches 2^63, so a larger number is damage.
+        take_varint(&mut self.rest).filter(|number| *number < 1 << 63).map(|number| number as usize)
     }
 
     fn take(&mut self, len: usize) -> Option<Bytes> {

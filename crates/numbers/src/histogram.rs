@@ -16,6 +16,7 @@ pub struct PowerHistogram {
 
 impl PowerHistogram {
     /// Counts `value`.
+    #[inline]
     pub fn record(&mut self, value: u64) {
         let bucket = (u64::BITS - value.leading_zeros()) as usize;
         self.buckets[bucket.min(self.buckets.len() - 1)] += 1;
@@ -42,20 +43,22 @@ impl PowerHistogram {
     #[must_use]
     pub fn percentile(&self, percent: u64) -> u64 {
         let wanted = (self.count * percent.min(100)).div_ceil(100).max(1);
-        let mut seen = 0;
-        for (bucket, count) in self.buckets.iter().enumerate() {
-            seen += count;
-            if seen >= wanted {
-                return (1_u64 << bucket).saturating_sub(1).min(self.max);
-            }
-        }
-        self.max
+        bucket_of_rank(&self.buckets, wanted).map_or(self.max, |bucket| ((1_u64 << bucket) - 1).min(self.max))
     }
+}
+
+/// The bucket that holds the `rank`-th smallest value, counted from 1, given the count of each bucket. `None` if there are fewer values.
+pub fn bucket_of_rank(counts: &[u64], rank: u64) -> Option<usize> {
+    let mut seen = 0;
+    counts.iter().position(|count| {
+        seen += count;
+        seen >= rank
+    })
 }
 
 #[cfg(test)]
 mod tests {
-    use super::PowerHistogram;
+    use super::*;
 
     #[test]
     fn a_histogram_tells_mean_maximum_and_where_most_values_lie() {
@@ -72,5 +75,10 @@ mod tests {
         let mut both = histogram;
         both.add(&histogram);
         assert_eq!((both.count, both.buckets[31], both.max), (204, 2, u64::MAX));
+    }
+
+    #[test]
+    fn a_rank_skips_empty_buckets() {
+        assert_eq!([1, 2, 3, 4].map(|rank| bucket_of_rank(&[0, 2, 0, 1], rank)), [Some(1), Some(1), Some(3), None]);
     }
 }
