@@ -85,32 +85,28 @@ pub(crate) fn decode(input: &[u8]) -> Result<Option<(Request, usize)>, Refusal> 
     if end > HEAD_BYTES_MAX {
         return Err(Refusal::TooLarge);
     }
-    let head = std::str::from_utf8(&input[..end - 4]).map_err(|_| Refusal::Malformed)?;
-    let (mut request, body_bytes) = decode_head(head)?;
+    let (mut request, body_bytes) = decode_head(&input[..end])?;
     let Some(body) = input.get(end..end + body_bytes) else { return Ok(None) };
     request.body = Bytes::copy_from_slice(body);
     Ok(Some((request, end + body_bytes)))
 }
 
 /// Decodes the head of a request, and the length of its body.
-fn decode_head(head: &str) -> Result<(Request, usize), Refusal> {
-    let mut lines = head.split("\r\n");
-    let mut words = lines.next().unwrap_or_default().split(' ');
-    let (Some(method), Some(target), Some(version), None) = (words.next(), words.next(), words.next(), words.next())
-    else {
-        return Err(Refusal::Malformed);
-    };
-    if !version.starts_with("HTTP/1.") || !target.starts_with('/') {
+fn decode_head(head: &[u8]) -> Result<(Request, usize), Refusal> {
+    let mut headers = vec![httparse::EMPTY_HEADER; head.split(|byte| *byte == b'\n').count()];
+    let mut parsed = httparse::Request::new(&mut headers);
+    if parsed.parse(head) != Ok(httparse::Status::Complete(head.len())) {
         return Err(Refusal::Malformed);
     }
+    let method = parsed.method.ok_or(Refusal::Malformed)?;
+    let target = parsed.path.filter(|target| target.starts_with('/')).ok_or(Refusal::Malformed)?;
     let (path, query) = target.split_once('?').unwrap_or((target, ""));
-    let keep_alive = version != "HTTP/1.0";
+    let keep_alive = parsed.version != Some(0);
     let mut request = Request { path: path.to_owned(), query: query.to_owned(), keep_alive, ..Request::default() };
     let mut body_bytes = 0;
-    for line in lines {
-        let (name, value) = line.split_once(':').ok_or(Refusal::Malformed)?;
-        let value = value.trim();
-        match name.to_ascii_lowercase().as_str() {
+    for header in parsed.headers.iter() {
+        let value = std::str::from_utf8(header.value).map_err(|_| Refusal::Malformed)?.trim();
+        match header.name.to_ascii_lowercase().as_str() {
             "connection" if value.eq_ignore_ascii_case("close") => request.keep_alive = false,
             "content-length" => body_bytes = value.parse().map_err(|_| Refusal::Malformed)?,
             "content-type" => request.is_json = value.split(';').next() == Some("application/json"),
@@ -238,6 +234,7 @@ mod tests {
             "GET / HTTP/1.1\r\nno colon\r\n\r\n",
             "GET / HTTP/1.1\r\nContent-Length: 5\r\n\r\nhello",
             "GET / HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n",
+            "GET / HTTP/1.1\n\nHost: a\r\n\r\n",
             "\r\n\r\n",
         ];
         for input in malformed {
@@ -250,5 +247,11 @@ mod tests {
         assert_eq!(decode(&long(HEAD_BYTES_MAX)), Err(Refusal::TooLarge));
         let whole = [long(HEAD_BYTES_MAX), b"\r\n\r\n".to_vec()].concat();
         assert_eq!(decode(&whole), Err(Refusal::TooLarge));
+    }
+
+    #[test]
+    fn only_the_size_of_the_head_limits_its_headers() {
+        let input = format!("GET / HTTP/1.1\r\n{}Cookie: \r\n\r\n", "a: é\r\n".repeat(1000));
+        assert_eq!(decode(input.as_bytes()), Ok(Some((request("/", true), input.len()))));
     }
 }

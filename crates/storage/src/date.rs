@@ -1,22 +1,19 @@
 //! Milliseconds since the Unix epoch as dates in UTC, and back.
 
+use jiff::SignedDuration;
+use jiff::civil::DateTime;
+
 const MS_PER_DAY: u64 = 24 * 60 * 60 * 1000;
+/// The calendar repeats after an era of 400 years.
+const MS_PER_ERA: u64 = 146_097 * MS_PER_DAY;
+const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
 
 /// Milliseconds since the Unix epoch as date and time in UTC.
 pub fn time(ms: u64) -> String {
-    let (days, of_day) = (ms / MS_PER_DAY, ms % MS_PER_DAY);
-    // Counts days in 400-year eras that begin in March (Howard Hinnant, "chrono-compatible low-level date algorithms").
-    let days = days + 719_468;
-    let (era, of_era) = (days / 146_097, days % 146_097);
-    let year_of_era = (of_era - of_era / 1460 + of_era / 36_524 - of_era / 146_096) / 365;
-    let of_year = of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let month_from_march = (5 * of_year + 2) / 153;
-    let day = of_year - (153 * month_from_march + 2) / 5 + 1;
-    let month = if month_from_march < 10 { month_from_march + 3 } else { month_from_march - 9 };
-    let year = year_of_era + era * 400 + u64::from(month <= 2);
-    let (seconds, ms) = (of_day / 1000, of_day % 1000);
-    let (hour, minute, second) = (seconds / 3600, seconds / 60 % 60, seconds % 60);
-    format!("{year:04}-{month:02}-{day:02} {hour:02}:{minute:02}:{second:02}.{ms:03}")
+    // The years of `jiff` end at 9999, but a key may expire later.
+    let time = EPOCH + SignedDuration::from_millis((ms % MS_PER_ERA).cast_signed());
+    let year = u64::from(time.year().unsigned_abs()) + ms / MS_PER_ERA * 400;
+    format!("{year}-{:02}-{:02} {:.3}", time.month(), time.day(), time.time())
 }
 
 /// The milliseconds of a time in UTC: year, month, day, and any number of smaller parts, separated by anything. None if it is no time.
@@ -26,11 +23,9 @@ pub fn parse_time(text: &str) -> Option<u64> {
     let [year @ 1970..=9999, month @ 1..=12, day @ 1..=31, rest @ ..] = &parts[..] else { return None };
     let part = |place: usize, end: u64| rest.get(place).map_or(Some(0), |part| Some(*part).filter(|part| *part < end));
     let (hour, minute, second, ms) = (part(0, 24)?, part(1, 60)?, part(2, 60)?, part(3, 1000)?);
-    // The reverse of `time`.
-    let (year, month_from_march) = if *month > 2 { (*year, month - 3) } else { (year - 1, month + 9) };
-    let (era, year_of_era) = (year / 400, year % 400);
-    let of_year = (153 * month_from_march + 2) / 5 + day - 1;
-    let days = era * 146_097 + year_of_era * 365 + year_of_era / 4 - year_of_era / 100 + of_year - 719_468;
+    // A day beyond the end of its month counts into the next month.
+    let month_start = DateTime::new(*year as i16, *month as i8, 1, 0, 0, 0, 0).ok()?;
+    let days = month_start.duration_since(EPOCH).as_hours().cast_unsigned() / 24 + day - 1;
     (rest.len() <= 4).then_some(((days * 24 + hour) * 60 + minute) * 60_000 + second * 1000 + ms)
 }
 
@@ -52,5 +47,13 @@ mod tests {
         for wrong in ["", "yesterday", "2026-11", "2026-13-01", "2026-11-22 24:00", "2026-11-22 23:29:05.123.4"] {
             assert_eq!(parse_time(wrong), None, "{wrong}");
         }
+    }
+
+    #[test]
+    fn years_go_beyond_9999_and_days_beyond_their_month() {
+        assert_eq!(parse_time("9999-12-31 23:59:59.999"), Some(253_402_300_799_999));
+        assert_eq!(time(253_402_300_800_000), "10000-01-01 00:00:00.000");
+        assert_eq!(time(i64::MAX.cast_unsigned()), "292278994-08-17 07:12:55.807");
+        assert_eq!(time(parse_time("2026-02-30").unwrap()), "2026-03-02 00:00:00.000");
     }
 }

@@ -2,65 +2,42 @@
 
 use std::time::Duration;
 
-/// Buckets for each doubling.
-const STEPS: u64 = 128;
+/// Two decimal digits give 128 buckets for each doubling.
+const SIGNIFICANT_DIGITS: u8 = 2;
 
-/// Durations in buckets that grow with them.
-#[derive(Clone, Debug, Default)]
+/// An HDR histogram of durations.
+#[derive(Clone, Debug)]
 pub struct Histogram {
-    counts: Vec<u64>,
-    total: u64,
+    nanos: hdrhistogram::Histogram<u64>,
+}
+
+impl Default for Histogram {
+    fn default() -> Histogram {
+        Histogram { nanos: hdrhistogram::Histogram::new(SIGNIFICANT_DIGITS).expect("at most five digits") }
+    }
 }
 
 impl Histogram {
     /// Adds a duration, `times` times.
     pub fn add(&mut self, duration: Duration, times: u64) {
-        let bucket = bucket(u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX));
-        if self.counts.len() <= bucket {
-            self.counts.resize(bucket + 1, 0);
-        }
-        self.counts[bucket] += times;
-        self.total += times;
+        let nanos = u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX);
+        self.nanos.record_n(nanos, times).expect("the histogram grows as needed");
     }
 
-    /// Adds all durations of another one.
+    /// Adds all durations of another histogram.
     pub fn merge(&mut self, other: &Histogram) {
-        if self.counts.len() < other.counts.len() {
-            self.counts.resize(other.counts.len(), 0);
-        }
-        self.counts.iter_mut().zip(&other.counts).for_each(|(count, more)| *count += more);
-        self.total += other.total;
+        self.nanos.add(&other.nanos).expect("the histogram grows as needed");
     }
 
-    /// How many there are.
+    /// The number of durations.
     pub fn total(&self) -> u64 {
-        self.total
+        self.nanos.len()
     }
 
-    /// The duration, in milliseconds, that this part of all (0.5: half) do not exceed.
-    pub fn at(&self, part: f64) -> f64 {
-        let wanted = (self.total as f64 * part).ceil().max(1.0) as u64;
-        let mut seen = 0;
-        for (bucket, count) in self.counts.iter().enumerate() {
-            seen += count;
-            if seen >= wanted {
-                return upper_ns(bucket as u64) as f64 / 1e6;
-            }
-        }
-        0.0
+    /// The duration at a quantile (0.5: the median), in milliseconds; 0 if the histogram is empty.
+    pub fn at(&self, quantile: f64) -> f64 {
+        self.nanos.value_at_quantile(quantile) as f64 / 1e6
     }
-}
-
-/// Below two rounds of steps a bucket is a nanosecond; then each doubling has [`STEPS`].
-fn bucket(ns: u64) -> usize {
-    let shift = ns.checked_ilog2().unwrap_or(0).saturating_sub(STEPS.ilog2());
-    (u64::from(shift) * STEPS + (ns >> shift)) as usize
-}
-
-/// The largest duration of a bucket.
-fn upper_ns(bucket: u64) -> u64 {
-    let shift = (bucket / STEPS).saturating_sub(1);
-    ((bucket - shift * STEPS + 1) << shift) - 1
 }
 
 #[cfg(test)]
@@ -69,13 +46,20 @@ mod tests {
 
     #[test]
     fn every_duration_lies_in_its_bucket_and_close_to_its_end() {
+        let histogram = Histogram::default();
         let mut last = 0;
         for ns in (0..100_000).chain((100_000..50_000_000_000).step_by(99_999_989)) {
-            let bucket = bucket(ns);
-            let upper = upper_ns(bucket as u64);
-            assert!(bucket >= last && ns <= upper && upper - ns <= ns / STEPS, "{ns}: {bucket} {upper}");
-            last = bucket;
+            let upper = histogram.nanos.highest_equivalent(ns);
+            assert!(upper >= last && ns <= upper && upper - ns <= ns / 128, "{ns}: {upper}");
+            last = upper;
         }
+    }
+
+    #[test]
+    fn a_quantile_is_the_end_of_its_bucket() {
+        let mut histogram = Histogram::default();
+        histogram.add(Duration::from_millis(1), 3);
+        assert_eq!(histogram.at(0.5), 1.003_519);
     }
 
     #[test]

@@ -1,7 +1,10 @@
 //! Finds the end of a certificate's validity. `rustls` checks it but does not tell it.
+//! `x509-parser` would add ten crates to the build, one of them in a second version.
 //!
 //! Certificate (X.509, RFC 5280 section 4.1): a sequence whose first element is a sequence of version (optional), serial number,
 //! algorithm, issuer, validity and more. The validity is a sequence of two times.
+
+use dstore_storage::date::parse_time;
 
 const SEQUENCE: u8 = 0x30;
 const VERSION: u8 = 0xa0;
@@ -54,14 +57,7 @@ fn seconds(tag: u8, text: &[u8]) -> Option<u64> {
     };
     let number = |at: usize| rest.get(at..at + 2)?.parse::<u64>().ok();
     let (month, day, hour, minute, second) = (number(0)?, number(2)?, number(4)?, number(6)?, number(8)?);
-    if !(1..=12).contains(&month) {
-        return None;
-    }
-    // Years begin in March, so that the day that some of them have more is the last.
-    let (year, month) = if month < 3 { (year.checked_sub(1)?, month + 9) } else { (year, month - 3) };
-    let days = 365 * year + year / 4 - year / 100 + year / 400 + (153 * month + 2) / 5 + day;
-    let days = days.checked_sub(719_469)?;
-    Some(((days * 24 + hour) * 60 + minute) * 60 + second)
+    parse_time(&format!("{year}-{month}-{day} {hour}:{minute}:{second}")).map(|ms| ms / 1000)
 }
 
 #[cfg(test)]

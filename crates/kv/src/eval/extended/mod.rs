@@ -8,10 +8,9 @@
 //! Cost is bounded: a number has at most [`Extended::CHARS_MAX`] characters, and one that is certainly out of range is
 //! refused before any big number is built.
 
-mod big;
 mod parse;
 
-use self::big::Big;
+use num_bigint::BigUint;
 
 /// A number that is not NaN.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -157,11 +156,7 @@ impl Extended {
             return None;
         };
         let mut text = match u32::try_from(exponent) {
-            Ok(exponent) => {
-                let mut whole = Big::from_u64(significand);
-                whole.shift_left(exponent);
-                whole.to_decimal()
-            }
+            Ok(exponent) => (BigUint::from(significand) << exponent).to_string(),
             // 64 bits times 10^17 (57 bits) fit; shifting out everything leaves less than half a digit.
             Err(_) => {
                 let scaled = round_off(u128::from(significand) * FRACTION_SCALE, exponent.unsigned_abs(), false);

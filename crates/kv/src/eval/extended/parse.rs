@@ -1,6 +1,8 @@
 //! Parsing numbers: the grammar of C's `strtold`, except for what Redis refuses.
 
-use super::{Big, EXPONENT_MIN, Extended};
+use num_bigint::BigUint;
+
+use super::{EXPONENT_MIN, Extended};
 
 /// Larger exponents in the text count as infinite. Far below the overflow of an `i64`, however many digits there are.
 const TEXT_EXPONENT_MAX: i64 = 1 << 32;
@@ -89,26 +91,28 @@ fn parse_decimal(negative: bool, text: &[u8]) -> Option<Number> {
     if !(MAGNITUDE_MIN..=MAGNITUDE_MAX).contains(&magnitude) {
         return None;
     }
-    let mut numerator = Big::from_digits(&digits);
+    let mut numerator = BigUint::parse_bytes(&digits, 10).expect("only decimal digits");
     let power = u32::try_from(tens.unsigned_abs()).expect("bounded by magnitude and length");
+    let scale = 10u64.checked_pow(power).map_or_else(|| BigUint::from(10u8).pow(power), BigUint::from);
     if tens >= 0 {
-        numerator.scale(power);
-        let (top, below, cut) = numerator.top();
-        return Some(Number::Rounded(Extended::rounded(negative, top, cut, i64::from(below))));
+        numerator *= scale;
+        let dropped = numerator.bits().saturating_sub(128);
+        let inexact = numerator.trailing_zeros().is_some_and(|zeros| zeros < dropped);
+        let top = u128::try_from(numerator >> dropped).expect("at most 128 bits");
+        return Some(Number::Rounded(Extended::rounded(negative, top, inexact, dropped.cast_signed())));
     }
-    let mut divisor = Big::from_u64(1);
-    divisor.scale(power);
+    let mut divisor = scale;
     // A quotient of 100 or 101 bits: enough to round to 64, and less than 128.
     const QUOTIENT_BITS: i64 = 100;
-    let shift = QUOTIENT_BITS + i64::from(divisor.bits()) - i64::from(numerator.bits());
-    let by = u32::try_from(shift.unsigned_abs()).expect("bounded by magnitude and length");
+    let shift = QUOTIENT_BITS + divisor.bits().cast_signed() - numerator.bits().cast_signed();
     if shift >= 0 {
-        numerator.shift_left(by)
+        numerator <<= shift;
     } else {
-        divisor.shift_left(by)
+        divisor <<= -shift;
     }
-    let (quotient, remainder) = numerator.divide(&divisor);
-    Some(Number::Rounded(Extended::rounded(negative, quotient, remainder, -shift)))
+    let quotient = u128::try_from(&numerator / &divisor).expect("at most 101 bits");
+    let inexact = divisor * quotient != numerator;
+    Some(Number::Rounded(Extended::rounded(negative, quotient, inexact, -shift)))
 }
 
 fn parse_hex(negative: bool, text: &[u8]) -> Option<Number> {

@@ -34,6 +34,13 @@ fn sums_are_those_of_the_x87() {
 }
 
 #[test]
+fn the_last_bit_of_a_long_integer_breaks_a_tie() {
+    // 2^140 + 2^76 lies halfway between two numbers.
+    assert_eq!(sum("1393796574908163946421540255766436917542912", "0"), "1393796574908163946345982392040522594123776");
+    assert_eq!(sum("1393796574908163946421540255766436917542913", "0"), "1393796574908163946497098119492351240962048");
+}
+
+#[test]
 fn the_edges_of_the_format() {
     let largest = "1.18973149535723176502e+4932";
     assert_eq!(sum(largest, "0").len(), 4933);
