@@ -15,7 +15,7 @@ use crate::info::Asked;
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Upgrade {
     /// The phase of the upgrade.
-    #[serde(serialize_with = "by_name")]
+    #[serde(serialize_with = "serialize_state_name")]
     state: UpgradeState,
     /// The cluster's active feature level: the version of the data formats that it writes.
     feature_level: u32,
