@@ -20,7 +20,7 @@ use dstore_transfer::reply::{string, unexpected};
 
 use crate::client::Client;
 use crate::connection::{Connection, Scan};
-use crate::definitions::{is_definition, was_needless};
+use crate::definitions::{is_definition, is_no_op_error};
 use crate::options::{Existing, Options};
 use crate::overwrites::Overwrites;
 use crate::presence::Presence;
@@ -59,7 +59,7 @@ pub(crate) struct Applier {
     /// Whether this import or an earlier one may have left a part of a value. The checkpoint key is then kept after a failure.
     has_partial_key: bool,
     /// Whether this import was the last to write the checkpoint key.
-    owns_mark: bool,
+    owns_checkpoint_key: bool,
     /// Whether another import has changed the checkpoint key. No transaction is sent any more.
     is_overtaken: bool,
     /// Commands that wait for [`Applier::flush`], and their size.
@@ -101,7 +101,7 @@ impl Applier {
             value_bytes_max: limit.and_then(|limit| number(&limit)).unwrap_or(VALUE_BYTES_DEFAULT),
             keeps_keys: false,
             has_partial_key: false,
-            owns_mark: false,
+            owns_checkpoint_key: false,
             is_overtaken: false,
             queued: Vec::new(),
             queued_bytes: 0,
@@ -137,7 +137,7 @@ impl Applier {
         self.state() == Some(ADDING)
     }
 
-    /// Continues an earlier copy.
+    /// Prepares to resume an interrupted import from its checkpoint.
     pub(crate) fn resume(&mut self, keeps_keys: bool) -> anyhow::Result<()> {
         self.keeps_keys = keeps_keys;
         if keeps_keys {
@@ -150,8 +150,8 @@ impl Applier {
     /// Begins a new import: applies the `--existing` policy to the cluster's data, and writes the first checkpoint.
     pub(crate) fn begin(&mut self, options: &Options) -> anyhow::Result<()> {
         let existing = options.existing;
-        // The source may have taken minutes to prepare its data.
-        self.check_mark()?;
+        // Check again that no other import has begun, since the source may have taken minutes to prepare its RDB.
+        self.check_checkpoint_key()?;
         match existing {
             Existing::Keep => {
                 self.has_partial_key = self.state().is_some_and(|state| state != ADDING);
@@ -198,11 +198,11 @@ impl Applier {
 
     /// Fails if somebody else has changed the checkpoint key. Transactions check that themselves, but the keys of an RDB are written outside
     /// transactions.
-    pub(crate) fn check_mark(&mut self) -> anyhow::Result<()> {
-        let mark = self.reader.run(0, |client| mark_in(&client.call(&["GET", MARK])?))?;
+    pub(crate) fn check_checkpoint_key(&mut self) -> anyhow::Result<()> {
+        let mark = self.reader.run(0, |client| parse_checkpoint_reply(&client.call(&["GET", MARK])?))?;
         // A cluster that evicts may also evict the checkpoint key.
         if mark != self.mark && (mark.is_some() || !self.reader.evicts()?) {
-            (self.owns_mark, self.is_overtaken) = (false, true);
+            (self.owns_checkpoint_key, self.is_overtaken) = (false, true);
         }
         ensure!(!self.is_overtaken, OVERTAKEN);
         Ok(())
@@ -253,7 +253,7 @@ impl Applier {
                     for (at, error) in errors.iter().filter(|(at, _)| !may_fail(&commands[*at])) {
                         if self.only_adds() && error.starts_with("ERR Library") && error.ends_with("already exists") {
                             self.report.tell(&format!("kept: {}", error.trim_start_matches("ERR ")));
-                        } else if !was_needless(&commands[*at], error) {
+                        } else if !is_no_op_error(&commands[*at], error) {
                             self.report.refuse(&commands[*at], error);
                         }
                     }
@@ -283,7 +283,7 @@ impl Applier {
         loop {
             match result {
                 Ok((outcome, mark)) if mark.as_ref() == Some(&next) => {
-                    (self.mark, self.owns_mark) = (mark, true);
+                    (self.mark, self.owns_checkpoint_key) = (mark, true);
                     return Ok(outcome.filter(|outcome| matches!(outcome, Outcome::Executed(_))).unwrap_or_else(
                         || {
                             if !commands.is_empty() {
@@ -298,7 +298,7 @@ impl Applier {
                     ));
                 }
                 Ok((outcome, mark)) if mark != self.mark || matches!(outcome, Some(Outcome::Executed(_))) => {
-                    (self.owns_mark, self.is_overtaken) = (false, true);
+                    (self.owns_checkpoint_key, self.is_overtaken) = (false, true);
                     bail!(OVERTAKEN)
                 }
                 Ok((Some(outcome), _)) => return Ok(outcome),
@@ -346,8 +346,8 @@ impl Applier {
 
     /// Tries to delete the checkpoint key after a failed import that cannot be resumed.
     pub(crate) fn abandon(mut self) {
-        let is_own = |reply: Reply| mark_in(&reply).is_ok_and(|mark| mark == self.mark);
-        if self.owns_mark
+        let is_own = |reply: Reply| parse_checkpoint_reply(&reply).is_ok_and(|mark| mark == self.mark);
+        if self.owns_checkpoint_key
             && !self.has_partial_key
             && matches!(self.state(), Some(LOADING | ADDING))
             && self.client.call(&["GET", MARK]).is_ok_and(is_own)
@@ -358,7 +358,7 @@ impl Applier {
 
     /// Completes the import by deleting the checkpoint key. Fails if another import has changed that key.
     pub(crate) fn finish(mut self) -> anyhow::Result<()> {
-        self.check_mark()?;
+        self.check_checkpoint_key()?;
         let deleted = self.reader.run(0, |client| client.call(&["DEL", MARK]));
         deleted.map(drop).context("the copy is complete, but its mark could not be deleted")
     }
@@ -432,11 +432,11 @@ fn watch(client: &mut Client) -> anyhow::Result<Option<String>> {
 /// Reads the replies to WATCH and GET.
 fn watched(client: &mut Client) -> anyhow::Result<Option<String>> {
     string(&client.reply()?)?;
-    mark_in(&client.reply()?)
+    parse_checkpoint_reply(&client.reply()?)
 }
 
 /// Parses the reply to a GET of the checkpoint key.
-fn mark_in(reply: &Reply) -> anyhow::Result<Option<String>> {
+fn parse_checkpoint_reply(reply: &Reply) -> anyhow::Result<Option<String>> {
     match reply {
         Reply::Null => Ok(None),
         reply => Ok(Some(String::from_utf8_lossy(&string(reply)?).into_owned())),

@@ -1,4 +1,4 @@
-//! Makes the import a replica of each server of its source: at the start, and when the primaries of a Redis Cluster have changed.
+//! Opens a replication link to each source server: at the start of an import, and when the primaries of a Redis Cluster have changed.
 //!
 //! | a primary | what happens |
 //! |---|---|
@@ -25,7 +25,7 @@ use crate::options::{Existing, Options};
 use crate::primaries::{Primaries, Primary};
 use crate::progress::{Operator, Progress, Snapshot};
 use crate::snapshot::load;
-use crate::source::{Begin, DELIMITER_BYTES, End, Link, Position, Server};
+use crate::source::{DELIMITER_BYTES, End, Link, Position, PsyncReply, Server};
 use crate::unverified::Unverified;
 use crate::upstream::Upstream;
 
@@ -45,12 +45,12 @@ struct Links {
     /// For each link in `continued`, its position in the previous list of upstreams.
     numbers: Vec<usize>,
     transfers: Vec<Transfer>,
-    /// The earlier cursors that no link continues, with their positions in the previous list.
+    /// The saved replication positions that no link has resumed from, each with its index in the previous list of upstreams.
     unused: Vec<(usize, Cursor)>,
 }
 
 impl Links {
-    /// Opens the links that are missing.
+    /// Opens a replication link to each source primary that has none yet.
     fn open(&mut self, source: &mut Primaries, options: &Options, string_bytes_max: usize) -> anyhow::Result<()> {
         let is_cluster = source.is_cluster();
         for primary in source.members() {
@@ -63,10 +63,10 @@ impl Links {
             let at = if is_cluster { self.find_cursor(primary)? } else { (self.unused.len() == 1).then_some(0) };
             let from = at.map(|at| &self.unused[at].1.position);
             match Link::open(&primary.server, from, &options.directory)? {
-                (link, Begin::Snapshot { end, position }) => {
+                (link, PsyncReply::Snapshot { end, position }) => {
                     self.transfers.push(Transfer { id, server: primary.server.clone(), link, end, position })
                 }
-                (link, Begin::Commands { .. }) => {
+                (link, PsyncReply::Commands { .. }) => {
                     let (number, cursor) =
                         self.unused.remove(at.context("the source continues a replication that was not begun")?);
                     self.continued.push(Upstream::new(id, link, cursor, &[], string_bytes_max));
@@ -163,7 +163,7 @@ fn resume<'a>(
 ) -> anyhow::Result<Follower<'a>> {
     operator.show(&Progress::Continuing);
     applier.resume(earlier.keeps_keys.unwrap_or(options.existing == Existing::Keep))?;
-    applier.report().recall_lost(earlier.lost);
+    applier.report().restore_unrepairable_count(earlier.lost);
     if earlier.is_switched {
         applier
             .report()
@@ -174,7 +174,8 @@ fn resume<'a>(
     }
     let mut unverified = Unverified::new(&options.directory, moves_of(source))?;
     if let Some(moves) = &mut unverified.moves {
-        // The checkpoint stores neither the unverified keys nor the slots of a primary that has left.
+        // Compare the moved slots again, because the checkpoint stores neither the keys that await comparison nor the slots of a primary that has
+        // left.
         moves.doubt(if links.unused.is_empty() { earlier.moved.slots().clone() } else { (0..HASH_SLOTS).collect() });
     }
     let mut follower = Follower::new(links.continued, unverified, earlier.is_switched, applier, deadlines)?;

@@ -5,7 +5,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use dstore_resp::{Decoded, LINE_BYTES_MAX, Limits, ProtocolError, RequestDecoder};
 use dstore_transfer::command::{Command, number, shown};
 
-/// A transaction is divided when it takes this much memory.
+/// A source transaction is split into several when its buffered commands reach this size.
 const TRANSACTION_BYTES_MAX: usize = 8 << 20;
 
 /// Commands that the source executed together.
@@ -14,7 +14,7 @@ pub(crate) struct Change {
     pub(crate) commands: Vec<Command>,
     /// The stream offset at the end of this change.
     pub(crate) end: u64,
-    /// The database of the next command.
+    /// The database that the stream has selected at the end of this change.
     pub(crate) database: u64,
 }
 

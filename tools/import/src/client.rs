@@ -73,9 +73,9 @@ pub fn socket_path(address: &str) -> Option<&str> {
 }
 
 /// A stream that retries reads after EINTR. The kernel restarts them itself only on sockets without a timeout.
-struct Steady<S>(S);
+struct RetryOnInterrupt<S>(S);
 
-impl<S: Read> Read for Steady<S> {
+impl<S: Read> Read for RetryOnInterrupt<S> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         loop {
             match self.0.read(buffer) {
@@ -86,7 +86,7 @@ impl<S: Read> Read for Steady<S> {
     }
 }
 
-impl<S: Write> Write for Steady<S> {
+impl<S: Write> Write for RetryOnInterrupt<S> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.0.write(bytes) // `write_all` goes on by itself
     }
@@ -96,7 +96,7 @@ impl<S: Write> Write for Steady<S> {
     }
 }
 
-impl<S: Stream> Stream for Steady<S> {
+impl<S: Stream> Stream for RetryOnInterrupt<S> {
     fn set_read_timeout(&self, timeout: Duration) -> io::Result<()> {
         self.0.set_read_timeout(timeout)
     }
@@ -146,7 +146,7 @@ impl Client {
     /// Uses an existing connection.
     pub fn over(stream: impl Stream + 'static) -> Client {
         let decoder = ReplyDecoder::new(ReplyLimits { reply_bytes_max: REPLY_BYTES_MAX });
-        Client { stream: Box::new(Steady(stream)), decoder, input: BytesMut::new(), output: Vec::new() }
+        Client { stream: Box::new(RetryOnInterrupt(stream)), decoder, input: BytesMut::new(), output: Vec::new() }
     }
 
     /// Authenticates, if there is a password.
@@ -161,7 +161,7 @@ impl Client {
         Ok(())
     }
 
-    /// The connection itself, for a protocol other than commands and replies. Nothing may be pending.
+    /// Unwraps the underlying stream, for the replication protocol. No command or reply may be pending.
     pub(crate) fn into_stream(self) -> anyhow::Result<Box<dyn Stream>> {
         if !self.input.is_empty() || !self.output.is_empty() {
             bail!("the server sent more than it was asked for");
@@ -259,7 +259,7 @@ impl Client {
             }
             self.input.advance(count);
             left -= count;
-            // Only the end of the line follows the string.
+            // Consume the CRLF that ends the bulk string.
             if self.input.len() >= 2 {
                 self.input.advance(2);
                 return Ok(None);
@@ -290,7 +290,7 @@ mod tests {
 
     use super::*;
 
-    /// A server whose answer a signal interrupts.
+    /// A mock stream whose reads fail with EINTR in the middle of a reply.
     struct Interrupted(Vec<&'static [u8]>);
 
     impl Read for Interrupted {

@@ -1,4 +1,4 @@
-//! [`Sides`]: reads keys from the source and from the cluster, and says how they differ.
+//! [`Comparer`]: reads keys from the source and from the cluster, and says how they differ.
 //!
 //! The source and the cluster encode values differently, so values are decoded as they arrive, and their digests are compared. The two sides are read
 //! at different times: a key or field that has expired by the end of both reads counts as absent on both.
@@ -14,9 +14,9 @@ use dstore_resp::Reply;
 use dstore_transfer::command::Key;
 use dstore_transfer::digest::Digest;
 use dstore_transfer::module_value;
-use dstore_transfer::pages::Pages;
+use dstore_transfer::pages::PageReader;
 use dstore_transfer::reply::{integer, strings, unexpected};
-use dstore_transfer::types::vector_set::Elements;
+use dstore_transfer::types::vector_set::VectorSetDecoder;
 
 use crate::applier::MARK;
 use crate::client::Client;
@@ -35,7 +35,7 @@ const UNSAVED_ATTRIBUTES: &str =
     "the source does not save its attributes: add an element with SETATTR and without CAS there";
 
 /// Connections to the source and to the target cluster.
-pub(crate) struct Sides {
+pub(crate) struct Comparer {
     pub(crate) source: Primaries,
     pub(crate) cluster: Connection,
     /// Whether the source knows and allows PEXPIRETIME.
@@ -72,7 +72,7 @@ enum Deadline {
 }
 
 /// The digest and expiry time of a key, as read from one server.
-pub(crate) struct Seen {
+pub(crate) struct KeyDigest {
     digest: Digest,
     deadline_ms: Option<i64>,
     /// The error that DUMP was answered with.
@@ -86,15 +86,16 @@ impl std::fmt::Display for Difference {
     }
 }
 
-impl Sides {
-    pub(crate) fn new(server: &Server, target: &Target, string_bytes_max: usize) -> anyhow::Result<Sides> {
+impl Comparer {
+    pub(crate) fn new(server: &Server, target: &Target, string_bytes_max: usize) -> anyhow::Result<Comparer> {
         let mut source = Primaries::find(server)?;
         let lacks = source.find_map(|server| Ok(server.ask(&["PEXPIRETIME", MARK])?.is_none().then_some(())))?;
         let has_exact_deadlines = lacks.is_none();
-        Ok(Sides { source, cluster: Connection::to_cluster(target), has_exact_deadlines, string_bytes_max })
+        Ok(Comparer { source, cluster: Connection::to_cluster(target), has_exact_deadlines, string_bytes_max })
     }
 
-    /// Compares some keys. With `allows_postponed`, a postponed deadline is equal to the real one.
+    /// Compares keys between the source and the cluster. With `allows_postponed`, an expiry time that the import has shifted into the future counts
+    /// as its original value.
     pub(crate) fn compare(
         &mut self,
         database: u64,
@@ -112,7 +113,7 @@ impl Sides {
         })?;
         let deadline: fn(i64) -> i64 = if allows_postponed { |ms| real(ms).unwrap_or(ms) } else { |ms| ms };
         let keys = names.iter().cloned().zip(theirs.iter().map(|seen| seen.digest.vectors() <= DUMPED_VECTORS_MAX));
-        let ours = look_at_cluster(&mut self.cluster, database, &Vec::from_iter(keys), (now_ms, deadline), limit)?;
+        let ours = read_cluster_digests(&mut self.cluster, database, &Vec::from_iter(keys), (now_ms, deadline), limit)?;
         let key = |name: &Bytes| Key { database, name: name.clone() };
         let vector_sets = names
             .iter()
@@ -122,7 +123,7 @@ impl Sides {
             .collect();
         let tolerance_ms = if is_exact { 0 } else { TTL_TOLERANCE_MS };
         let differences_at = |time_ms| -> Vec<Difference> {
-            let difference = |(name, (theirs, ours)): (&Bytes, (&Seen, &Seen))| {
+            let difference = |(name, (theirs, ours)): (&Bytes, (&KeyDigest, &KeyDigest))| {
                 Some(Difference {
                     what: theirs.differs(ours, time_ms, tolerance_ms)?,
                     key: key(name),
@@ -134,7 +135,7 @@ impl Sides {
         if differences_at(0).is_empty() {
             return Ok(Comparison { differences: Vec::new(), vector_sets });
         }
-        // The clock of one primary must not hide a key of another.
+        // Use the slowest primary's clock, so that a key that is still live on one primary does not count as expired.
         let mut source_ms = i64::MAX;
         for member in self.source.members() {
             source_ms = source_ms.min(member.connection.run(database, source_time_ms)?);
@@ -174,13 +175,13 @@ impl Sides {
 }
 
 /// Reads keys in the cluster. The flag beside each name says whether to try DUMP; otherwise the value is read in pages.
-pub(crate) fn look_at_cluster(
+pub(crate) fn read_cluster_digests(
     cluster: &mut Connection,
     database: u64,
     keys: &[(Bytes, bool)],
     (now_ms, deadline): (i64, fn(i64) -> i64),
     string_bytes_max: usize,
-) -> anyhow::Result<Vec<Seen>> {
+) -> anyhow::Result<Vec<KeyDigest>> {
     let dumped = Vec::from_iter(keys.iter().filter(|(_, is_dumped)| *is_dumped).map(|(name, _)| name.clone()));
     let lookup = Lookup { names: &dumped, is_asking: false };
     let mut dumps =
@@ -188,12 +189,12 @@ pub(crate) fn look_at_cluster(
     let mut ours = Vec::new();
     for (name, is_dumped) in keys {
         let key = Key { database, name: name.clone() };
-        let mut pages = Pages::new(cluster, &key);
+        let mut pages = PageReader::new(cluster, &key);
         let mut seen = if *is_dumped {
             dumps.next().flatten().context("the cluster has redirected a key")?
         } else {
             let ms = integer(&pages.call(&key.command("PEXPIRETIME", &[]))?)?;
-            Seen::new(Digest::new(now_ms, deadline), (ms >= 0).then(|| deadline(ms)))
+            KeyDigest::new(Digest::new(now_ms, deadline), (ms >= 0).then(|| deadline(ms)))
         };
         if !is_dumped || seen.refusal.is_some() {
             pages.digest(&mut seen.digest)?;
@@ -203,9 +204,9 @@ pub(crate) fn look_at_cluster(
     Ok(ours)
 }
 
-impl Seen {
-    pub(crate) fn new(digest: Digest, deadline_ms: Option<i64>) -> Seen {
-        Seen { digest, deadline_ms, refusal: None, has_unsaved_attributes: false }
+impl KeyDigest {
+    pub(crate) fn new(digest: Digest, deadline_ms: Option<i64>) -> KeyDigest {
+        KeyDigest { digest, deadline_ms, refusal: None, has_unsaved_attributes: false }
     }
 
     fn kind_at(&self, time_ms: i64) -> Option<Kind> {
@@ -213,7 +214,7 @@ impl Seen {
     }
 
     /// Describes how the cluster's key, `ours`, differs from `self` at `time_ms`. None if they are equal.
-    pub(crate) fn differs(&self, ours: &Seen, time_ms: i64, tolerance_ms: u64) -> Option<&'static str> {
+    pub(crate) fn differs(&self, ours: &KeyDigest, time_ms: i64, tolerance_ms: u64) -> Option<&'static str> {
         let has_same_deadline = match (self.deadline_ms, ours.deadline_ms) {
             (Some(theirs), Some(ours)) => theirs.abs_diff(ours) <= tolerance_ms,
             (theirs, ours) => theirs == ours,
@@ -261,7 +262,7 @@ fn look(
     is_exact: bool,
     (now_ms, deadline): (i64, fn(i64) -> i64),
     string_bytes_max: usize,
-) -> anyhow::Result<Vec<Option<Seen>>> {
+) -> anyhow::Result<Vec<Option<KeyDigest>>> {
     let mut seen = Vec::new();
     for answer in ask_values(client, lookup, is_exact)? {
         lookup.skip_to_reply(client)?;
@@ -274,7 +275,7 @@ fn look(
             return Err(RdbError::Cut.into());
         }
         seen.push(match answer {
-            Deadline::Read(deadline_ms) if !other.as_ref().is_some_and(is_redirect) => Some(Seen {
+            Deadline::Read(deadline_ms) if !other.as_ref().is_some_and(is_redirect) => Some(KeyDigest {
                 digest,
                 deadline_ms: deadline_ms.map(deadline),
                 refusal: other.filter(|reply| *reply != Reply::Null),
@@ -287,7 +288,11 @@ fn look(
 }
 
 /// Redis 8.8 does not count the attributes of `VADD ... CAS`, and dumps none while its count is 0. Such a set must not be copied or pass as equal.
-fn find_unsaved_attributes(client: &mut Client, lookup: Lookup<'_>, seen: &mut [Option<Seen>]) -> anyhow::Result<()> {
+fn find_unsaved_attributes(
+    client: &mut Client,
+    lookup: Lookup<'_>,
+    seen: &mut [Option<KeyDigest>],
+) -> anyhow::Result<()> {
     let mut asked = Vec::new();
     for (name, seen) in lookup.names.iter().zip(seen) {
         if let Some(seen) = seen
@@ -316,27 +321,27 @@ fn find_unsaved_attributes(client: &mut Client, lookup: Lookup<'_>, seen: &mut [
         // An error is ignored: either the key has changed and is compared again, or the user lacks the permission.
         if matches!(strings(&client.reply()?).as_deref(), Ok([_, attributes]) if !attributes.is_empty()) {
             seen.has_unsaved_attributes = true;
-            seen.digest.set_foreign();
+            seen.digest.set_unreadable();
         }
     }
     Ok(())
 }
 
 /// The decoder state of a partly received DUMP payload.
-struct Reading {
+struct PayloadDecoder {
     reader: FileReader,
     /// The element decoder, if the value is a vector set.
-    vectors: Option<Elements>,
+    vectors: Option<VectorSetDecoder>,
 }
 
 /// Adds the next bytes of a payload to its digest. Returns whether the digest needs no more bytes.
 fn add_piece(
     digest: &mut Digest,
-    reading: &mut Option<Reading>,
+    reading: &mut Option<PayloadDecoder>,
     piece: &[u8],
     string_bytes_max: usize,
 ) -> Result<bool, RdbError> {
-    let Reading { reader, vectors } = match reading {
+    let PayloadDecoder { reader, vectors } = match reading {
         Some(reading) => {
             reading.reader.feed(piece);
             reading
@@ -344,10 +349,10 @@ fn add_piece(
         None => match FileReader::of_value(version_for(piece[0]), piece, string_bytes_max) {
             Ok(mut new) => {
                 new.value_bytes().push(piece[0]);
-                reading.insert(Reading { reader: new, vectors: None })
+                reading.insert(PayloadDecoder { reader: new, vectors: None })
             }
             Err(_) => {
-                digest.set_foreign();
+                digest.set_unreadable();
                 return Ok(true);
             }
         },
@@ -362,16 +367,16 @@ fn add_piece(
     };
     let kept = reader.value_bytes();
     if vectors.is_some() || VectorSetReader::recognizes(kept) {
-        let elements = vectors.get_or_insert_with(|| Elements::new(string_bytes_max));
+        let elements = vectors.get_or_insert_with(|| VectorSetDecoder::new(string_bytes_max));
         elements.feed(kept);
         if digest.add_vectors(elements).is_err() {
-            digest.set_foreign();
+            digest.set_unreadable();
             return Ok(true);
         }
     } else if is_over {
         match module_value::read(kept, string_bytes_max)? {
             Some(value) => value.digest(digest),
-            None => digest.set_foreign(),
+            None => digest.set_unreadable(),
         }
     } else if !module_value::may_begin(kept, string_bytes_max) {
         // Only module values need their bytes. Keep one zero as the type byte, so that later bytes are not taken for a module value.

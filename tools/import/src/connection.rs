@@ -39,7 +39,7 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    /// Commands are tried for `patience`, and at least twice.
+    /// A connection to a source server. A failing command is retried for the duration `patience`, and at least once.
     pub(crate) fn to_source(server: &Server, patience: Duration) -> Connection {
         let server = server.clone();
         Connection { side: Side::Source, open: Box::new(move || server.connect()), patience, client: None }
@@ -51,7 +51,8 @@ impl Connection {
         Connection { side: Side::Cluster, open, patience: PATIENCE, client: None }
     }
 
-    /// Runs `dialogue` in a database, again and again until it succeeds or fails for good. It must read all its replies.
+    /// Runs `dialogue` with `database` selected, and reconnects and retries after transient errors. `dialogue` must read the replies to all its
+    /// commands.
     pub(crate) fn run<T>(
         &mut self,
         database: u64,
@@ -161,7 +162,7 @@ impl Scan {
         Scan { databases: databases.into_iter().collect(), cursor: Bytes::from_static(b"0") }
     }
 
-    /// All databases of a cluster. INFO at a follower may not list the newest ones yet.
+    /// A scan of all 16 databases of the target cluster. INFO is not used to skip empty ones, because a follower's key counts may lag.
     pub(crate) fn of_cluster() -> Scan {
         Scan::new(0..16)
     }
@@ -189,7 +190,7 @@ pub(crate) fn is_redirect(reply: &Reply) -> bool {
     matches!(reply, Reply::Error(text) if text.starts_with(b"MOVED ") || text.starts_with(b"ASK "))
 }
 
-/// A value in the text of INFO.
+/// Finds the value of the field `name` in an INFO reply.
 pub(crate) fn field<'a>(info: &'a str, name: &str) -> Option<&'a str> {
     info.lines().find_map(|line| line.trim().strip_prefix(name)?.strip_prefix(':'))
 }

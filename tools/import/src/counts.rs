@@ -1,4 +1,4 @@
-//! [`Counts`]: the keys and changes that an import has read, but that the cluster does not get.
+//! [`Counts`]: counts the keys and changes that an import has read but skipped, so that its summary reports only what reached the cluster.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ const RECENT_CHANGES_MAX: usize = 1 << 16;
 
 /// Why a key of an RDB is not loaded, although the cluster does not have it.
 #[derive(Clone, Copy)]
-pub(crate) enum Unloaded {
+pub(crate) enum SkipReason {
     /// The value, or a part of it, was refused.
     Refused,
     /// The key has already expired.
@@ -30,11 +30,11 @@ pub(crate) struct Counts {
 }
 
 impl Counts {
-    pub(crate) fn leave_out(&mut self, why: Unloaded) {
+    pub(crate) fn leave_out(&mut self, why: SkipReason) {
         match why {
-            Unloaded::Refused => self.refused_keys += 1,
-            Unloaded::Expired => self.expired_keys += 1,
-            Unloaded::Empty => self.empty_keys += 1,
+            SkipReason::Refused => self.refused_keys += 1,
+            SkipReason::Expired => self.expired_keys += 1,
+            SkipReason::Empty => self.empty_keys += 1,
         }
     }
 

@@ -32,7 +32,7 @@ pub(crate) struct Deadlines {
 }
 
 impl Deadlines {
-    /// Begins without postponing.
+    /// Starts with expiry times passed through unchanged.
     pub(crate) fn new(report: &Report) -> Deadlines {
         Deadlines { report: report.clone(), postpones: false.into(), postponed: Postponed::Nothing.into() }
     }
@@ -41,7 +41,7 @@ impl Deadlines {
         self.postpones.get()
     }
 
-    /// Sets whether deadlines are postponed from now on.
+    /// Sets whether expiry times are shifted into the far future from now on, so that the cluster expires no key by itself.
     pub(crate) fn set_postpones(&self, postpones: bool) {
         self.postpones.set(postpones);
     }

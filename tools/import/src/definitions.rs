@@ -51,7 +51,7 @@ pub(crate) fn deletes_documents(command: &Command) -> bool {
 }
 
 /// Whether the cluster's error only says that a command had nothing to do.
-pub(crate) fn was_needless(command: &Command, error: &str) -> bool {
+pub(crate) fn is_no_op_error(command: &Command, error: &str) -> bool {
     [("FT.DROPINDEX", "Unknown Index name"), ("FT.ALIASDEL", "Alias does not exist"), ("FT.ALTER", "Duplicate field")]
         .into_iter()
         .any(|(name, text)| command.is(&[name]) && error.starts_with(text))

@@ -1,10 +1,10 @@
-//! [`Restorer`]: resets the expiry times that the import has postponed to their original values. The module `deadlines` explains why they are
+//! [`ExpiryRestorer`]: resets the expiry times that the import has postponed to their original values. The module `deadlines` explains why they are
 //! postponed.
 
 use anyhow::ensure;
 use bytes::Bytes;
 use dstore_transfer::command::Key;
-use dstore_transfer::pages::Pages;
+use dstore_transfer::pages::PageReader;
 use dstore_transfer::reply::{array, integer, string};
 use dstore_transfer::types::hash::ask_deadlines;
 
@@ -16,28 +16,28 @@ use crate::progress::{Operator, Progress};
 use crate::target::Target;
 
 /// A scan of the cluster that restores postponed expiry times. It is idempotent.
-pub(crate) struct Restorer {
+pub(crate) struct ExpiryRestorer {
     cluster: Connection,
     scan: Scan,
     postponed: Postponed,
     keys: u64,
 }
 
-/// Restores all deadlines. No key may be renamed meanwhile.
+/// Resets all expiry times that the import has postponed to their original values. No key may be renamed meanwhile, or the scan could miss it.
 pub(crate) fn restore_all(
     target: &Target,
     postponed: Postponed,
     applier: &mut Applier,
     operator: &mut dyn Operator,
 ) -> anyhow::Result<()> {
-    let mut restorer = Restorer::new(target, postponed);
+    let mut restorer = ExpiryRestorer::new(target, postponed);
     while restorer.step(applier, operator)? {}
     Ok(())
 }
 
-impl Restorer {
-    pub(crate) fn new(target: &Target, postponed: Postponed) -> Restorer {
-        Restorer { cluster: Connection::to_cluster(target), scan: Scan::of_cluster(), postponed, keys: 0 }
+impl ExpiryRestorer {
+    pub(crate) fn new(target: &Target, postponed: Postponed) -> ExpiryRestorer {
+        ExpiryRestorer { cluster: Connection::to_cluster(target), scan: Scan::of_cluster(), postponed, keys: 0 }
     }
 
     /// Restores the expiry times in the next page of the scan. False when the scan is complete.
@@ -67,7 +67,7 @@ impl Restorer {
     }
 
     fn restore_fields(&mut self, key: &Key, applier: &mut Applier) -> anyhow::Result<()> {
-        let mut pages = Pages::new(&mut self.cluster, key);
+        let mut pages = PageReader::new(&mut self.cluster, key);
         while let Some(pairs) = pages.scan("HSCAN")? {
             let deadlines = pages.call(&ask_deadlines(key, &pairs))?;
             for (pair, deadline_ms) in pairs.chunks(2).zip(array(&deadlines)?) {
@@ -82,7 +82,7 @@ impl Restorer {
     }
 }
 
-/// For each key: its deadline, and whether it may be a hash with deadlines.
+/// Reads each key's expiry time, and whether the key may be a hash with expiring fields.
 fn inspect(client: &mut Client, names: &[Bytes], has_fields: bool) -> anyhow::Result<Vec<(i64, bool)>> {
     names.iter().for_each(|name| client.put(&[&b"PEXPIRETIME"[..], name]));
     let mut found =

@@ -28,9 +28,9 @@ const PACKED: [(&[u8], &str); 5] = [
     (b"\x04\x22\x4D\x18", "lz4 -dc"),
     (b"PK\x03\x04", "unzip -p"),
 ];
-/// The AUX fields that mark an RDB as the preamble of an append-only file. They lie within its first `ABOUT_BYTES_MAX` bytes.
+/// The AUX fields that mark an RDB as the preamble of an append-only file. They lie within its first `AUX_BYTES_MAX` bytes.
 const PREAMBLE_FIELDS: [&[u8]; 2] = [b"aof-base\xC0\x01", b"aof-preamble\xC0\x01"];
-const ABOUT_BYTES_MAX: u64 = 256;
+const AUX_BYTES_MAX: u64 = 256;
 /// Size limit of an AOF manifest, which normally has a few lines.
 const MANIFEST_BYTES_MAX: u64 = 1 << 20;
 
@@ -71,7 +71,7 @@ pub(crate) struct Part {
 impl Part {
     /// Whether the file has commands, or is marked as an AOF preamble. False for a plain dump, even on standard input.
     pub(crate) fn expects_commands(&mut self) -> io::Result<bool> {
-        let start = read_up_to(&mut self.content, ABOUT_BYTES_MAX)?;
+        let start = read_up_to(&mut self.content, AUX_BYTES_MAX)?;
         let is_preamble = PREAMBLE_FIELDS.iter().any(|field| start.windows(field.len()).any(|bytes| bytes == *field));
         let rest = std::mem::replace(&mut self.content, Box::new(io::empty()));
         self.content = Box::new(Cursor::new(start).chain(rest));
@@ -79,7 +79,7 @@ impl Part {
     }
 }
 
-/// Opens all parts, in order. They stay readable if the server replaces them.
+/// Opens the RDB file, or all files of a multi-part AOF in order. The handles stay readable if the server replaces the files.
 pub(crate) fn open(path: &Path) -> anyhow::Result<Vec<Part>> {
     let cannot_read = |path: &Path| format!("cannot read {}", path.display());
     let paths = find(path).with_context(|| cannot_read(path))?;
@@ -120,7 +120,7 @@ fn open_part(path: &Path, may_be_empty: bool) -> anyhow::Result<Part> {
         Some(first) => ensure!(
             has_rdb || b"*#".contains(first),
             "it is neither an RDB nor an append-only file{}",
-            remedy(path, &start)
+            format_hint(path, &start)
         ),
     }
     let may_have_commands = !(has_rdb && ends_as_rdb || start.is_empty());
@@ -143,7 +143,7 @@ fn has_rdb_end(file: &File, bytes: u64) -> bool {
 }
 
 /// Advice for a file of an unsupported format, as the suffix of an error message.
-fn remedy(path: &Path, start: &[u8]) -> String {
+fn format_hint(path: &Path, start: &[u8]) -> String {
     let first_word = start.split(u8::is_ascii_whitespace).next().unwrap_or_default();
     if name_of(path).split('.').any(|part| matches!(part, "tar" | "tgz")) {
         ": unpack it with tar, and name the directory".to_owned()
@@ -166,7 +166,7 @@ fn read_up_to(content: impl Read, bytes: u64) -> io::Result<Vec<u8>> {
 
 fn find(path: &Path) -> anyhow::Result<Vec<PathBuf>> {
     if path.is_dir() {
-        return find(&data_in(path)?);
+        return find(&find_data_file(path)?);
     }
     if is_manifest(path) {
         return read_manifest(path);
@@ -199,7 +199,7 @@ fn is_manifest(path: &Path) -> bool {
 }
 
 /// Finds the AOF manifest in a directory, or else its only data file. Fails if there are several: of an RDB and an AOF, either may be outdated.
-fn data_in(directory: &Path) -> anyhow::Result<PathBuf> {
+fn find_data_file(directory: &Path) -> anyhow::Result<PathBuf> {
     let mut found = list(directory)?;
     found.retain(|path| !name_of(path).starts_with("temp-") && !name_of(path).starts_with('.'));
     let has_manifest = found.iter().any(|path| is_manifest(path));
@@ -272,11 +272,11 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let at = |name: &str| directory.path().join(name);
         let refusal = |name: &str| format!("{:#}", open(&at(name)).err().unwrap());
-        for (name, start, remedy) in
+        for (name, start, format_hint) in
             [("d.bz2", "BZh9", "bzip2 -dc"), ("d.tar", "dump", "with tar"), ("d.txt", "SET a 1", "--pipe")]
         {
             std::fs::write(at(name), start).unwrap();
-            assert!(refusal(name).contains(remedy), "{name}");
+            assert!(refusal(name).contains(format_hint), "{name}");
         }
         assert!(refusal("").contains("no dump"));
         std::fs::create_dir(at("appendonlydir")).unwrap();

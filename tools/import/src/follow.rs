@@ -1,4 +1,5 @@
-//! [`Follower`]: applies the changes of a source as they come, and knows which keys they write.
+//! [`Follower`]: applies the source's replication stream to the cluster, and tracks which keys it writes. Each batch is committed together with its
+//! replication offsets, so an interrupted import can resume.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -20,7 +21,7 @@ use crate::upstream::Upstream;
 /// A batch is sent when it has this many commands, at the next boundary between the source's transactions.
 const BATCH_COMMANDS: usize = 256;
 /// Interval at which the operator's input is polled.
-pub(crate) const LOOK_INTERVAL: Duration = Duration::from_millis(50);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Maximum replication lag at which the cluster counts as close to the source. A comparison then finds few differences.
 const CLOSE_BYTES: u64 = 64 << 10;
 /// A primary of a Redis Cluster that has unsent changes and is silent for this time may have been replaced.
@@ -170,7 +171,7 @@ impl<'a> Follower<'a> {
                 if is_silent && self.unverified.moves.is_some() {
                     return Err(anyhow!("a primary does not send its changes").context(Side::Source));
                 }
-                self.step_awaiting(at, LOOK_INTERVAL)?;
+                self.step_awaiting(at, POLL_INTERVAL)?;
             }
         }
         Ok(std::mem::take(&mut self.unwritten))
@@ -181,7 +182,7 @@ impl<'a> Follower<'a> {
         for (upstream, offset) in self.upstreams.iter_mut().zip(offsets) {
             while upstream.offset() < *offset || upstream.waiting() > 0 {
                 self.applier.report().check_interrupt()?;
-                upstream.receive(LOOK_INTERVAL)?;
+                upstream.receive(POLL_INTERVAL)?;
                 if let Some(change) = upstream.next()? {
                     return Ok(change.commands.into_iter().next());
                 }
@@ -239,7 +240,7 @@ impl<'a> Follower<'a> {
     /// Executes `batch` together with the new checkpoint. `batch` must hold all decoded changes that are not applied yet.
     pub(crate) fn store(&mut self, batch: Vec<Command>) -> anyhow::Result<()> {
         self.checkpoint.cursors = self.upstreams.iter().map(Upstream::cursor).collect();
-        self.checkpoint.lost = self.applier.report().lost_for_good();
+        self.checkpoint.lost = self.applier.report().unrepairable_count();
         let unverified = &self.unverified;
         if let Some(moves) = &unverified.moves {
             self.checkpoint.moved.update(moves.moved());
@@ -251,7 +252,7 @@ impl<'a> Follower<'a> {
         };
         self.applier.apply_tolerating(batch, Some(&self.checkpoint.text()), &may_fail)?;
         // Refusals are known only after the transaction, so their count needs another checkpoint.
-        if self.checkpoint.lost != self.applier.report().lost_for_good() {
+        if self.checkpoint.lost != self.applier.report().unrepairable_count() {
             return self.store(Vec::new());
         }
         self.upstreams.iter().for_each(Upstream::acknowledge);

@@ -43,7 +43,7 @@ impl Attempt {
     }
 }
 
-/// Runs a dialogue that must not be repeated. None if the connection was lost.
+/// Runs `dialogue` on the connection without retries, for commands that are not idempotent. None if the connection was lost.
 fn once<T>(
     cluster: &mut Connection,
     database: u64,
@@ -64,7 +64,7 @@ pub(crate) fn versions(client: &mut Client, names: &[&Bytes]) -> anyhow::Result<
     names.iter().map(|_| number(&string(&client.reply()?)?).context("ERR a version is no number")).collect()
 }
 
-/// Sends commands that fail by themselves if their keys exist.
+/// Sends commands that only create keys, such as RESTORE without REPLACE, and so need no WATCH.
 pub(crate) fn add(cluster: &mut Connection, commands: &[Command]) -> anyhow::Result<Vec<Attempt>> {
     let Some(first) = commands.first() else { return Ok(Vec::new()) };
     let mut replies = Vec::new();
@@ -94,7 +94,8 @@ pub(crate) fn change(cluster: &mut Connection, commands: &[Command], seen: &[u64
     }
 }
 
-/// Executes commands together if some keys still have the versions that were seen. Returns their replies, or why there are none.
+/// Runs commands in one MULTI, on the condition that the watched keys still have their expected versions. Returns the replies, or the reason why
+/// there are none.
 pub(crate) fn transaction(
     cluster: &mut Connection,
     (names, seen): (&[&Bytes], &[u64]),

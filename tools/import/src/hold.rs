@@ -1,4 +1,4 @@
-//! [`Hold`]: pauses writes on all source servers with `CLIENT PAUSE WRITE`, for the cutover.
+//! [`WritePause`]: pauses writes on all source servers with `CLIENT PAUSE WRITE`, for the cutover.
 
 use std::collections::VecDeque;
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
@@ -11,27 +11,27 @@ use crate::connection::Connection;
 use crate::primaries::Primaries;
 
 /// Duration of one `CLIENT PAUSE`. It is renewed before it ends, so the source accepts writes again if this program dies.
-pub(crate) const HOLD: Duration = Duration::from_secs(20);
+pub(crate) const PAUSE_DURATION: Duration = Duration::from_secs(20);
 /// A primary that does not confirm its pause within this time is assumed to be blocked by a paused primary. The time doubles with each attempt.
 const CONFIRMATION: Duration = Duration::from_millis(250);
 
 /// A pause of writes, which threads renew until it is dropped. It lapses if this process is stopped, so only the replication links tell
 /// whether the source has accepted a write.
-pub(crate) struct Hold {
+pub(crate) struct WritePause {
     since: Instant,
     /// A renewal thread for each server. Dropping the sender ends the thread.
     renewers: Vec<(Sender<()>, JoinHandle<Connection>)>,
 }
 
-impl Hold {
-    pub(crate) fn begin(source: &mut Primaries) -> anyhow::Result<Hold> {
-        let mut hold = Hold { since: Instant::now(), renewers: Vec::new() };
+impl WritePause {
+    pub(crate) fn begin(source: &mut Primaries) -> anyhow::Result<WritePause> {
+        let mut hold = WritePause { since: Instant::now(), renewers: Vec::new() };
         let servers = source.members().iter().map(|member| Connection::to_source(&member.server, Duration::ZERO));
         for mut server in pause_all(servers.collect())? {
             let (sender, receiver) = channel();
             let thread = std::thread::Builder::new().name("hold".to_owned()).spawn(move || {
-                while receiver.recv_timeout(HOLD / 4) == Err(RecvTimeoutError::Timeout) {
-                    // The main thread notices a source that is gone.
+                while receiver.recv_timeout(PAUSE_DURATION / 4) == Err(RecvTimeoutError::Timeout) {
+                    // A failed renewal of the pause is ignored here: the main thread notices if the source is gone.
                     let _ = pause(&mut server);
                 }
                 server
@@ -87,9 +87,10 @@ fn pause_all(mut waiting: VecDeque<Connection>) -> anyhow::Result<Vec<Connection
     Ok(paused)
 }
 
-/// Pauses a server's writes for [`HOLD`] from now.
+/// Pauses a server's writes for [`PAUSE_DURATION`] from now.
 pub(crate) fn pause(source: &mut Connection) -> anyhow::Result<()> {
-    source.run(0, |client| client.call(&["CLIENT", "PAUSE", &HOLD.as_millis().to_string(), "WRITE"]).map(drop))
+    source
+        .run(0, |client| client.call(&["CLIENT", "PAUSE", &PAUSE_DURATION.as_millis().to_string(), "WRITE"]).map(drop))
 }
 
 fn unpause(source: &mut Connection) {

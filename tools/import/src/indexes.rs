@@ -21,7 +21,7 @@ use crate::source::Server;
 use crate::target::PATIENCE;
 
 /// Search indexes that an RDB stores in an unknown encoding.
-pub(crate) struct Unread {
+pub(crate) struct UndecodedIndexes {
     version: u16,
     /// All strings in the encoded data. No command lists the aliases, but their names are among these strings.
     strings: BTreeSet<Bytes>,
@@ -29,7 +29,11 @@ pub(crate) struct Unread {
 
 /// Copies or reports a module's auxiliary data; `data` is none if it was too long. Returns indexes in an unknown encoding, which the caller must
 /// query from the source or report.
-pub(crate) fn copy(name: ModuleName, data: Option<&[u8]>, applier: &mut Applier) -> anyhow::Result<Option<Unread>> {
+pub(crate) fn copy(
+    name: ModuleName,
+    data: Option<&[u8]>,
+    applier: &mut Applier,
+) -> anyhow::Result<Option<UndecodedIndexes>> {
     let parts = data.and_then(|data| ModuleParts::new(data, applier.string_bytes_max()).ok());
     if let Some(commands) = parts.clone().and_then(saved_commands) {
         return define(commands, applier).map(|()| None);
@@ -39,7 +43,7 @@ pub(crate) fn copy(name: ModuleName, data: Option<&[u8]>, applier: &mut Applier)
         ModuleName::DICTIONARIES => "the dictionaries of FT.DICTADD".to_owned(),
         _ => format!("what the module {name} keeps beside the keys"),
     };
-    match parts.and_then(Unread::of) {
+    match parts.and_then(UndecodedIndexes::of) {
         // Indexes and dictionaries have names, so data without strings defines none.
         Some(unread) if unread.strings.is_empty() && matches!(name, ModuleName::INDEXES | ModuleName::DICTIONARIES) => {
         }
@@ -71,13 +75,13 @@ type Ask<'a> = dyn FnMut(&[&[u8]]) -> anyhow::Result<Reply> + 'a;
 
 /// The commands that recreate a source's indexes, and a message for each thing that cannot be copied.
 #[derive(Default)]
-struct Described {
+struct IndexCommands {
     commands: Vec<Vec<Bytes>>,
     losses: Vec<String>,
 }
 
-impl Unread {
-    fn of(mut parts: ModuleParts<'_>) -> Option<Unread> {
+impl UndecodedIndexes {
+    fn of(mut parts: ModuleParts<'_>) -> Option<UndecodedIndexes> {
         let mut strings = BTreeSet::new();
         while parts.clone().end().is_err() {
             if parts.clone().integer().is_ok() {
@@ -90,7 +94,7 @@ impl Unread {
                 strings.insert(string.into());
             }
         }
-        Some(Unread { version: parts.version(), strings })
+        Some(UndecodedIndexes { version: parts.version(), strings })
     }
 
     /// Reports the indexes as not copied. A file import has no server to ask for their definitions.
@@ -101,7 +105,7 @@ impl Unread {
         ));
     }
 
-    /// Copies the indexes as the server describes them.
+    /// Queries the source server for its index definitions, and creates the indexes in the cluster.
     pub(crate) fn ask(&self, server: &Server, applier: &mut Applier) -> anyhow::Result<()> {
         let (mut source, report) = (Connection::to_source(server, PATIENCE), applier.report().clone());
         report.tell_once(
@@ -120,8 +124,8 @@ impl Unread {
         define(described.commands, applier)
     }
 
-    fn describe(&self, ask: &mut Ask<'_>) -> anyhow::Result<Described> {
-        let mut described = Described::default();
+    fn describe(&self, ask: &mut Ask<'_>) -> anyhow::Result<IndexCommands> {
+        let mut described = IndexCommands::default();
         let Ok(names) = strings(&ask(&[b"FT._LIST"])?) else {
             described.losses.push("the search indexes: the source refuses FT._LIST".to_owned());
             return Ok(described);
@@ -178,13 +182,13 @@ mod tests {
     use crate::tests::command;
 
     /// Describes an index `i` with the alias `a`, at a source that refuses one command.
-    fn describe(refused: &str) -> Described {
+    fn describe(refused: &str) -> IndexCommands {
         let words = |line: &str| Vec::from_iter(command(line).args.into_iter().map(Reply::Status));
         let mut info = words("index_name i index_options - index_definition - attributes -");
         info[3] = Reply::Array(Vec::new());
         info[5] = Reply::Array(words("key_type HASH"));
         info[7] = Reply::Array(vec![Reply::Array(words("identifier t attribute t type TEXT"))]);
-        let unread = Unread { version: 99, strings: command("i t HASH a").args.into_iter().collect() };
+        let unread = UndecodedIndexes { version: 99, strings: command("i t HASH a").args.into_iter().collect() };
         let described = unread.describe(&mut |args| {
             Ok(match args {
                 _ if args.join(&b' ').starts_with(refused.as_bytes()) => Reply::Error("NOPERM no".into()),
@@ -200,7 +204,7 @@ mod tests {
 
     #[test]
     fn a_source_confirms_its_aliases_and_each_open_question_is_a_loss() {
-        let Described { commands, losses } = describe("nothing");
+        let IndexCommands { commands, losses } = describe("nothing");
         assert_eq!(
             commands,
             ["FT.CREATE i ON HASH SCHEMA t AS t TEXT", "FT.ALIASADD a i"].map(|line| command(line).args)

@@ -1,4 +1,4 @@
-//! [`KeySet`]: any number of keys, in bounded memory.
+//! [`KeySet`]: collects keys for a later comparison. It spills to disk, so its memory is bounded for any number of keys.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use dstore_transfer::command::{Command, Key};
-use dstore_transfer::records::Records;
+use dstore_transfer::records::CommandFile;
 
 /// Keys move to disk when they take this much memory.
 const MEMORY_BYTES_MAX: usize = 16 << 20;
@@ -19,7 +19,7 @@ pub(crate) struct KeySet {
     directory: PathBuf,
     recent: BTreeSet<Key>,
     recent_bytes: usize,
-    earlier: Records,
+    earlier: CommandFile,
 }
 
 impl KeySet {
@@ -28,7 +28,7 @@ impl KeySet {
             directory: directory.to_owned(),
             recent: BTreeSet::new(),
             recent_bytes: 0,
-            earlier: Records::new(directory)?,
+            earlier: CommandFile::new(directory)?,
         })
     }
 
@@ -55,7 +55,7 @@ impl KeySet {
     /// Empties the set. Returns its keys in batches, each of one database.
     pub(crate) fn take(&mut self) -> anyhow::Result<impl Iterator<Item = io::Result<(u64, Vec<Bytes>)>> + use<>> {
         self.spill()?;
-        let mut records = std::mem::replace(&mut self.earlier, Records::new(&self.directory)?).read()?.peekable();
+        let mut records = std::mem::replace(&mut self.earlier, CommandFile::new(&self.directory)?).read()?.peekable();
         Ok(std::iter::from_fn(move || {
             Some(records.next()?.map(|Command { database, args: mut names, .. }| {
                 while names.len() < BATCH_KEYS

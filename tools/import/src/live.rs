@@ -21,17 +21,17 @@ use dstore_transfer::command::Command;
 use crate::applier::Applier;
 use crate::attach;
 use crate::checkpoint::Checkpoint;
-use crate::compare::Sides;
+use crate::compare::Comparer;
 use crate::connection::{Side, is_permanent};
 use crate::deadlines::{Deadlines, Postponed};
-use crate::expiry::{Restorer, restore_all};
-use crate::follow::{Follower, LOOK_INTERVAL};
-use crate::hold::{Hold, pause};
+use crate::expiry::{ExpiryRestorer, restore_all};
+use crate::follow::{Follower, POLL_INTERVAL};
+use crate::hold::{WritePause, pause};
 use crate::indexes;
 use crate::key_set::KeySet;
 use crate::options::Options;
 use crate::progress::{Listing, Operator, Progress, Summary};
-use crate::ready::await_move;
+use crate::ready::await_cutover;
 use crate::report::Report;
 use crate::source::Server;
 use crate::survey;
@@ -47,14 +47,14 @@ const BLOCKED_INTERVAL: Duration = Duration::from_millis(500);
 /// Interval at which the slot map of a Redis Cluster is refreshed.
 const LAYOUT_INTERVAL: Duration = Duration::from_secs(1);
 /// If a step has run this long before it fails, the failure counts as new, and the retry deadline starts again.
-const CALM: Duration = Duration::from_secs(150);
+const RETRY_RESET_AFTER: Duration = Duration::from_secs(150);
 
 struct Live<'a> {
     options: &'a Options,
     deadlines: &'a Deadlines,
     operator: &'a mut dyn Operator,
     report: Report,
-    sides: Sides,
+    sides: Comparer,
     follower: Follower<'a>,
     /// Keys that only the cluster has.
     extra: KeySet,
@@ -71,9 +71,9 @@ pub(crate) fn import(
     operator: &mut dyn Operator,
 ) -> anyhow::Result<Summary> {
     let report = applier.report().clone();
-    let mut sides = Sides::new(server, &options.target, applier.string_bytes_max())?;
-    let missing_right = sides.source.find_map(survey::missing_right)?;
-    if let Some(command) = missing_right {
+    let mut sides = Comparer::new(server, &options.target, applier.string_bytes_max())?;
+    let denied_command = sides.source.find_map(survey::denied_command)?;
+    if let Some(command) = denied_command {
         ensure!(!sides.source.is_cluster(), "the source refuses {command}, which the import of a Redis Cluster needs");
         ensure!(
             !options.compares,
@@ -82,26 +82,26 @@ pub(crate) fn import(
         let may_continue = applier.state().and_then(Checkpoint::parse).is_some();
         ensure!(!may_continue, "the source refuses {command}, which an interrupted import needs to continue");
     }
-    tell_about(&mut sides, &report)?;
+    report_preflight(&mut sides, &report)?;
     let (follower, loaded_keys) = attach::start(options, &mut sides.source, applier, deadlines, operator)?;
-    let (extra, can_compare) = (KeySet::new(&options.directory)?, missing_right.is_none());
+    let (extra, can_compare) = (KeySet::new(&options.directory)?, denied_command.is_none());
     let mut live = Live { options, deadlines, operator, report, sides, follower, extra, can_compare };
     let is_continued = loaded_keys.is_none();
     if is_continued && !live.follower.is_switched() {
         // The cluster may have refused a function library in the earlier run.
-        live.persist(Live::load_missing_functions)?;
+        live.with_retries(Live::load_missing_functions)?;
     }
     // One full comparison before the cutover finds faults early.
     live.follower.unverified().is_all |= options.compares;
-    live.persist(Live::follow)?;
+    live.with_retries(Live::follow)?;
     let has_doubts = is_continued
         || live.report.refused().count + live.report.lost_replies() > 0
         || live.follower.unverified().has_any_moved();
     let compares_all = can_compare && (options.compares || has_doubts);
-    let (hold, summary) = live.persist(|live| live.switch(compares_all))?;
-    let source = &mut live.sides.source.impatient();
+    let (hold, summary) = live.with_retries(|live| live.switch(compares_all))?;
+    let source = &mut live.sides.source.fail_fast();
     let source_goes_on =
-        await_move(source, &mut live.follower, &hold, &summary, live.operator).inspect_err(|error| {
+        await_cutover(source, &mut live.follower, &hold, &summary, live.operator).inspect_err(|error| {
             live.report.tell(&format!("not ready: {error:#}"));
         })?;
     Ok(Summary { keys: loaded_keys.unwrap_or(0), is_compared: compares_all, source_goes_on, ..summary })
@@ -116,7 +116,7 @@ pub(crate) fn copy_snapshot(
     operator: &mut dyn Operator,
 ) -> anyhow::Result<Summary> {
     let (report, mut sides) =
-        (applier.report().clone(), Sides::new(server, &options.target, applier.string_bytes_max())?);
+        (applier.report().clone(), Comparer::new(server, &options.target, applier.string_bytes_max())?);
     ensure!(
         !sides.source.is_cluster(),
         "--existing prefer copies one snapshot, and would miss keys that move between the primaries of a Redis Cluster: import a dump \
@@ -129,8 +129,8 @@ pub(crate) fn copy_snapshot(
     Ok(Summary { keys, refused: report.refused(), ..Summary::default() })
 }
 
-/// Says at the start what is copied, what is not, and what would block the switch.
-fn tell_about(Sides { source, cluster, .. }: &mut Sides, report: &Report) -> anyhow::Result<()> {
+/// Prints, at the start of an import, what is copied, what is not, and what would block the cutover.
+fn report_preflight(Comparer { source, cluster, .. }: &mut Comparer, report: &Report) -> anyhow::Result<()> {
     if source.is_cluster() {
         report.tell(&format!("the source is a Redis Cluster. All its primaries are imported: {}", source.addresses()));
     }
@@ -147,16 +147,16 @@ fn tell_about(Sides { source, cluster, .. }: &mut Sides, report: &Report) -> any
 }
 
 impl Live<'_> {
-    /// Runs a step, and again while it fails because a Redis Cluster changes.
-    fn persist<T>(&mut self, mut step: impl FnMut(&mut Self) -> anyhow::Result<T>) -> anyhow::Result<T> {
+    /// Runs a step of the import, and retries it after a failover or resharding of the source Redis Cluster.
+    fn with_retries<T>(&mut self, mut step: impl FnMut(&mut Self) -> anyhow::Result<T>) -> anyhow::Result<T> {
         let mut failing_since = None;
         loop {
             let began = Instant::now();
             let error = match step(self) {
-                Err(error) if self.sides.source.is_cluster() && is_passing(&error) => error,
+                Err(error) if self.sides.source.is_cluster() && is_transient(&error) => error,
                 result => return result,
             };
-            let since = failing_since.filter(|_| began.elapsed() < CALM).unwrap_or_else(Instant::now);
+            let since = failing_since.filter(|_| began.elapsed() < RETRY_RESET_AFTER).unwrap_or_else(Instant::now);
             let has_changed = self.recover(error, since + PATIENCE)?;
             failing_since = (!has_changed).then_some(since);
         }
@@ -191,7 +191,7 @@ impl Live<'_> {
         Ok(has_changed)
     }
 
-    /// Applies changes until the operator asks for the switch.
+    /// Applies the replication stream until the operator asks for the cutover.
     fn follow(&mut self) -> anyhow::Result<()> {
         let mut refreshed_at = Instant::now();
         loop {
@@ -199,7 +199,7 @@ impl Live<'_> {
             if self.operator.wants_next_step() {
                 return Ok(());
             }
-            self.follower.step(LOOK_INTERVAL)?;
+            self.follower.step(POLL_INTERVAL)?;
             if refreshed_at.elapsed() >= LAYOUT_INTERVAL {
                 self.sides.source.refresh()?;
                 refreshed_at = Instant::now();
@@ -211,7 +211,7 @@ impl Live<'_> {
     }
 
     /// Performs the cutover. Returns when the source's writes are paused, and all its changes are applied.
-    fn switch(&mut self, compares_all: bool) -> anyhow::Result<(Hold, Summary)> {
+    fn switch(&mut self, compares_all: bool) -> anyhow::Result<(WritePause, Summary)> {
         self.catch_up()?;
         if self.can_compare {
             self.prepare(compares_all)?;
@@ -261,27 +261,27 @@ impl Live<'_> {
     }
 
     fn clock_lead(&mut self) -> anyhow::Result<Option<String>> {
-        let Sides { source, cluster, .. } = &mut self.sides;
+        let Comparer { source, cluster, .. } = &mut self.sides;
         source.find_map(|server| survey::clock_lead(server, cluster))
     }
 
     /// Restores expiry times and compares keys. This is the slow part of the cutover, so it runs while the source still accepts writes.
     fn prepare(&mut self, compares_all: bool) -> anyhow::Result<()> {
-        // A wrong clock would expire keys that no command writes again.
+        // Wait while the cluster's clock is ahead of the source's: it would expire keys early, and no later write would repair them.
         while let Some(obstacle) = self.clock_lead()? {
             self.wait_blocked(obstacle)?;
         }
         self.follower.unverified().begin_switch();
         self.follower.unverified().is_all |= compares_all || self.report.has_vector_sets();
         self.deadlines.set_postpones(false);
-        let mut restorer = Restorer::new(&self.options.target, self.deadlines.postponed());
+        let mut restorer = ExpiryRestorer::new(&self.options.target, self.deadlines.postponed());
         while restorer.step(self.follower.applier(), self.operator)? {
             self.follower.step(Duration::ZERO)?;
         }
         self.converge()
     }
 
-    /// Compares the keys that were written during the round before, while their number falls.
+    /// Repeats the comparison for the keys written during the previous round, as long as their number falls.
     fn converge(&mut self) -> anyhow::Result<()> {
         let mut before = u64::MAX;
         while self.can_compare {
@@ -297,13 +297,13 @@ impl Live<'_> {
     }
 
     /// Pauses the source's writes, as soon as that is safe.
-    fn hold(&mut self) -> anyhow::Result<Hold> {
+    fn hold(&mut self) -> anyhow::Result<WritePause> {
         loop {
             self.sides.source.refresh()?;
             let heard = self.follower.hears_sentinel().then(|| survey::SENTINEL_WATCHES.to_owned());
             let obstacle = match self.sides.source.find_map(survey::other_primary)?.or(heard).or(self.clock_lead()?) {
                 Some(obstacle) => obstacle,
-                None => match Hold::begin(&mut self.sides.source) {
+                None => match WritePause::begin(&mut self.sides.source) {
                     Err(error) if is_permanent(&error) => format!(
                         "the source cannot hold back writes (Redis 6.2 or later can): stop its clients, then end this program ({error:#})"
                     ),
@@ -322,7 +322,7 @@ impl Live<'_> {
         self.operator.show(&Progress::Blocked(obstacle.clone()));
         let since = Instant::now();
         while since.elapsed() < BLOCKED_INTERVAL {
-            self.follower.step(LOOK_INTERVAL)?;
+            self.follower.step(POLL_INTERVAL)?;
         }
         let gives_up = self.operator.wants_next_step();
         self.catch_up()?;
@@ -337,7 +337,7 @@ impl Live<'_> {
             let changes = self.follower.progress().changes;
             let different = self.last_rounds()?;
             self.unite_functions()?;
-            let Sides { source, cluster, .. } = &mut self.sides;
+            let Comparer { source, cluster, .. } = &mut self.sides;
             let missing_users = source.find_map(|server| survey::missing_users(server, cluster))?;
             let missing_indexes = source.find_map(|server| indexes::missing(server, cluster))?;
             source.members().iter_mut().try_for_each(|member| pause(&mut member.connection))?;
@@ -377,7 +377,7 @@ impl Live<'_> {
             different = self.round(true)?;
         }
         if self.sides.cluster.evicts()? {
-            // Any write, also a repair, may have evicted any key.
+            // In a cluster that evicts, any write or repair may have evicted any key, so all keys are compared again.
             self.follower.unverified().is_all = true;
             different = self.round(false)?;
         }
@@ -403,6 +403,6 @@ impl Live<'_> {
 }
 
 /// Whether the error is a transient failure of a source server.
-fn is_passing(error: &anyhow::Error) -> bool {
+fn is_transient(error: &anyhow::Error) -> bool {
     error.downcast_ref::<Side>() == Some(&Side::Source) && !is_permanent(error)
 }

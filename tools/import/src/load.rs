@@ -14,7 +14,7 @@ use dstore_transfer::command::{Command, Key, number};
 
 use crate::client::Client;
 use crate::connection::Connection;
-use crate::counts::Unloaded;
+use crate::counts::SkipReason;
 use crate::report::Report;
 use crate::survey::cluster_time_ms;
 use crate::target::{Databases, PATIENCE, RETRY_INTERVAL, Target, is_final};
@@ -27,7 +27,7 @@ const QUEUE: usize = 32;
 /// Maximum size of a command, so that the queue is bounded in bytes.
 pub(crate) const COMMAND_BYTES_MAX: usize = 2 << 20;
 /// A node works on a command for no longer than this after its connection was lost.
-const SETTLED: Duration = Duration::from_secs(15);
+const IN_FLIGHT_TIME_MAX: Duration = Duration::from_secs(15);
 /// The error of a RESTORE without REPLACE if the key exists.
 const KEY_EXISTS: &[u8] = b"BUSYKEY ";
 
@@ -81,7 +81,7 @@ impl Loader {
         Ok(Loader { target: target.clone(), databases: Databases::default(), queue: Some(queue), workers, shared })
     }
 
-    /// Whether the cluster drops a key with this deadline at once.
+    /// Whether this expiry time is already past by the cluster's clock, so that the key would expire at once.
     pub(crate) fn has_passed(&self, deadline_ms: i64) -> bool {
         self.shared.has_passed(deadline_ms)
     }
@@ -104,7 +104,7 @@ impl Loader {
         // A command of a lost connection may still be in flight. It must not come after the changes that follow.
         let lost_at = *self.shared.lost_at.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(lost_at) = lost_at {
-            std::thread::sleep(SETTLED.saturating_sub(lost_at.elapsed()));
+            std::thread::sleep(IN_FLIGHT_TIME_MAX.saturating_sub(lost_at.elapsed()));
         }
         Ok(())
     }
@@ -159,7 +159,7 @@ impl Worker {
                 match error {
                     None => {
                         if number(&command.args[2]).is_some_and(|ms| ms != 0 && self.shared.has_passed(ms)) {
-                            self.shared.report.leave_out(Unloaded::Expired);
+                            self.shared.report.leave_out(SkipReason::Expired);
                         }
                         self.shared.report.note_executed(command, &first_writes)?;
                     }

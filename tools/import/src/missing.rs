@@ -10,12 +10,12 @@ use bytes::Bytes;
 use dstore_rdb::FileReader;
 use dstore_transfer::command::{Command, Key, shown};
 use dstore_transfer::pieces::Sink;
-use dstore_transfer::records::Records;
+use dstore_transfer::records::CommandFile;
 use dstore_transfer::reply::integer;
 
 use crate::applier::Applier;
 use crate::connection::Connection;
-use crate::counts::Unloaded;
+use crate::counts::SkipReason;
 use crate::guarded::Attempt;
 use crate::load::COMMAND_BYTES_MAX;
 use crate::staging::{Destination, Staging};
@@ -35,7 +35,7 @@ pub(crate) const NO_COMMANDS: &str = "--existing prefer cannot replay the comman
 struct Recording<'a> {
     applier: &'a mut Applier,
     directory: &'a Path,
-    commands: Option<Records>,
+    commands: Option<CommandFile>,
 }
 
 impl Output for Recording<'_> {
@@ -44,7 +44,7 @@ impl Output for Recording<'_> {
     }
 
     fn put(&mut self, command: Command) -> anyhow::Result<()> {
-        let commands = self.commands.take().map_or_else(|| Records::new(self.directory), Ok)?;
+        let commands = self.commands.take().map_or_else(|| CommandFile::new(self.directory), Ok)?;
         Ok(self.commands.insert(commands).push(&command)?)
     }
 
@@ -81,7 +81,12 @@ pub(crate) fn copy(
 }
 
 /// Creates a key with these commands, unless the cluster has it.
-fn add_large(to: Destination<'_>, mut commands: Records, applier: &mut Applier, target: &Target) -> anyhow::Result<()> {
+fn add_large(
+    to: Destination<'_>,
+    mut commands: CommandFile,
+    applier: &mut Applier,
+    target: &Target,
+) -> anyhow::Result<()> {
     let (mut cluster, report) = (Connection::to_cluster(target), applier.report().clone());
     let check_interrupt = || report.check_interrupt();
     let mut pieces = |temporary: &Key, sink: &mut Sink<'_>| {
@@ -101,14 +106,14 @@ fn add_large(to: Destination<'_>, mut commands: Records, applier: &mut Applier, 
         if let Some(deadline_ms) = to.deadline_ms
             && deadline_ms <= cluster.run(to.key.database, cluster_time_ms)?
         {
-            report.leave_out(Unloaded::Expired);
+            report.leave_out(SkipReason::Expired);
             return Ok(());
         }
         let staging = Staging::new(&mut cluster, STAGING_PREFIX, to, &check_interrupt);
         match staging.write(&mut pieces, applier.value_bytes_max())? {
             Some(Attempt::Executed) => return Ok(()),
             None => {
-                report.leave_out(Unloaded::Expired);
+                report.leave_out(SkipReason::Expired);
                 return Ok(());
             }
             Some(Attempt::Refused(why)) => {

@@ -31,7 +31,7 @@ pub(crate) struct Moves {
 }
 
 impl Moves {
-    /// Begins with the primary that has each slot now.
+    /// Starts to track slot migrations. `owner` gives the index of the primary that serves a slot now.
     pub(crate) fn new(owner: impl Fn(u16) -> Option<usize>) -> Moves {
         Moves {
             writers: (0..HASH_SLOTS).map(owner).collect(),

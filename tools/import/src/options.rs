@@ -1,11 +1,11 @@
-//! [`Options`]: what to import, and how.
+//! [`Options`]: the source, the target cluster and the policies of an import.
 
 use std::path::PathBuf;
 
 use crate::source::Server;
 use crate::target::Target;
 
-/// Where data comes from.
+/// The server or file that an import reads.
 #[derive(Clone)]
 pub enum Source {
     /// A server that applications still use. A node of a Redis Cluster stands for all its primaries.
@@ -17,7 +17,7 @@ pub enum Source {
 /// What to do with keys and search indexes that the cluster has already.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Existing {
-    /// Refuse to begin.
+    /// Fail before importing anything if the cluster has data.
     Refuse,
     /// Delete the existing data first.
     Delete,
@@ -27,14 +27,14 @@ pub enum Existing {
     Prefer,
 }
 
-/// How to import.
+/// The settings of one import.
 #[derive(Clone)]
 pub struct Options {
-    /// Where data comes from.
+    /// The server or file to import.
     pub source: Source,
     /// The cluster to import into.
     pub target: Target,
-    /// What happens to keys of the cluster.
+    /// The policy for keys that the cluster already has.
     pub existing: Existing,
     /// Number of connections that load keys.
     pub connections: usize,

@@ -41,7 +41,7 @@ struct Written {
 
 impl Written {
     /// The file offset of the free slot for a key's hash, and that hash. None if the hash is stored already.
-    fn vacancy(&self, key: &Key) -> io::Result<Option<(u64, [u8; 8])>> {
+    fn free_slot(&self, key: &Key) -> io::Result<Option<(u64, [u8; 8])>> {
         let hash = self.hasher.hash_one((key.database, &key.name)).max(1);
         let (mut first, mut buckets) = (0, FIRST_BUCKETS);
         loop {
@@ -59,7 +59,7 @@ impl Written {
 
     /// Inserts the key's hash. Returns whether it is new.
     fn insert(&mut self, key: &Key) -> io::Result<bool> {
-        let Some((offset, hash)) = self.vacancy(key)? else { return Ok(false) };
+        let Some((offset, hash)) = self.free_slot(key)? else { return Ok(false) };
         self.file.write_all_at(&hash, offset).map(|()| true)
     }
 }
@@ -81,7 +81,7 @@ impl Overwrites {
     pub(crate) fn look(&self, commands: &[Command], cluster: &mut Connection) -> anyhow::Result<FirstWrites> {
         let (mut new, mut first_writes) = (Vec::new(), FirstWrites::new());
         for key in commands.iter().flat_map(keys_of) {
-            if self.written().vacancy(&key)?.is_some() {
+            if self.written().free_slot(&key)?.is_some() {
                 new.push(key);
             }
         }

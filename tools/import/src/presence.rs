@@ -14,7 +14,7 @@ use crate::target::{RETRY_INTERVAL, Target};
 
 const CHANNEL: &str = "dstore:import";
 /// Time for the nodes to notice that an import has ended.
-const LINGERING: Duration = Duration::from_secs(3);
+const UNSUBSCRIBE_DELAY: Duration = Duration::from_secs(3);
 
 /// A subscription that shows this import to other imports until it is dropped.
 pub(crate) struct Presence {
@@ -33,7 +33,7 @@ impl Presence {
 
     /// Fails if another import runs.
     pub(crate) fn check_alone(&self, client: &mut Client) -> anyhow::Result<()> {
-        let until = Instant::now() + LINGERING;
+        let until = Instant::now() + UNSUBSCRIBE_DELAY;
         loop {
             let count = client.call(&["PUBSUB", "NUMSUB", CHANNEL]).and_then(|reply| integer(named(&reply, CHANNEL)?));
             if count.unwrap_or(0) <= i64::from(self.subscriber.is_some()) {

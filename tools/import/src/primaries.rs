@@ -38,7 +38,7 @@ pub(crate) struct Primary {
     pub(crate) connection: Connection,
 }
 
-/// Keys that one server is asked for.
+/// A batch of keys to read from one source server.
 #[derive(Clone, Copy)]
 pub(crate) struct Lookup<'a> {
     pub(crate) names: &'a [Bytes],
@@ -156,7 +156,7 @@ impl Primaries {
     }
 
     /// A copy whose connections fail fast, instead of waiting for a server that is down.
-    pub(crate) fn impatient(&self) -> Primaries {
+    pub(crate) fn fail_fast(&self) -> Primaries {
         let members = self.members.iter().map(|member| Primary::new(&member.id, &member.server, Duration::ZERO));
         Primaries { named: self.named.clone(), members: members.collect(), layout: self.layout.clone() }
     }
@@ -179,7 +179,7 @@ impl Primaries {
             && other.members.iter().all(|member| self.position(&member.id).is_some())
     }
 
-    /// Puts the members in the order of `ids`.
+    /// Sorts the primaries into the order of the node ids in `ids`.
     pub(crate) fn arrange<'i>(&mut self, ids: impl Iterator<Item = &'i String>) {
         let ids: Vec<&String> = ids.collect();
         self.members.sort_by_key(|member| ids.iter().position(|id| **id == member.id));
@@ -190,12 +190,12 @@ impl Primaries {
         self.members.iter().map(|member| &member.server.address[..]).collect::<Vec<_>>().join(", ")
     }
 
-    /// The member that serves a slot.
+    /// The index of the primary that serves a hash slot.
     pub(crate) fn owner(&self, slot: u16) -> Option<usize> {
         self.position(self.layout.as_ref()?.owner(slot)?)
     }
 
-    /// The slots that a member has or is getting.
+    /// The hash slots that the primary `id` owns or is importing.
     pub(crate) fn slots_of(&self, id: &str) -> Slots {
         let Some(layout) = &self.layout else { return Slots::new() };
         (0..HASH_SLOTS).filter(|slot| [layout.owner(*slot), layout.target(*slot)].contains(&Some(id))).collect()

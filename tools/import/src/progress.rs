@@ -1,4 +1,4 @@
-//! What an import tells its operator, and what the operator decides.
+//! The interface between an import and its user: progress events, the final summary, and the request for the cutover.
 
 use std::time::Duration;
 
@@ -33,7 +33,7 @@ pub enum Progress {
     Waiting,
     /// An interrupted import goes on where it ended. No keys are deleted or loaded.
     Continuing,
-    /// Keys are loaded.
+    /// The keys of the RDB are being loaded into the cluster.
     Loading(Snapshot),
     /// Both sides are compared, key by key.
     Comparing {
@@ -42,9 +42,9 @@ pub enum Progress {
         /// Total keys of the source.
         keys_total: u64,
     },
-    /// Changes are applied as they come.
+    /// The source's replication stream is being applied to the cluster.
     Following(Following),
-    /// Keys and fields get their real deadlines.
+    /// The expiry times that were postponed during the import are being reset to their original values.
     RestoringDeadlines {
         /// Keys scanned so far.
         keys: u64,
@@ -106,7 +106,7 @@ pub struct Summary {
     pub overwritten: Listing,
     /// Keys of the source that were left out, because the cluster has them.
     pub kept: Listing,
-    /// Keys that the cluster had when they were sent again after a failure. They were either loaded or kept.
+    /// Keys that already existed when their RESTORE was retried. Either the first attempt created them, or the cluster had them before.
     pub loaded_or_kept: u64,
     /// Whether every key of the source was compared.
     pub is_compared: bool,

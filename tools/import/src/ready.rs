@@ -7,26 +7,26 @@ use anyhow::{bail, ensure};
 
 use crate::client::CLOSED;
 use crate::connection::field;
-use crate::follow::{Follower, LOOK_INTERVAL};
-use crate::hold::{HOLD, Hold, pause};
+use crate::follow::{Follower, POLL_INTERVAL};
+use crate::hold::{PAUSE_DURATION, WritePause, pause};
 use crate::layout::{Layout, View};
 use crate::primaries::{Primaries, Primary};
 use crate::progress::{Operator, Progress, Summary};
 use crate::survey;
 
 /// The state of a server that has confirmed its write pause.
-struct Held {
-    /// Why applications could write elsewhere.
+struct PausedServer {
+    /// The reason, if any, why the pause may not stop all writes, such as a possible Sentinel failover.
     obstacle: Option<String>,
     history: Option<String>,
     offset: u64,
 }
 
 /// Waits until the operator ends the import. Returns whether the source still answers. The connections of `source` must fail fast.
-pub(crate) fn await_move(
+pub(crate) fn await_cutover(
     source: &mut Primaries,
     follower: &mut Follower<'_>,
-    hold: &Hold,
+    hold: &WritePause,
     summary: &Summary,
     operator: &mut dyn Operator,
 ) -> anyhow::Result<bool> {
@@ -41,7 +41,7 @@ pub(crate) fn await_move(
                 return Ok(true);
             }
             if is_complete && !follower.is_switched() {
-                // This may wait for the cluster, so the source is checked again before `ready`.
+                // Writing the checkpoint may block on the cluster, so the source is checked again before the import reports that it is ready.
                 follower.set_switched()?;
                 continue;
             }
@@ -50,14 +50,14 @@ pub(crate) fn await_move(
                 (0, 0) => Progress::Ready { held: hold.age(), lacks_users: summary.missing_users.is_some() },
                 (different, refused) => Progress::Incomplete { different, refused },
             });
-        } else if !failures.iter().all(is_stopped) || confirmed_at.is_none_or(|at| at.elapsed() >= HOLD) {
+        } else if !failures.iter().all(is_stopped) || confirmed_at.is_none_or(|at| at.elapsed() >= PAUSE_DURATION) {
             return Err(failures.swap_remove(0).context("the source may have accepted writes again"));
         } else if failures.len() == source.members().len() {
             // The operator has stopped the source during the pause. A broken tunnel looks the same.
             report.tell(&format!(
                 "warning: the source is unreachable. If it still runs, it accepts writes again within {} seconds, and they would not \
                  reach the cluster{}",
-                HOLD.as_secs(),
+                PAUSE_DURATION.as_secs(),
                 if is_complete { ": stop the source now, unless you have" } else { "" }
             ));
             return Ok(false);
@@ -65,7 +65,7 @@ pub(crate) fn await_move(
             // Either the operator stops the primaries one by one, or one has failed and a replica will take its place.
             operator.show(&Progress::Blocked("some primaries of the source have stopped, and others run".to_owned()));
         }
-        std::thread::sleep(LOOK_INTERVAL);
+        std::thread::sleep(POLL_INTERVAL);
         report.check_interrupt()?;
         is_over |= operator.wants_next_step();
     }
@@ -75,7 +75,7 @@ pub(crate) fn await_move(
 fn confirm(source: &mut Primaries, follower: &mut Follower<'_>, is_over: bool) -> anyhow::Result<Vec<anyhow::Error>> {
     let (is_cluster, mut views) = (source.is_cluster(), Vec::new());
     let mut ask = |primary: &mut Primary| look(primary, is_over, is_cluster.then_some(&mut views));
-    let states: Vec<anyhow::Result<Held>> = source.members().iter_mut().map(&mut ask).collect();
+    let states: Vec<anyhow::Result<PausedServer>> = source.members().iter_mut().map(&mut ask).collect();
     ensure!(
         views.is_empty() || Layout::merge(&views).primaries().iter().all(|id| source.position(id).is_some()),
         "the source has a new primary, which may have accepted writes"
@@ -84,8 +84,8 @@ fn confirm(source: &mut Primaries, follower: &mut Follower<'_>, is_over: bool) -
     for (state, upstream) in states.into_iter().zip(follower.upstreams().iter()) {
         offsets.push(state.as_ref().map_or(0, |held| held.offset));
         match state {
-            Ok(Held { obstacle: Some(obstacle), .. }) => bail!("{obstacle}"),
-            Ok(Held { history, .. }) => ensure!(
+            Ok(PausedServer { obstacle: Some(obstacle), .. }) => bail!("{obstacle}"),
+            Ok(PausedServer { history, .. }) => ensure!(
                 history.is_none_or(|history| history == upstream.cursor().position.history),
                 "the source was restarted or replaced, and may have accepted writes"
             ),
@@ -99,8 +99,8 @@ fn confirm(source: &mut Primaries, follower: &mut Follower<'_>, is_over: bool) -
     Ok(failures)
 }
 
-/// Renews a server's pause, and asks for its state. A primary of a Redis Cluster adds its view to `views`.
-fn look(primary: &mut Primary, is_over: bool, views: Option<&mut Vec<View>>) -> anyhow::Result<Held> {
+/// Renews a source server's write pause, and reads its state. For a Redis Cluster, adds the primary's CLUSTER NODES reply to `views`.
+fn look(primary: &mut Primary, is_over: bool, views: Option<&mut Vec<View>>) -> anyhow::Result<PausedServer> {
     pause(&mut primary.connection)?;
     if is_over {
         // Disconnect the blocked clients. Otherwise their writes would run when the pause ends, and never reach the cluster.
@@ -110,7 +110,7 @@ fn look(primary: &mut Primary, is_over: bool, views: Option<&mut Vec<View>>) -> 
         views.push(primary.view()?);
     }
     let server = &mut primary.connection;
-    Ok(Held {
+    Ok(PausedServer {
         obstacle: survey::other_primary(server)?,
         history: field(&server.info("replication")?, "master_replid").map(str::to_owned),
         offset: survey::offset(server)?,

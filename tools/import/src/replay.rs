@@ -48,7 +48,7 @@ pub(crate) fn import(
     if was_interrupted && applier.keeps_keys() {
         deadlines.set_postponed(Postponed::KeysAndFields);
     }
-    // A later command may extend a deadline that has passed by now.
+    // Postpone expiry times if AOF commands follow: one of them may extend a TTL that has run out by now.
     deadlines.set_postpones(has_commands && !applier.only_adds());
     let bytes_total = parts.iter().map(|part| part.bytes).sum::<Option<u64>>().unwrap_or(0);
     let mut progress = Snapshot { bytes_total, ..Snapshot::default() };

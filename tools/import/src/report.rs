@@ -8,7 +8,7 @@ use bytes::Bytes;
 use dstore_transfer::command::{Command, Key, shown};
 
 use crate::connection::Connection;
-use crate::counts::{Counts, Unloaded};
+use crate::counts::{Counts, SkipReason};
 use crate::overwrites::{FirstWrites, Overwrites};
 use crate::progress::{Listing, Observer, Summary};
 
@@ -113,12 +113,12 @@ impl Report {
 
     /// Notes that the only command for a key of an RDB was not executed.
     pub(crate) fn refuse_key(&self, command: &Command, why: &str) {
-        self.leave_out(Unloaded::Refused);
+        self.leave_out(SkipReason::Refused);
         self.list_refusal(command, why);
     }
 
     /// Notes a key of an RDB that is not loaded.
-    pub(crate) fn leave_out(&self, why: Unloaded) {
+    pub(crate) fn leave_out(&self, why: SkipReason) {
         self.state().counts.leave_out(why);
     }
 
@@ -169,13 +169,13 @@ impl Report {
     }
 
     /// The number of refused commands that neither a repair nor a continued import makes up for.
-    pub(crate) fn lost_for_good(&self) -> u64 {
+    pub(crate) fn unrepairable_count(&self) -> u64 {
         let state = self.state();
         state.lost.count - state.lost_libraries
     }
 
-    /// Takes over [`Report::lost_for_good`] of an interrupted import.
-    pub(crate) fn recall_lost(&self, count: u64) {
+    /// Restores the count of unrepairable commands from the checkpoint of an interrupted import.
+    pub(crate) fn restore_unrepairable_count(&self, count: u64) {
         if count > 0 {
             self.tell(&format!("refused: {count} commands before the interruption, which no repair makes up for"));
             let lines = vec!["a command that was named before the interruption".to_owned()];
@@ -209,7 +209,7 @@ impl Report {
         self.state().earlier_indexes.contains(name)
     }
 
-    /// Names and counts the overwritten keys from now on.
+    /// Turns on the reporting of existing keys that the import overwrites.
     pub(crate) fn watch_overwrites(&self, overwrites: Overwrites) {
         self.overwrites.get_or_init(|| overwrites);
     }
@@ -284,7 +284,7 @@ impl Report {
         refused
     }
 
-    /// The refused commands that no repair makes up for.
+    /// The refused commands whose effects cannot be repaired by copying keys again.
     pub(crate) fn lost(&self) -> Listing {
         self.state().lost.clone()
     }

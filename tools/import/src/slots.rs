@@ -12,7 +12,7 @@ use dstore_resp::HASH_SLOTS;
 /// A set of hash slots, each below [`HASH_SLOTS`].
 pub(crate) type Slots = BTreeSet<u16>;
 
-/// Reads `5` or `5-9`.
+/// Parses a hash slot or a range of slots, such as `5` or `5-9`.
 pub(crate) fn parse_range(text: &str) -> Option<RangeInclusive<u16>> {
     let (first, last) = text.split_once('-').unwrap_or((text, text));
     let (first, last): (u16, u16) = (first.parse().ok()?, last.parse().ok()?);

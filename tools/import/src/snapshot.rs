@@ -10,9 +10,9 @@ use dstore_rdb::{Entry, Event, FileReader};
 use dstore_transfer::command::{Command, Key};
 
 use crate::applier::Applier;
-use crate::counts::Unloaded;
+use crate::counts::SkipReason;
 use crate::deadlines::Deadlines;
-use crate::indexes::{self, Unread};
+use crate::indexes::{self, UndecodedIndexes};
 use crate::load::{COMMAND_BYTES_MAX, Loader};
 use crate::missing;
 use crate::options::{Options, Source};
@@ -23,13 +23,13 @@ pub(crate) const READ_BYTES: usize = 256 << 10;
 /// Time between two checks that no other import has taken over.
 const MARK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The result of a load.
+/// The result of loading an RDB.
 pub(crate) struct Loaded {
     /// Bytes that were read after the RDB's end.
     pub(crate) rest: Vec<u8>,
     /// The database that a replication link continues with.
     pub(crate) database: u64,
-    pub(crate) unread_indexes: Option<Unread>,
+    pub(crate) unread_indexes: Option<UndecodedIndexes>,
 }
 
 /// Loads the RDB at the start of `source`, and adds its keys and bytes to `progress`. Passes each key to `note`.
@@ -68,7 +68,7 @@ pub(crate) fn load(
             Some(Event::About { name, value }) if name.is(b"repl-stream-db") => {
                 stream_database = value.integer().and_then(|number| number.try_into().ok()).unwrap_or(0);
             }
-            Some(Event::About { name, value }) => take_about(name, value, options, applier)?,
+            Some(Event::About { name, value }) => handle_aux_field(name, value, options, applier)?,
             Some(Event::Functions(code)) => load_library(&code.text(), applier)?,
             Some(Event::ModuleData(name)) => {
                 unread_indexes = unread_indexes.or(indexes::copy(name, reader.take_module_data().as_deref(), applier)?);
@@ -84,7 +84,7 @@ pub(crate) fn load(
         }
         applier.flush()?;
         if checked_at.elapsed() >= MARK_INTERVAL {
-            applier.check_mark()?;
+            applier.check_checkpoint_key()?;
             checked_at = Instant::now();
         }
     }
@@ -116,9 +116,9 @@ fn load_key(
         None => {}
     }
     if applier.report().refusals() > refusals {
-        applier.report().leave_out(Unloaded::Refused);
+        applier.report().leave_out(SkipReason::Refused);
     } else if !applier.only_adds() && deadline_ms.is_some_and(|ms| loader.has_passed(deadlines.of_key(ms))) {
-        applier.report().leave_out(Unloaded::Expired);
+        applier.report().leave_out(SkipReason::Expired);
     }
     Ok(())
 }
@@ -130,7 +130,7 @@ fn load_library(code: &[u8], applier: &mut Applier) -> anyhow::Result<()> {
 }
 
 /// Handles an AUX field of an RDB: loads a script, or warns of a slot migration.
-fn take_about(name: Entry<'_>, value: Entry<'_>, options: &Options, applier: &mut Applier) -> anyhow::Result<()> {
+fn handle_aux_field(name: Entry<'_>, value: Entry<'_>, options: &Options, applier: &mut Applier) -> anyhow::Result<()> {
     // Redis describes its migration as `id:from:to:import:state:slots`.
     let is_importing = |task: &str| task.contains(":import:") && !task.contains(":completed:");
     let has_foreign_keys = name.is(b"slot-import")

@@ -55,13 +55,13 @@ const DISKLESS: &[[&str; 2]] = &[["capa", "psync2"], ["capa", "eof"], ["version"
 /// A Redis or Valkey server.
 #[derive(Clone)]
 pub struct Server {
-    /// `host:port`
+    /// The server's address, as `host:port`.
     pub address: String,
     /// The credentials for the server.
     pub login: Login,
     /// Whether connections must use TLS.
     pub has_tls: bool,
-    /// Opens connections.
+    /// The function that opens a connection to the server, with or without TLS.
     pub dial: Dial,
 }
 
@@ -110,7 +110,7 @@ pub(crate) struct Position {
 }
 
 /// What a source sends after a PSYNC.
-pub(crate) enum Begin {
+pub(crate) enum PsyncReply {
     /// A full resynchronization: an RDB, then the commands from `position` on.
     Snapshot { end: End, position: Position },
     /// A partial resynchronization: the commands from the requested position. After a failover, `history` is the new replication id.
@@ -120,9 +120,9 @@ pub(crate) enum Begin {
 /// Where an RDB ends.
 #[derive(Clone, PartialEq)]
 pub(crate) enum End {
-    /// After this many more bytes.
+    /// The RDB ends after this many more bytes.
     After(u64),
-    /// With a delimiter. The source sends nothing after it until it gets an acknowledgement.
+    /// The RDB ends with a delimiter, as in diskless replication. The source sends nothing after it until it gets an acknowledgement.
     Delimiter { delimiter: Vec<u8>, last_bytes: Vec<u8> },
 }
 
@@ -151,7 +151,7 @@ impl End {
 
 /// A replication link, with the thread that receives its data.
 pub(crate) struct Link {
-    /// Everything that the source sends: the RDB without its announcement, then commands.
+    /// The replication stream: the RDB without its length header, then commands.
     pub(crate) stream: Reader,
     shared: Arc<Shared>,
     thread: Option<JoinHandle<()>>,
@@ -170,17 +170,21 @@ impl Link {
     /// # Errors
     ///
     /// The server is unreachable, or does not allow replicas; or the directory cannot be written to.
-    pub(crate) fn open(server: &Server, from: Option<&Position>, directory: &Path) -> anyhow::Result<(Link, Begin)> {
+    pub(crate) fn open(
+        server: &Server,
+        from: Option<&Position>,
+        directory: &Path,
+    ) -> anyhow::Result<(Link, PsyncReply)> {
         let queue = spool(directory).with_context(|| format!("cannot write to {}", directory.display()));
         let (writer, stream) = queue?;
         let (connection, begin) = synchronize(server, from, PLAIN).or_else(|_| synchronize(server, from, DISKLESS))?;
         let (position, snapshot_end) = match (&begin, from) {
-            (Begin::Snapshot { end, position }, _) => (position.clone(), end.clone()),
-            (Begin::Commands { history }, Some(from)) => {
+            (PsyncReply::Snapshot { end, position }, _) => (position.clone(), end.clone()),
+            (PsyncReply::Commands { history }, Some(from)) => {
                 let history = history.as_ref().unwrap_or(&from.history).clone();
                 (Position { history, offset: from.offset }, End::REACHED)
             }
-            (Begin::Commands { .. }, None) => bail!("the source continues a replication that was not begun"),
+            (PsyncReply::Commands { .. }, None) => bail!("the source continues a replication that was not begun"),
         };
         let shared = Arc::new(Shared {
             applied: position.offset.into(),
@@ -276,7 +280,7 @@ impl Receiver {
         let until = Instant::now() + RECONNECT_MAX;
         loop {
             match synchronize(&self.server, Some(&self.received), PLAIN) {
-                Ok((connection, Begin::Commands { history })) => {
+                Ok((connection, PsyncReply::Commands { history })) => {
                     self.connection = connection;
                     if let Some(history) = history {
                         self.received.history.clone_from(&history);
@@ -284,7 +288,7 @@ impl Receiver {
                     }
                     return Ok(());
                 }
-                Ok((_, Begin::Snapshot { .. })) => {
+                Ok((_, PsyncReply::Snapshot { .. })) => {
                     bail!(
                         "the source no longer has what it sent meanwhile: start again, with a larger repl-backlog-size there"
                     )
@@ -315,7 +319,7 @@ fn synchronize(
     server: &Server,
     from: Option<&Position>,
     options: &[[&str; 2]],
-) -> anyhow::Result<(BufReader<Box<dyn Stream>>, Begin)> {
+) -> anyhow::Result<(BufReader<Box<dyn Stream>>, PsyncReply)> {
     let context = || format!("the source {}", server.address);
     let stream = server.connect()?.into_stream()?;
     let mut connection = BufReader::with_capacity(READ_BYTES, stream);
@@ -333,7 +337,7 @@ fn synchronize(
     let position = match words[..] {
         ["+CONTINUE", ref rest @ ..] => {
             let history = rest.first().map(|history| (*history).to_owned());
-            return Ok((connection, Begin::Commands { history }));
+            return Ok((connection, PsyncReply::Commands { history }));
         }
         ["+FULLRESYNC", history, offset] => {
             Position { history: history.to_owned(), offset: offset.parse::<i64>()?.try_into()? }
@@ -346,7 +350,7 @@ fn synchronize(
         None => announced.strip_prefix('$').and_then(|bytes| bytes.parse().ok()).map(End::After),
     };
     let end = end.with_context(|| format!("the source announced `{announced}` instead of an RDB"))?;
-    Ok((connection, Begin::Snapshot { end, position }))
+    Ok((connection, PsyncReply::Snapshot { end, position }))
 }
 
 fn ask(connection: &mut BufReader<Box<dyn Stream>>, args: &[&str]) -> anyhow::Result<String> {

@@ -78,8 +78,8 @@ pub(crate) fn cluster_time_ms(client: &mut Client) -> anyhow::Result<i64> {
     Ok(part(0)? * 1000 + part(1)? / 1000)
 }
 
-/// A command that a comparison needs and the source refuses.
-pub(crate) fn missing_right(source: &mut Connection) -> anyhow::Result<Option<&'static str>> {
+/// The name of a command that the comparison needs, but that the source denies. None if all are allowed.
+pub(crate) fn denied_command(source: &mut Connection) -> anyhow::Result<Option<&'static str>> {
     let mut needed = vec![["SCAN", "0"], ["DUMP", MARK], ["PTTL", MARK], ["EXISTS", MARK]];
     if source.databases()?.iter().any(|(database, _)| *database != 0) {
         needed.push(["SELECT", "0"]);

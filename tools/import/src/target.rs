@@ -25,7 +25,7 @@ pub struct Target {
     pub addresses: Vec<String>,
     /// The credentials for the cluster.
     pub login: Login,
-    /// Opens connections.
+    /// The function that opens a connection to a node, with or without TLS.
     pub dial: Dial,
 }
 

@@ -1,4 +1,5 @@
-//! Turns a command of the source into those that the cluster gets.
+//! Rewrites the source's replicated commands for the cluster: postpones their expiry times, and replaces forms that only a replica accepts. No
+//! command may change the cluster's users or settings.
 
 use bytes::Bytes;
 use dstore_rdb::{VectorSetReader, seal_payload};
@@ -98,13 +99,13 @@ fn rewrite(args: &mut Vec<Bytes>, deadlines: &Deadlines) -> Option<()> {
     }
 }
 
-/// Passes the time among these options through `choose`.
+/// Finds the expiry option, such as PXAT, among `options`, and maps its time through `choose`.
 fn rewrite_option(options: &mut [Bytes], choose: &dyn Fn(i64) -> i64) -> Option<()> {
     let at = options.iter().position(|option| is_any(option, &["EX", "PX", "EXAT", "PXAT"]))?;
     rewrite_time(options, at, at + 1, choose)
 }
 
-/// Passes a time through `choose`, in milliseconds. The word at `unit_at` says its unit.
+/// Maps the expiry time at `args[time_at]` through `choose`, in milliseconds. `args[unit_at]` is the command or option that gives its unit.
 fn rewrite_time(args: &mut [Bytes], unit_at: usize, time_at: usize, choose: &dyn Fn(i64) -> i64) -> Option<()> {
     const IN_MS: [(&str, &str); 7] = [
         ("EX", "PX"),

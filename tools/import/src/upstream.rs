@@ -13,7 +13,7 @@ use crate::survey::SENTINEL_CHANNEL;
 /// A Sentinel counts as gone after this time without a hello message. It publishes one every two seconds.
 const SENTINEL_SILENCE: Duration = Duration::from_secs(5);
 
-/// A replication link after its RDB.
+/// The replication stream of one source server, after its RDB is loaded.
 pub(crate) struct Upstream {
     /// The id of the server, as in `Primary`.
     pub(crate) id: String,

@@ -6,11 +6,11 @@ use anyhow::bail;
 use dstore_rdb::{Element, Event, FileReader, Kind, ModuleName, RdbError, StreamPart, VectorSetReader, seal_payload};
 use dstore_transfer::command::{Command, Key};
 use dstore_transfer::module_value;
-use dstore_transfer::pieces::Pieces;
-use dstore_transfer::types::vector_set::{Batch, Elements};
+use dstore_transfer::pieces::CommandBuilder;
+use dstore_transfer::types::vector_set::{Batch, VectorSetDecoder};
 
 use crate::applier::{Applier, MARK};
-use crate::counts::Unloaded;
+use crate::counts::SkipReason;
 use crate::deadlines::Deadlines;
 
 /// A value whose encoded or decoded size reaches this limit is created piece by piece.
@@ -18,7 +18,7 @@ const LARGE_BYTES: usize = 4 << 20;
 /// An upper bound on an element's size in a payload, without its strings.
 const ELEMENT_OVERHEAD_BYTES: usize = 20;
 
-/// Gives a reader its next bytes.
+/// A callback that feeds more input to an RDB reader.
 pub(crate) type Feed<'a> = dyn FnMut(&mut FileReader) -> anyhow::Result<()> + 'a;
 
 /// A sink for the commands that build a large value.
@@ -47,7 +47,7 @@ impl Output for Applier {
     }
 }
 
-/// A value that is about to be read.
+/// The key and metadata of the next value in an RDB, before its content is read.
 pub(crate) struct Value<'a> {
     pub(crate) key: &'a Key,
     pub(crate) deadline_ms: Option<i64>,
@@ -100,7 +100,7 @@ impl Value<'_> {
             let command = self.restore(std::mem::take(reader.value_bytes()), output)?;
             // Redis also leaves out a collection without elements.
             if bytes == 0 {
-                output.applier().report().leave_out(Unloaded::Empty);
+                output.applier().report().leave_out(SkipReason::Empty);
             }
             return Ok((bytes > 0).then_some(command));
         }
@@ -153,7 +153,7 @@ impl Value<'_> {
         feed: &mut Feed<'_>,
         output: &mut dyn Output,
     ) -> anyhow::Result<Option<Command>> {
-        let mut elements = Elements::new(output.applier().string_bytes_max());
+        let mut elements = VectorSetDecoder::new(output.applier().string_bytes_max());
         let (mut batch, mut is_created) = (None, false);
         output.applier().report().note_vector_set();
         elements.feed(reader.value_bytes());
@@ -190,7 +190,7 @@ impl Value<'_> {
         self.set_deadline(output).map(|()| None)
     }
 
-    /// The RESTORE for the bytes of a value.
+    /// Builds the RESTORE command for an RDB-encoded value.
     fn restore(&self, mut payload: Vec<u8>, output: &dyn Output) -> anyhow::Result<Command> {
         seal_payload(&mut payload, self.version);
         let payload = self.deadlines.of_payload(&payload, output.applier().value_bytes_max())?.unwrap_or(payload);
@@ -228,10 +228,10 @@ impl Value<'_> {
     /// Turns the bytes that `reader` has buffered of a large collection into commands for `output`. A second reader decodes those bytes.
     fn take_pieces(
         &self,
-        begun: Option<(FileReader, Pieces)>,
+        begun: Option<(FileReader, CommandBuilder)>,
         reader: &mut FileReader,
         output: &mut dyn Output,
-    ) -> anyhow::Result<(FileReader, Pieces)> {
+    ) -> anyhow::Result<(FileReader, CommandBuilder)> {
         let limit = output.applier().string_bytes_max();
         let (mut elements, mut pieces) = match (begun, std::mem::take(reader.value_bytes())) {
             (Some((mut elements, pieces)), bytes) => {
@@ -241,7 +241,7 @@ impl Value<'_> {
             (None, bytes) => {
                 let mut elements = FileReader::of_value(self.version, &bytes, limit)?;
                 elements.keep_stream_extras();
-                (elements, Pieces::new(self.key, self.kind, self.directory, limit)?)
+                (elements, CommandBuilder::new(self.key, self.kind, self.directory, limit)?)
             }
         };
         while let Some(Event::Element(mut element)) = next(&mut elements)? {

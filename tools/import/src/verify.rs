@@ -24,7 +24,7 @@ use dstore_transfer::command::Key;
 use dstore_transfer::records::scratch_file;
 
 use crate::applier::MARK;
-use crate::compare::{Comparison, Difference, Fetched, Sides, version_for};
+use crate::compare::{Comparer, Comparison, Difference, Fetched, version_for};
 use crate::connection::Scan;
 use crate::deadlines::Deadlines;
 use crate::follow::Follower;
@@ -36,7 +36,7 @@ use crate::value::Value;
 
 /// One pass that compares and repairs the unverified keys, or all keys.
 pub(crate) struct Round<'r, 'a> {
-    pub(crate) sides: &'r mut Sides,
+    pub(crate) sides: &'r mut Comparer,
     pub(crate) follower: &'r mut Follower<'a>,
     pub(crate) deadlines: &'r Deadlines,
     pub(crate) directory: &'r Path,

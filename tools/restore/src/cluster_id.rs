@@ -1,8 +1,8 @@
-//! Derives the id of a restored or recovered cluster.
+//! Derives the id of a restored or recovered cluster. Its nodes are prepared offline and separately, so the same input must give the same id.
 
 use dstore_rpc::ClusterId;
 
-/// The id of a cluster whose nodes are prepared apart. `seed` is what they must agree on, and has a random part.
-pub(crate) fn cluster_from(seed: &[u8]) -> ClusterId {
+/// Hashes `seed` into a nonzero cluster id. All nodes of the new cluster must pass the same seed, which includes a random part.
+pub(crate) fn derive_cluster_id(seed: &[u8]) -> ClusterId {
     ClusterId(dstore_backup::hash(seed).iter().fold(0, |id, byte| id << 8 | u128::from(*byte)).max(1))
 }

@@ -1,47 +1,47 @@
-//! [`Line`]: one line that says how far a command has come.
+//! [`ProgressLine`]: the progress display of a long-running command. Updates are rate-limited, so callers may report every step.
 
 use std::time::{Duration, Instant};
 
 use dstore_config::terminal::say;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
-/// Interval of lines if there is no terminal.
+/// Interval between progress lines if standard error is not a terminal.
 const LINE_INTERVAL: Duration = Duration::from_secs(10);
-/// The same on a terminal, where the line is replaced.
+/// Interval between redraws of the progress line on a terminal.
 const DRAW_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Shows progress on standard error if it is a terminal, else as lines on standard output. Clears the line when dropped.
-pub(crate) struct Line {
+pub(crate) struct ProgressLine {
     bar: ProgressBar,
     began: Instant,
-    told: Instant,
+    last_shown: Instant,
 }
 
-impl Line {
-    pub(crate) fn new() -> Line {
+impl ProgressLine {
+    pub(crate) fn new() -> ProgressLine {
         let bar = ProgressBar::with_draw_target(None, ProgressDrawTarget::stderr_with_hz(4));
         bar.set_style(ProgressStyle::with_template("{msg}").expect("the template is constant"));
-        Line { bar, began: Instant::now(), told: Instant::now() }
+        ProgressLine { bar, began: Instant::now(), last_shown: Instant::now() }
     }
 
-    /// Shows a text, if it is time to. `text` gets the time since the beginning.
+    /// Updates the progress line, unless the last update was too recent. `text` gets the time elapsed since the start.
     pub(crate) fn show(&mut self, text: impl FnOnce(Duration) -> String) {
         let interval = if self.bar.is_hidden() { LINE_INTERVAL } else { DRAW_INTERVAL };
-        if self.told.elapsed() < interval {
+        if self.last_shown.elapsed() < interval {
             return;
         }
-        self.told = Instant::now();
+        self.last_shown = Instant::now();
         let text = text(self.began.elapsed());
         if self.bar.is_hidden() { say(&format!("{text}\n")) } else { self.bar.set_message(text) }
     }
 
-    /// Prints a line that stays.
+    /// Prints a message that later progress updates do not overwrite.
     pub(crate) fn note(&self, text: &str) {
         self.bar.suspend(|| say(&format!("{text}\n")));
     }
 }
 
-impl Drop for Line {
+impl Drop for ProgressLine {
     fn drop(&mut self) {
         self.bar.finish_and_clear();
     }

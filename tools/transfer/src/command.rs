@@ -86,7 +86,7 @@ impl fmt::Display for Key {
     }
 }
 
-/// The start of a name, for a message.
+/// Truncates and escapes a key name for an error message.
 pub fn shown(name: &[u8]) -> String {
     name[..name.len().min(SHOWN_BYTES_MAX)].escape_ascii().to_string()
 }

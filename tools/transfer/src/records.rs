@@ -1,4 +1,4 @@
-//! [`Records`]: a list of commands in an anonymous temporary file.
+//! [`CommandFile`]: a list of commands in an anonymous temporary file.
 
 use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Read, Seek, Write};
@@ -8,8 +8,8 @@ use anyhow::Context;
 
 use crate::command::Command;
 
-/// A list that is written once, and then read.
-pub struct Records {
+/// A list of commands that is spilled to disk: written once, and then read in order.
+pub struct CommandFile {
     file: BufWriter<File>,
     count: u64,
 }
@@ -19,10 +19,10 @@ pub fn scratch_file(directory: &Path) -> anyhow::Result<File> {
     tempfile::tempfile_in(directory).with_context(|| format!("cannot write to {}", directory.display()))
 }
 
-impl Records {
+impl CommandFile {
     /// Creates an empty list with its file in `directory`.
-    pub fn new(directory: &Path) -> anyhow::Result<Records> {
-        Ok(Records { file: BufWriter::new(scratch_file(directory)?), count: 0 })
+    pub fn new(directory: &Path) -> anyhow::Result<CommandFile> {
+        Ok(CommandFile { file: BufWriter::new(scratch_file(directory)?), count: 0 })
     }
 
     /// The number of commands in the list.
@@ -42,9 +42,9 @@ impl Records {
     }
 
     /// Another handle of the complete list. The handles share their position, so read one at a time.
-    pub fn duplicate(&mut self) -> io::Result<Records> {
+    pub fn duplicate(&mut self) -> io::Result<CommandFile> {
         self.file.flush()?;
-        Ok(Records { file: BufWriter::new(self.file.get_ref().try_clone()?), count: self.count })
+        Ok(CommandFile { file: BufWriter::new(self.file.get_ref().try_clone()?), count: self.count })
     }
 
     /// Reads the commands back in the order in which they were pushed.

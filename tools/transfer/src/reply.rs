@@ -40,7 +40,7 @@ pub fn page(reply: &Reply) -> anyhow::Result<(Bytes, Vec<Bytes>)> {
     Ok((string(cursor)?, strings(items)?))
 }
 
-/// A value in an array of names and values.
+/// Finds the value of `name` in a reply that is a flat array of names and values, as from XINFO.
 pub fn named<'a>(reply: &'a Reply, name: &str) -> anyhow::Result<&'a Reply> {
     let pair = array(reply)?.chunks_exact(2).find(|pair| matches!(&pair[0], Reply::Bulk(found) if found == name));
     pair.map(|pair| &pair[1]).context(UNKNOWN_FORM)

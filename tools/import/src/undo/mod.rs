@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::Context as _;
-pub use dstore_transfer::old_value::{ElementSink, OldKey, Past};
+pub use dstore_transfer::old_value::{BackupReader, ElementSink, OldKey};
 
 pub use self::writer::Writer;
 use crate::connection::{Connection, field};
@@ -20,7 +20,7 @@ use crate::target::Target;
 /// The names of all temporary keys begin with this.
 pub const TEMPORARY_PREFIX: &str = "dstore:undo:";
 
-/// What an undo may do.
+/// The options of an undo, which decide the keys that it may change.
 pub struct Rules {
     /// Whether keys that have changed are overwritten with their old values.
     pub overwrites: bool,
@@ -45,7 +45,7 @@ impl Rules {
 
 /// The outcome of an undo for one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Fate {
+pub enum KeyOutcome {
     /// The key was missing, and is restored.
     Added,
     /// The key had changed, and has its old value again.

@@ -1,4 +1,4 @@
-//! [`Writer`]: reads keys in the cluster, and restores them with conditional writes, until the outcome (`Fate`) of each is known.
+//! [`Writer`]: reads keys in the cluster, and restores them with conditional writes, until the outcome (`KeyOutcome`) of each is known.
 
 use std::time::Instant;
 
@@ -9,8 +9,8 @@ use dstore_transfer::command::{Command, Key, number};
 use dstore_transfer::old_value::{OldValue, STRING_BYTES_MAX, VALUE_BYTES_MIN};
 use dstore_transfer::reply::{array, strings};
 
-use super::{Fate, OldKey, Past, Rules, TEMPORARY_PREFIX};
-use crate::compare::{Seen, look_at_cluster};
+use super::{BackupReader, KeyOutcome, OldKey, Rules, TEMPORARY_PREFIX};
+use crate::compare::{KeyDigest, read_cluster_digests};
 use crate::connection::Connection;
 use crate::guarded::{self, Attempt};
 use crate::staging::{Destination, Staging, oversized};
@@ -23,7 +23,7 @@ const PAYLOAD_BYTES_MAX: usize = 4 << 20;
 /// Restores keys to their earlier state over one connection.
 pub struct Writer<'a> {
     cluster: Connection,
-    past: &'a dyn Past,
+    past: &'a dyn BackupReader,
     rules: &'a Rules,
     /// The longest argument that the cluster accepts; none if CONFIG GET does not return it.
     value_bytes_max: Option<usize>,
@@ -40,8 +40,8 @@ struct Task {
     /// Whether the key had its old value at the last read.
     is_same: bool,
     /// After a lost reply: the outcome to report if the write turns out to have been executed.
-    unconfirmed: Option<Fate>,
-    fate: Option<Fate>,
+    unconfirmed: Option<KeyOutcome>,
+    fate: Option<KeyOutcome>,
 }
 
 impl Task {
@@ -50,28 +50,28 @@ impl Task {
     }
 
     /// The key's outcome if it needs no write; none if it must be written.
-    fn decide(&self, rules: &Rules, now_ms: i64) -> Option<Fate> {
+    fn decide(&self, rules: &Rules, now_ms: i64) -> Option<KeyOutcome> {
         let is_protected = self.old.is_some_and(|old| old.is_protected);
         if self.has_expired(now_ms) {
-            Some(Fate::Expired)
+            Some(KeyOutcome::Expired)
         } else if self.is_same {
-            Some(self.unconfirmed.clone().unwrap_or(Fate::Same))
+            Some(self.unconfirmed.clone().unwrap_or(KeyOutcome::Same))
         } else if self.has_moved || self.version >= rules.protected_version || is_protected {
-            Some(Fate::Protected)
+            Some(KeyOutcome::Protected)
         } else {
-            (self.version != 0 && self.old.is_some() && !rules.overwrites).then_some(Fate::Differs)
+            (self.version != 0 && self.old.is_some() && !rules.overwrites).then_some(KeyOutcome::Differs)
         }
     }
 
     fn note(&mut self, written: Attempt) {
         let fate = match (self.old, self.version) {
-            (None, _) => Fate::Removed,
-            (Some(_), 0) => Fate::Added,
-            (Some(_), _) => Fate::Replaced,
+            (None, _) => KeyOutcome::Removed,
+            (Some(_), 0) => KeyOutcome::Added,
+            (Some(_), _) => KeyOutcome::Replaced,
         };
         match written {
             Attempt::Executed => self.fate = Some(fate),
-            Attempt::Refused(why) => self.fate = Some(Fate::Failed(why)),
+            Attempt::Refused(why) => self.fate = Some(KeyOutcome::Failed(why)),
             Attempt::Unknown => self.unconfirmed = Some(fate),
             Attempt::NotExecuted => {}
         }
@@ -87,7 +87,7 @@ impl<'a> Writer<'a> {
     /// # Errors
     ///
     /// The cluster cannot be reached for minutes.
-    pub fn new(target: &Target, past: &'a dyn Past, rules: &'a Rules) -> anyhow::Result<Writer<'a>> {
+    pub fn new(target: &Target, past: &'a dyn BackupReader, rules: &'a Rules) -> anyhow::Result<Writer<'a>> {
         let mut cluster = Connection::to_cluster(target);
         let value_bytes_max = cluster.setting("proto-max-bulk-len")?.and_then(|limit| number(&limit));
         Ok(Writer { cluster, past, rules, value_bytes_max })
@@ -103,7 +103,7 @@ impl<'a> Writer<'a> {
         &mut self,
         database: u64,
         keys: Vec<(Bytes, Option<OldKey>)>,
-        report: &mut dyn FnMut(&[u8], Fate),
+        report: &mut dyn FnMut(&[u8], KeyOutcome),
     ) -> anyhow::Result<()> {
         let task = |(name, old)| Task {
             key: Key { database, name },
@@ -146,11 +146,12 @@ impl<'a> Writer<'a> {
             if let Some(old) = task.old.filter(|_| version != 0 && !task.is_same && !task.has_expired(now_ms)) {
                 let value = OldValue { past: self.past, key: &task.key, old };
                 asked.push((task.key.name.clone(), !value.has_pages() || !value.is_large(PAYLOAD_BYTES_MAX)));
-                compared.push((Seen::new(value.digest(now_ms)?, old.deadline_ms), task));
+                compared.push((KeyDigest::new(value.digest(now_ms)?, old.deadline_ms), task));
             }
         }
         if !asked.is_empty() {
-            let current = look_at_cluster(&mut self.cluster, database, &asked, (now_ms, |ms| ms), STRING_BYTES_MAX)?;
+            let current =
+                read_cluster_digests(&mut self.cluster, database, &asked, (now_ms, |ms| ms), STRING_BYTES_MAX)?;
             now_ms = self.cluster.run(database, cluster_time_ms)?;
             for ((old, task), current) in compared.into_iter().zip(current) {
                 task.is_same = old.differs(&current, now_ms, 0).is_none();
@@ -212,7 +213,7 @@ impl<'a> Writer<'a> {
         };
         match written {
             Some(written) => task.note(written),
-            None => task.fate = Some(Fate::Expired),
+            None => task.fate = Some(KeyOutcome::Expired),
         }
         Ok(None)
     }
@@ -257,10 +258,10 @@ impl<'a> Writer<'a> {
         probe: &[Bytes],
         commands: &[Vec<Bytes>],
         is_wanted: bool,
-    ) -> anyhow::Result<Option<Fate>> {
+    ) -> anyhow::Result<Option<KeyOutcome>> {
         let commands =
             Vec::from_iter(commands.iter().map(|args| Command { database: 0, args: args.clone(), change: None }));
-        let (began, mut if_found) = (Instant::now(), Fate::Same);
+        let (began, mut if_found) = (Instant::now(), KeyOutcome::Same);
         loop {
             let found = self.cluster.run(0, |client| {
                 client.put(probe);
@@ -277,20 +278,20 @@ impl<'a> Writer<'a> {
             })?;
             match found {
                 Ok(true) => return Ok(Some(if_found)),
-                Err(why) => return Ok(Some(if is_wanted { Fate::Failed(why) } else { Fate::Same })),
-                Ok(false) if self.rules.is_dry || !is_wanted => return Ok(is_wanted.then_some(Fate::Added)),
+                Err(why) => return Ok(Some(if is_wanted { KeyOutcome::Failed(why) } else { KeyOutcome::Same })),
+                Ok(false) if self.rules.is_dry || !is_wanted => return Ok(is_wanted.then_some(KeyOutcome::Added)),
                 Ok(false) => {}
             }
             match guarded::transaction(&mut self.cluster, (&[], &[]), &commands)? {
                 Ok(replies) => {
                     let error =
                         replies.iter().find_map(|reply| if let Reply::Error(text) = reply { Some(text) } else { None });
-                    return Ok(Some(
-                        error.map_or(Fate::Added, |text| Fate::Failed(String::from_utf8_lossy(text).into_owned())),
-                    ));
+                    return Ok(Some(error.map_or(KeyOutcome::Added, |text| {
+                        KeyOutcome::Failed(String::from_utf8_lossy(text).into_owned())
+                    })));
                 }
-                Err(Attempt::Refused(why)) => return Ok(Some(Fate::Failed(why))),
-                Err(_) => if_found = Fate::Added,
+                Err(Attempt::Refused(why)) => return Ok(Some(KeyOutcome::Failed(why))),
+                Err(_) => if_found = KeyOutcome::Added,
             }
             ensure!(began.elapsed() < PATIENCE, "the cluster does not take {}", commands[0]);
             std::thread::sleep(RETRY_INTERVAL);

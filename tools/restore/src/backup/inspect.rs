@@ -1,4 +1,5 @@
-//! `dstore backup list` and `dstore backup verify`: what a place can restore, and what it lacks.
+//! `dstore backup list` and `dstore backup verify`: report the times that stored backups can restore, and the gaps in the log archive. Both only
+//! read.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,9 +8,9 @@ use dstore_config::terminal::{complain, say};
 use dstore_storage::date::time;
 use indicatif::{HumanBytes, HumanCount};
 
-use crate::progress::Line;
+use crate::progress::ProgressLine;
 
-/// A running archive may be behind a new backup. It counts as stopped when its end is older than this.
+/// The log archiver may lag behind a new backup. A missing tail of the archive is reported as a gap only when it is older than this.
 const ARCHIVE_LAG_MS_MAX: u64 = 30_000;
 
 /// The gaps in the archives of these backups' clusters.
@@ -36,7 +37,7 @@ pub(super) fn list(store: &Store) -> anyhow::Result<()> {
         say("there are no backups yet\n");
     }
     let mut manifests = Vec::new();
-    // The backups before a damaged one are still shown.
+    // Defer the error for a damaged manifest, so that the backups before it are still listed.
     let read = names.iter().try_for_each(|name| store.manifest(name).map(|manifest| manifests.push(manifest)));
     let (archived, gaps) = match gaps(store, &manifests) {
         Ok(gaps) => (store.archived_until(&manifests), gaps),
@@ -46,7 +47,7 @@ pub(super) fn list(store: &Store) -> anyhow::Result<()> {
         let from_ms = manifest.state_ms();
         // Backups whose archives end at the same point share one note.
         let is_last = archived.as_ref().is_ok_and(|until| until[at] == 0 || until.get(at + 1) != Some(&until[at]));
-        let partial = (is_last && manifest.has_points()).then(|| partial_end(store, manifest)).flatten();
+        let partial = (is_last && manifest.has_points()).then(|| describe_inconsistent_end(store, manifest)).flatten();
         let times = match archived.as_ref().map(|until| until[at]) {
             Ok(until_ms) if until_ms >= from_ms => {
                 format!("restorable from {} to {} UTC", time(from_ms), time(until_ms))
@@ -65,15 +66,15 @@ pub(super) fn list(store: &Store) -> anyhow::Result<()> {
     Ok(read?)
 }
 
-/// Describes the end of a backup's archive, if that is a partial point.
-fn partial_end(store: &Store, backup: &Manifest) -> Option<String> {
+/// Describes the end of a backup's log archive if the ranges' logs end at different times there. None if they end at a consistent snapshot.
+fn describe_inconsistent_end(store: &Store, backup: &Manifest) -> Option<String> {
     let route = store.route_until_gap(backup, u64::MAX).ok()?;
     let Point { at_ms, behind, .. } = route.end()?;
-    Some(format!("the archive goes on until {} UTC, but {}", time(*at_ms), lag(behind.as_ref()?)))
+    Some(format!("the archive goes on until {} UTC, but {}", time(*at_ms), describe_lag(behind.as_ref()?)))
 }
 
-/// What a partial point lacks.
-pub(super) fn lag(behind: &BTreeMap<u64, u64>) -> String {
+/// Says which ranges lag in the log archive. `behind` maps each lagging range to the time until which it is archived.
+pub(super) fn describe_lag(behind: &BTreeMap<u64, u64>) -> String {
     let ranges = Vec::from_iter(behind.keys().map(u64::to_string)).join(", ");
     match behind.values().min() {
         None => "the cluster confirms no common moment of its ranges".to_owned(),
@@ -82,10 +83,10 @@ pub(super) fn lag(behind: &BTreeMap<u64, u64>) -> String {
     }
 }
 
-/// Checks all files. A gap is named, but is no damage.
+/// Checks all backup and log files for corruption. A gap in the log archive is printed, but is not an error.
 pub(super) fn verify(store: &Store) -> anyhow::Result<()> {
     let manifests: Vec<Manifest> = store.names()?.iter().map(|name| store.manifest(name)).collect::<Result<_, _>>()?;
-    let mut line = Line::new();
+    let mut line = ProgressLine::new();
     let verified =
         store.verify(&manifests, |done, all| line.show(|_| format!("{done} of {all} chunks are checked")))?;
     drop(line);

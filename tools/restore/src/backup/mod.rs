@@ -1,4 +1,5 @@
-//! `dstore backup`: the command line of [`dstore_backup`], and its progress.
+//! `dstore backup`: parses the command line, runs [`dstore_backup`], and shows its progress. With `--follow`, it then archives the Raft logs for
+//! point-in-time recovery, and takes a new backup whenever the archive cannot continue.
 
 mod inspect;
 mod retention;
@@ -26,16 +27,16 @@ use indicatif::{HumanBytes, HumanCount, HumanDuration};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::flag;
 
-use self::inspect::{lag, list, verify};
+use self::inspect::{describe_lag, list, verify};
 use self::retention::Retention;
 use self::timeline::{ListEvents, ListHistory};
-use crate::progress::Line;
+use crate::progress::ProgressLine;
 
-/// By how much the program lowers its priority.
+/// The `nice` increment that lowers the CPU priority of the backup process.
 const NICENESS: i32 = 10;
 /// With `--follow`, the pause before a failed backup is taken again.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
-/// The log that is saved during a backup takes at most this, and a quarter of the free space.
+/// Size limit of the temporary file that buffers log entries during a backup. The file also takes at most a quarter of the free disk space.
 const SPOOL_BYTES_MAX: u64 = 16 << 30;
 
 const ARCHIVING: &str = "archiving what is written from now on, until this program is stopped";
@@ -44,15 +45,15 @@ const ARCHIVING: &str = "archiving what is written from now on, until this progr
 #[derive(Args)]
 pub struct Backup {
     #[command(subcommand)]
-    command: Option<Keep>,
+    command: Option<BackupSubcommand>,
 
     #[command(flatten)]
-    taking: Taking,
+    take_args: TakeBackupArgs,
 }
 
 /// How to take a backup.
 #[derive(Args)]
-struct Taking {
+struct TakeBackupArgs {
     /// Where to keep backups: a directory, which is created if it does not exist, or s3://BUCKET/PREFIX
     #[arg(value_name = "PLACE", required = true)]
     place: Option<Place>,
@@ -74,7 +75,7 @@ struct Taking {
 
 /// What can be done with backups.
 #[derive(Subcommand)]
-enum Keep {
+enum BackupSubcommand {
     /// List the backups in a directory or bucket, and the times that can be restored
     List {
         /// Directory or s3://BUCKET/PREFIX with backups
@@ -103,35 +104,35 @@ impl Backup {
     ///
     /// # Errors
     ///
-    /// See the message.
+    /// The backup store cannot be read or written, a backup is damaged, or the cluster refuses or does not answer.
     pub fn run(self) -> anyhow::Result<ExitCode> {
         match self.command {
-            Some(Keep::List { place }) => list(&Store::open(&place, Use::Reads)?)?,
-            Some(Keep::Events(events)) => events.run()?,
-            Some(Keep::History(history)) => history.run()?,
-            Some(Keep::Verify { place }) => verify(&Store::open(&place, Use::Reads)?)?,
-            Some(Keep::Remove { place, name }) => {
+            Some(BackupSubcommand::List { place }) => list(&Store::open(&place, Use::Reads)?)?,
+            Some(BackupSubcommand::Events(events)) => events.run()?,
+            Some(BackupSubcommand::History(history)) => history.run()?,
+            Some(BackupSubcommand::Verify { place }) => verify(&Store::open(&place, Use::Reads)?)?,
+            Some(BackupSubcommand::Remove { place, name }) => {
                 let freed = Store::open(&place, Use::Removes)?.remove(std::slice::from_ref(&name))?;
                 say(&format!("{name} is removed, {} are free\n", HumanBytes(freed)));
             }
-            None => self.taking.run()?,
+            None => self.take_args.run()?,
         }
         Ok(ExitCode::SUCCESS)
     }
 }
 
-impl Taking {
+impl TakeBackupArgs {
     fn run(self) -> anyhow::Result<()> {
         let place = self.place.context("a place for the backup is needed")?;
-        let mut cluster = in_background(self.connect.target()?, self.rate);
+        let mut cluster = low_priority_cluster(self.connect.target()?, self.rate);
         if self.follow {
             cluster.spool = Spool::new(spool_file);
         }
-        let (is_over, ends_at_once) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicBool::new(true)));
+        let (is_stopped, ends_at_once) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicBool::new(true)));
         for signal in [SIGINT, SIGTERM] {
             // While a backup is taken, a signal ends the program at once.
             flag::register_conditional_default(signal, ends_at_once.clone())?;
-            flag::register(signal, is_over.clone())?;
+            flag::register(signal, is_stopped.clone())?;
         }
         if self.follow && self.retention.is_given() {
             complain(
@@ -140,7 +141,7 @@ impl Taking {
         }
         let mut is_first = true;
         if self.follow
-            && let Some(followed) = resume(&place, &cluster, &is_over, &ends_at_once)?
+            && let Some(followed) = resume(&place, &cluster, &is_stopped, &ends_at_once)?
         {
             if report_end(followed)?.is_break() {
                 return Ok(());
@@ -150,7 +151,9 @@ impl Taking {
         let mut unconfirmed = None;
         loop {
             let (name, taken) = match complete_or_back_up(&place, &cluster, self.follow, &mut unconfirmed) {
-                Err(error) if self.follow && !is_over.load(Ordering::Relaxed) && may_pass(&error, &place, is_first) => {
+                Err(error)
+                    if self.follow && !is_stopped.load(Ordering::Relaxed) && is_transient(&error, &place, is_first) =>
+                {
                     say(&format!("{error:#}: trying again\n"));
                     std::thread::sleep(RETRY_INTERVAL);
                     continue;
@@ -167,14 +170,14 @@ impl Taking {
                 }
                 return removed.context("the new backup is complete, but old ones were not removed");
             } else if let Err(error) = removed {
-                // The log goes on, and the next backup tries again.
+                // Archiving continues despite the error. The next backup tries the removal again.
                 say(&format!("old backups were not removed: {error:#}\n"));
             }
             ends_at_once.store(false, Ordering::Relaxed);
             say(&format!("{ARCHIVING}\n"));
             let backup = (&taken.manifest, gaps.as_ref());
-            let mut line = Line::new();
-            let followed = follow(&place, &cluster, backup, &is_over, &mut |progress| show(&mut line, progress))?;
+            let mut line = ProgressLine::new();
+            let followed = follow(&place, &cluster, backup, &is_stopped, &mut |progress| show(&mut line, progress))?;
             drop(line);
             if report_end(followed)?.is_break() {
                 return Ok(());
@@ -184,32 +187,35 @@ impl Taking {
     }
 }
 
-/// A file without a name, so that it never outlives the program; and its largest size.
+/// Creates the file that buffers log entries during a backup, and returns it with its size limit. The file is unlinked, so it never outlives the
+/// process.
 fn spool_file() -> std::io::Result<(std::fs::File, u64)> {
     let file = tempfile::tempfile()?;
     let space = rustix::fs::fstatvfs(&file)?;
     Ok((file, SPOOL_BYTES_MAX.min(space.f_bavail.saturating_mul(space.f_frsize) / 4)))
 }
 
-/// Continues the archive from the first backup that the nodes still have the log for. Returns how that has ended; none without any backup.
+/// Resumes log archiving from an existing backup whose later log entries the nodes still have. Returns why archiving ended, or none if there is no
+/// backup to resume from.
 fn resume(
     place: &Place,
     cluster: &Cluster<'_>,
-    is_over: &AtomicBool,
+    is_stopped: &AtomicBool,
     ends_at_once: &AtomicBool,
 ) -> anyhow::Result<Option<Followed>> {
-    let (mut line, mut followed) = (Line::new(), None);
-    let names = read_patiently(place, |store| Resumption::candidates(store, cluster, &mut |it| show(&mut line, it)))?;
+    let (mut line, mut followed) = (ProgressLine::new(), None);
+    let names =
+        read_with_retries(place, |store| Resumption::candidates(store, cluster, &mut |it| show(&mut line, it)))?;
     let names = names.unwrap_or_default();
     for name in &names {
         let is_last = names.last() == Some(name);
-        let Some(resumption) = read_patiently(place, |store| Resumption::prepare(store, name, is_last))? else {
+        let Some(resumption) = read_with_retries(place, |store| Resumption::prepare(store, name, is_last))? else {
             continue;
         };
         ends_at_once.store(false, Ordering::Relaxed);
         line.note(&format!("continuing the archive of the backup {name}"));
         let mut has_resumed = false;
-        followed = Some(resumption.follow(cluster, is_over, &mut |progress| {
+        followed = Some(resumption.follow(cluster, is_stopped, &mut |progress| {
             has_resumed |= *progress == Progress::Resumed;
             show(&mut line, progress);
         })?);
@@ -221,8 +227,9 @@ fn resume(
     Ok(followed)
 }
 
-/// Repeats a step of a resumption while its failure may pass, since a new backup would leave a gap. None if the archive is damaged.
-fn read_patiently<T>(place: &Place, mut step: impl FnMut(&Store) -> anyhow::Result<T>) -> anyhow::Result<Option<T>> {
+/// Runs `step` on the backup store, and retries transient errors: giving up would force a new backup and leave a gap in the log archive. None if the
+/// archive is damaged.
+fn read_with_retries<T>(place: &Place, mut step: impl FnMut(&Store) -> anyhow::Result<T>) -> anyhow::Result<Option<T>> {
     loop {
         let opened = Store::open(place, Use::Adds);
         let is_open = opened.is_ok();
@@ -230,7 +237,7 @@ fn read_patiently<T>(place: &Place, mut step: impl FnMut(&Store) -> anyhow::Resu
             Ok(done) => return Ok(Some(done)),
             Err(error) => error,
         };
-        if may_pass(&error, place, true) || matches!(error.downcast_ref(), Some(StoreError::InUse { .. })) {
+        if is_transient(&error, place, true) || matches!(error.downcast_ref(), Some(StoreError::InUse { .. })) {
             say(&format!("{error:#}: trying again\n"));
             std::thread::sleep(RETRY_INTERVAL);
         } else if is_open && error.is::<StoreError>() {
@@ -242,14 +249,14 @@ fn read_patiently<T>(place: &Place, mut step: impl FnMut(&Store) -> anyhow::Resu
     }
 }
 
-/// The gaps to report with a new backup. A place without an archive says nothing about that of another place.
+/// Finds the log archive's gaps, for the cluster's backup metrics. None if `place` has no archive, since the cluster may be archived elsewhere.
 fn find_gaps(place: &Place, backup: &Manifest) -> Option<Gaps> {
     let gaps = Store::open(place, Use::Reads).and_then(|store| store.gaps(backup.cluster_id()));
     let gaps = gaps.inspect_err(|error| complain(&format!("note: the archive was not checked for gaps: {error}")));
     gaps.ok().filter(|gaps| gaps.has_archive)
 }
 
-/// Says why archiving has ended. Continues if a new backup is due.
+/// Prints why log archiving has ended. Returns `Continue` if a new backup must be taken.
 fn report_end(followed: Followed) -> anyhow::Result<ControlFlow<()>> {
     let why = match followed {
         Followed::Stopped { covered_ms } => {
@@ -267,8 +274,8 @@ fn report_end(followed: Followed) -> anyhow::Result<ControlFlow<()>> {
     Ok(ControlFlow::Continue(()))
 }
 
-/// Whether `--follow` waits for the end of this failure. Until the first backup is complete, a refusal is a mistake in the setup.
-fn may_pass(error: &anyhow::Error, place: &Place, is_first: bool) -> bool {
+/// Whether `--follow` retries after this error. Before the first backup is complete, a locked store or an I/O error counts as a misconfiguration.
+fn is_transient(error: &anyhow::Error, place: &Place, is_first: bool) -> bool {
     match error.downcast_ref() {
         Some(StoreError::Unavailable { .. } | StoreError::Unclaimed { .. }) => true,
         Some(StoreError::InUse { .. }) => !is_first,
@@ -277,8 +284,8 @@ fn may_pass(error: &anyhow::Error, place: &Place, is_first: bool) -> bool {
     }
 }
 
-/// The cluster to read from. Lowers this program's priority: on a machine with a node, its clients come first.
-pub(crate) fn in_background(target: Target, rate: ByteSize) -> Cluster<'static> {
+/// Lowers this process's CPU priority, so that it does not slow a node on the same machine. Returns a rate-limited handle of the cluster to back up.
+pub(crate) fn low_priority_cluster(target: Target, rate: ByteSize) -> Cluster<'static> {
     let _ = rustix::process::nice(NICENESS);
     Cluster { target, look: &look, bytes_per_second: rate.0, seen: Default::default(), spool: Spool::default() }
 }
@@ -292,7 +299,7 @@ pub(crate) fn back_up(place: &Place, cluster: &Cluster<'_>) -> anyhow::Result<(S
     complete_or_back_up(place, cluster, false, &mut None)
 }
 
-/// `unconfirmed` is the backup of an attempt that failed at its last step. Its manifest may be stored, so it is completed if that is possible.
+/// Takes a backup, or completes `unconfirmed`: an earlier attempt whose manifest write failed, but may have reached the store.
 fn complete_or_back_up(
     place: &Place,
     cluster: &Cluster<'_>,
@@ -312,7 +319,7 @@ fn complete_or_back_up(
     }
     let began_ms = clock::now().wall_ms();
     let name = name(began_ms);
-    let mut line = Line::new();
+    let mut line = ProgressLine::new();
     let mut taken = take(&store, cluster, began_ms, &mut |progress| show(&mut line, progress))?;
     taken.manifest.begins_archive = begins_archive;
     let added = store.add(&name, &taken.manifest);
@@ -321,12 +328,12 @@ fn complete_or_back_up(
     Ok((name, taken))
 }
 
-/// The name of a backup: when it began, in UTC. In order of time, and valid in every file system.
+/// Formats a backup's start time in UTC as its name. Names sort by time, and are valid in every file system.
 fn name(began_ms: u64) -> String {
     time(began_ms).replace(' ', "T").replace(':', "-") + "Z"
 }
 
-/// The cluster of a node. Followers are read from first, so that the leader is spared.
+/// Parses a node's INFO into the cluster's id and its nodes' addresses. Followers come first, so that backups put no load on the leader.
 fn look(info: &str) -> anyhow::Result<Look> {
     let info = NodeInfo::parse(info)?;
     let mut members = info.members;
@@ -335,7 +342,7 @@ fn look(info: &str) -> anyhow::Result<Look> {
     Ok(Look { cluster: info.cluster, nodes })
 }
 
-fn show(line: &mut Line, progress: &Progress<'_>) {
+fn show(line: &mut ProgressLine, progress: &Progress<'_>) {
     match *progress {
         Progress::Reading { node, keys, keys_total, read_bytes, written_bytes } => line.show(|since| {
             let share = (keys as f64 / keys_total.max(1) as f64).clamp(0.001, 1.0);
@@ -352,7 +359,7 @@ fn show(line: &mut Line, progress: &Progress<'_>) {
         Progress::Following(covered_ms) => {
             line.show(|_| format!("everything until {} UTC is archived", time(covered_ms)))
         }
-        Progress::Behind(behind) => line.note(&format!("the archive goes on, but {}", lag(behind))),
+        Progress::Behind(behind) => line.note(&format!("the archive goes on, but {}", describe_lag(behind))),
         Progress::CaughtUp => line.note("all ranges have caught up"),
         Progress::Resumed => line.note(ARCHIVING),
         Progress::Failed(why) => line.note(&format!("{why}: trying again")),

@@ -1,4 +1,4 @@
-//! [`Retention`]: which backups stay when a new one is complete.
+//! [`Retention`]: deletes old backups according to `--keep` and `--keep-for`. It runs only after a new backup is complete.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use dstore_backup::{Place, Store, StoreError, Use};
 use dstore_config::Period;
 use dstore_config::terminal::say;
 
-/// `--follow --keep` counts one of its own backups in such a time. Without other backups, it would otherwise never remove any.
+/// With `--follow`, one automatic backup per day counts towards `--keep`. If none counted, a store with only automatic backups would grow for ever.
 const DAY_MS: u64 = 24 * 3_600_000;
 
 /// A backup stays if any of the given rules keeps it.
@@ -22,16 +22,16 @@ pub(super) struct Retention {
     keep_for: Option<Period>,
 }
 
-/// What the rules need of an undamaged backup.
-struct Stored {
-    /// Its position among all names.
+/// The fields of a readable backup's manifest that the retention rules use.
+struct BackupInfo {
+    /// The backup's index in the sorted list of backup names.
     at: usize,
     state_ms: u64,
     begins_archive: bool,
 }
 
 impl Retention {
-    /// Whether any backups are to be removed.
+    /// Whether `--keep` or `--keep-for` is set.
     pub(super) fn is_given(&self) -> bool {
         self.keep.is_some() || self.keep_for.is_some()
     }
@@ -43,7 +43,7 @@ impl Retention {
         }
         let store = Store::open(place, Use::Reads)?;
         let (names, mut backups) = (store.names()?, Vec::new());
-        // Several clusters may share a place. The period begins with a backup of each.
+        // Several clusters may share a store. Keep each cluster's last backup before the retention period, as the base for its log replay.
         let mut bases = BTreeMap::new();
         for (at, name) in names.iter().enumerate() {
             match store.manifest(name) {
@@ -52,7 +52,7 @@ impl Retention {
                     if self.keep_for.is_some_and(|Period(ms)| state_ms <= now_ms.saturating_sub(ms)) {
                         bases.insert(backup.cluster_id().to_owned(), name);
                     }
-                    backups.push(Stored { at, state_ms, begins_archive: backup.begins_archive });
+                    backups.push(BackupInfo { at, state_ms, begins_archive: backup.begins_archive });
                 }
                 Err(StoreError::Damaged { .. }) => {}
                 Err(error) => return Err(error.into()),
@@ -68,9 +68,9 @@ impl Retention {
         Ok(())
     }
 
-    /// The position from which all backups stay.
-    fn first_kept(&self, backups: &[Stored], now_ms: u64, follows: bool) -> usize {
-        let mut counted: Vec<&Stored> = Vec::new();
+    /// The index of the oldest backup that the retention rules keep. All newer backups are kept too.
+    fn first_kept(&self, backups: &[BackupInfo], now_ms: u64, follows: bool) -> usize {
+        let mut counted: Vec<&BackupInfo> = Vec::new();
         for backup in backups {
             let is_next_day = counted.last().is_none_or(|last| backup.state_ms.saturating_sub(last.state_ms) >= DAY_MS);
             if !backup.begins_archive || (follows && is_next_day) {
@@ -93,7 +93,7 @@ mod tests {
     fn the_backups_after_gaps_count_once_a_day_at_most() {
         let times = [0, 1, 2, DAY_MS, DAY_MS + 1, 2 * DAY_MS];
         let backups =
-            Vec::from_iter((0..).zip(times).map(|(at, state_ms)| Stored { at, state_ms, begins_archive: at > 0 }));
+            Vec::from_iter((0..).zip(times).map(|(at, state_ms)| BackupInfo { at, state_ms, begins_archive: at > 0 }));
         let first_kept = |keep, ms: Option<u64>, follows| {
             Retention { keep, keep_for: ms.map(Period) }.first_kept(&backups, 2 * DAY_MS, follows)
         };

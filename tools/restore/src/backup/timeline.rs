@@ -1,4 +1,5 @@
-//! `dstore backup events` and `dstore backup history`: their command lines, and their results in words.
+//! `dstore backup events` and `dstore backup history`: search the log archive for mass deletions, or for the changes of one key, and print the
+//! `dstore undo` command that reverts them. Neither contacts the cluster.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
@@ -14,10 +15,10 @@ use dstore_storage::layout::head::Kind;
 use indicatif::HumanCount;
 
 use crate::debug::describe::quoted;
-use crate::progress::Line;
-use crate::restore::Moment;
+use crate::progress::ProgressLine;
+use crate::restore::Cutoff;
 
-/// So much of a string or a JSON document is shown.
+/// Maximum bytes of a string or JSON document that a key's history shows.
 const VALUE_BYTES_SHOWN: usize = 40;
 
 /// Which part of which archive to read.
@@ -28,11 +29,11 @@ struct Archive {
 
     /// Begin at this time, in UTC unless it has an offset [default: at the oldest backup]
     #[arg(long, value_name = "TIME")]
-    since: Option<Moment>,
+    since: Option<Cutoff>,
 
     /// End at this time [default: at the end of the archive]
     #[arg(long, value_name = "TIME")]
-    until: Option<Moment>,
+    until: Option<Cutoff>,
 
     /// The address to put into the commands that are printed; no node is contacted
     #[arg(long, value_name = "HOST:PORT", default_value = "ADDRESS", hide_default_value = true)]
@@ -73,23 +74,23 @@ pub(super) struct ListHistory {
 impl Archive {
     fn open(&self) -> anyhow::Result<(Store, Period)> {
         let period =
-            Period { from_ms: self.since.map_or(0, Moment::ms), to_ms: self.until.map_or(u64::MAX, Moment::ms) };
+            Period { from_ms: self.since.map_or(0, Cutoff::ms), to_ms: self.until.map_or(u64::MAX, Cutoff::ms) };
         ensure!(period.from_ms <= period.to_ms, "--since is later than --until");
         Ok((Store::open(&self.place, Use::Reads)?, period))
     }
 
-    /// The command that brings keys back as they were before a stamp.
+    /// The `dstore undo` command line that restores keys to their state just before the timestamp `stamp`.
     fn undo(&self, stamp: Stamp, db: Option<u8>, pattern: Option<&[u8]>) -> String {
         let [place, address] = [&self.place.to_string(), &self.connect].map(|word| shell_word(word.as_bytes()));
         let db = db.map(|db| format!(" --db {db}")).unwrap_or_default();
         let pattern = pattern.map(|pattern| format!(" --match {}", shell_word(pattern))).unwrap_or_default();
-        format!("dstore undo {place} --connect {address} --to '{}'{db}{pattern}", Moment::before(stamp))
+        format!("dstore undo {place} --connect {address} --to '{}'{db}{pattern}", Cutoff::before(stamp))
     }
 }
 
 impl ListEvents {
     pub(super) fn run(self) -> anyhow::Result<()> {
-        let ((store, period), mut line) = (self.archive.open()?, Line::new());
+        let ((store, period), mut line) = (self.archive.open()?, ProgressLine::new());
         let pattern = self.pattern.map(OsString::into_vec);
         let filter = EventFilter { period, db: self.db, pattern, keys_min: self.min_keys as usize };
         let events = store.events(&filter, &mut |ms| show_progress(&mut line, ms))?;
@@ -113,7 +114,7 @@ impl ListEvents {
 
 impl ListHistory {
     pub(super) fn run(self) -> anyhow::Result<()> {
-        let ((store, period), mut line) = (self.archive.open()?, Line::new());
+        let ((store, period), mut line) = (self.archive.open()?, ProgressLine::new());
         let (name, mut changes, mut last) = (self.key.as_bytes(), 0, None);
         let searched = store.history(self.db, name, period, &mut |item| match item {
             KeyHistory::Progress(ms) => show_progress(&mut line, ms),
@@ -123,7 +124,7 @@ impl ListHistory {
                 line.note(&format!("{}  in the backup: {}", time(ms), state.as_deref().unwrap_or("no such key")));
             }
             KeyHistory::Change(change) => {
-                let (at, before) = (time(change.stamp.ms()), Moment::before(change.stamp));
+                let (at, before) = (time(change.stamp.ms()), Cutoff::before(change.stamp));
                 line.note(&format!("{at}  {}  (before it: --to '{before}')", describe_change(&change)));
                 changes += 1;
                 last = Some(change);
@@ -131,7 +132,7 @@ impl ListHistory {
         })?;
         drop(line);
         say(&format!("{}; {} changes in database {}\n", describe_search(searched), HumanCount(changes), self.db));
-        // An expired key would come back with a deadline that has passed.
+        // Suggest no undo for an expired key: its restored expiry time would be in the past.
         if let Some(last) = last.filter(|last| last.before.is_some() && last.removal != Some(Cause::Expired)) {
             let undo = self.archive.undo(last.stamp, Some(self.db), Some(&literal_pattern(name)));
             say(&format!(
@@ -143,7 +144,7 @@ impl ListHistory {
     }
 }
 
-fn show_progress(line: &mut Line, ms: u64) {
+fn show_progress(line: &mut ProgressLine, ms: u64) {
     line.show(|_| format!("reading the archive: {} UTC", time(ms)));
 }
 
@@ -176,14 +177,14 @@ fn describe_event(event: &Event, filter: &EventFilter, archive: &Archive) -> Str
                 "{} keys {names} were deleted from database {db} within {seconds:.1} s{more}",
                 HumanCount(*keys)
             );
-            (stamp, what, archive.undo(*stamp, Some(*db), Some(&pattern_of(prefix, filter.pattern.as_deref()))))
+            (stamp, what, archive.undo(*stamp, Some(*db), Some(&undo_pattern(prefix, filter.pattern.as_deref()))))
         }
     };
     format!("{}  {what}\n  {undo}", time(stamp.ms()))
 }
 
-/// The pattern for the keys of a burst. It matches no key that the user's own pattern excludes.
-fn pattern_of(prefix: &[u8], given: Option<&[u8]>) -> Vec<u8> {
+/// The `--match` pattern that undoes a burst of deletions with this key prefix. It matches no key that the user's pattern, `given`, excludes.
+fn undo_pattern(prefix: &[u8], given: Option<&[u8]>) -> Vec<u8> {
     let literal = literal_pattern(prefix);
     let is_wider = |given: &[u8]| given.strip_suffix(b"*").is_some_and(|start| literal.starts_with(start));
     given.filter(|given| !is_wider(given)).map_or_else(|| [&literal[..], b"*"].concat(), <[u8]>::to_vec)
@@ -207,7 +208,7 @@ fn describe_change(change: &KeyChange) -> String {
         (0, 0) => String::new(),
         (written, removed) => format!("; records: {} written, {} removed", HumanCount(written), HumanCount(removed)),
     };
-    // Members share records, so only their number shows that some were removed.
+    // One storage record holds several members of a collection, so only the member count shows that some were removed.
     let members = match [before, Some(after)].map(|state| dstore_kv::member_count(&state?.head, &state?.value)) {
         [Some(old), Some(new)] if old != new => format!("; members: from {} to {}", HumanCount(old), HumanCount(new)),
         _ => String::new(),
@@ -226,7 +227,7 @@ fn describe_value(KeyState { head, value }: &KeyState) -> String {
     }
 }
 
-/// The deadlines that have changed.
+/// Describes how the expiry time of a key, and the earliest one of its hash fields, have changed.
 fn describe_deadlines(before: Option<&KeyState>, after: &KeyState) -> String {
     let deadlines = |state: &KeyState| [state.head.expires_at_ms, state.head.members_expire_from_ms];
     let pairs = before.map_or([None; 2], deadlines).into_iter().zip(deadlines(after));
@@ -236,7 +237,7 @@ fn describe_deadlines(before: Option<&KeyState>, after: &KeyState) -> String {
     pairs.zip(["deadline", "next deadline of a field"]).filter_map(describe).collect()
 }
 
-/// The pattern that matches this name. No argument can hold a zero byte, so any byte matches in its place.
+/// Escapes a key name as a glob pattern. A zero byte becomes `?`, because a command-line argument cannot hold it.
 fn literal_pattern(name: &[u8]) -> Vec<u8> {
     let mut pattern = Vec::new();
     for &byte in name {
@@ -249,14 +250,14 @@ fn literal_pattern(name: &[u8]) -> Vec<u8> {
     pattern
 }
 
-/// Any bytes as one word of a shell, in printable characters.
+/// Quotes arbitrary bytes as one shell word, using only printable characters.
 fn shell_word(bytes: &[u8]) -> String {
     let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b":_./-,".contains(byte);
     match str::from_utf8(bytes).ok().filter(|text| printable(text) == *text) {
         Some(text) if !text.is_empty() && bytes.iter().all(is_plain) => text.to_owned(),
         Some(text) => format!("'{}'", text.replace('\'', r"'\''")),
         None => {
-            // Without any quote inside, the word is also harmless in a shell that lacks this form.
+            // Quotes are escaped in octal too, so the word is harmless even in a shell without `$'...'` quoting.
             let escape =
                 |byte: &u8| if is_plain(byte) { char::from(*byte).to_string() } else { format!("\\{byte:03o}") };
             format!("$'{}'", String::from_iter(bytes.iter().map(escape)))

@@ -1,4 +1,4 @@
-//! `dstore debug data`: the identity of a data directory and the content of its data.
+//! `dstore debug data`: prints a stopped node's identity, and the ranges, keys and checksums in its RocksDB. It never writes.
 
 use std::collections::BTreeSet;
 use std::io::Write;
@@ -14,13 +14,13 @@ use dstore_storage::snapshot::{Checksum, SpanSum, Spans};
 use dstore_storage::{Bytes, Direction, RangeId, Reader};
 use dstore_storage_rocksdb::{RocksOptions, RocksView};
 
-use super::page::Page;
+use super::page::BufferedStdout;
 use super::{Directory, describe};
 
-/// Memory for the inspection; a scan needs little.
+/// RocksDB's memory budget while the data is inspected; a scan needs little.
 const MEMORY_BYTES: usize = 64 << 20;
 
-/// Bytes per step of a checksum.
+/// Bytes that one call of `Checksum::step` reads.
 const CHECKSUM_STEP_BYTES: usize = 8 << 20;
 
 /// The options of `dstore debug data`.
@@ -50,14 +50,14 @@ pub struct DataOptions {
 ///
 /// # Errors
 ///
-/// It cannot be opened.
+/// RocksDB cannot open the data.
 pub(crate) fn open(look: &Look) -> anyhow::Result<RocksView> {
     let options = RocksOptions { memory_bytes: MEMORY_BYTES, ..RocksOptions::default() };
     Ok(RocksView::open(&look.engine_dir(), &options)?)
 }
 
 impl DataOptions {
-    pub(super) fn print(&self, page: &mut Page) -> anyhow::Result<ExitCode> {
+    pub(super) fn print(&self, page: &mut BufferedStdout) -> anyhow::Result<ExitCode> {
         let look = self.directory.look()?;
         let is_whole = print_identity(page, &look)?;
         let view = open(&look)?;
@@ -94,7 +94,7 @@ impl DataOptions {
         Ok(if is_whole { ExitCode::SUCCESS } else { ExitCode::FAILURE })
     }
 
-    fn print_keys(&self, page: &mut Page, view: &RocksView, db: u8, prefix: &[u8]) -> anyhow::Result<()> {
+    fn print_keys(&self, page: &mut BufferedStdout, view: &RocksView, db: u8, prefix: &[u8]) -> anyhow::Result<()> {
         let start = key::encode_prefix(db, prefix);
         let end = key::prefix_successor(&start).unwrap_or_else(|| key::db_span(db).end);
         let mut cursor = view.scan(&start..&end, Direction::Forward)?;
@@ -106,7 +106,7 @@ impl DataOptions {
                     writeln!(page, "db{db}: there is more; --limit {} shows it", self.limit.saturating_mul(10))?;
                     return Ok(());
                 }
-                let value = describe::value(at, &Bytes::copy_from_slice(bytes), describe::SHORT_BYTES);
+                let value = describe::value(at, &Bytes::copy_from_slice(bytes), describe::VALUE_BYTES_SHOWN_MAX);
                 writeln!(page, "{} = {value}", describe::key(at))?;
                 printed += 1;
             }
@@ -116,7 +116,7 @@ impl DataOptions {
     }
 }
 
-/// The ranges that a node holds. Once the key space is cut, range 1 may not be among them.
+/// The ranges of which the node has a replica. After the first split, the initial user range may be on other nodes only.
 fn replicas(view: &RocksView) -> anyhow::Result<BTreeSet<RangeId>> {
     let mut ranges = ranges_in(view)?;
     if ranges.last() > Some(&USER_RANGE) && RangeState::read(view, USER_RANGE)?.members.is_none() {
@@ -125,8 +125,8 @@ fn replicas(view: &RocksView) -> anyhow::Result<BTreeSet<RangeId>> {
     Ok(ranges)
 }
 
-/// Prints the identity of a directory. False if it is damaged.
-fn print_identity(page: &mut Page, look: &Look) -> anyhow::Result<bool> {
+/// Prints the node id and cluster membership stored in a data directory. Returns false if they are missing or damaged.
+fn print_identity(page: &mut BufferedStdout, look: &Look) -> anyhow::Result<bool> {
     writeln!(page, "directory    {}", look.path().display())?;
     let start = match look.incarnation() {
         Ok(start) => format!("start {}", dstore_node::start_count(start.0)),
@@ -176,7 +176,7 @@ fn print_identity(page: &mut Page, look: &Look) -> anyhow::Result<bool> {
     Ok(look.incarnation().is_ok())
 }
 
-fn print_counts(page: &mut Page, view: &RocksView) -> anyhow::Result<()> {
+fn print_counts(page: &mut BufferedStdout, view: &RocksView) -> anyhow::Result<()> {
     let (ranges, mut counts) = (ranges_in(view)?, Vec::new());
     for db in 0..DATABASES {
         let mut count = 0;
@@ -195,9 +195,9 @@ fn print_counts(page: &mut Page, view: &RocksView) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Prints two checksums per range: of all its replicated data, which are equal on replicas that have applied the same
-/// entry; and of the keys alone, which do not change with entries that change no key.
-fn print_checksums(page: &mut Page, view: &RocksView) -> anyhow::Result<()> {
+/// Prints each range's checksum, which is equal on replicas with the same applied index. Then prints a checksum of the user keys alone, which is
+/// independent of Raft state.
+fn print_checksums(page: &mut BufferedStdout, view: &RocksView) -> anyhow::Result<()> {
     for range in replicas(view)? {
         let sum = sum(view, spans_of(range, dstore_node::stored_shape(view, range)?.as_ref()))?;
         let applied = RangeState::read(view, range)?.applied.position;

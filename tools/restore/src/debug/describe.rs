@@ -11,12 +11,12 @@ use dstore_storage::layout::{Generation, Stamp, chunk, collection, index, key, l
 use dstore_storage::{Bytes, RangeId, WriteOp};
 
 /// Bytes shown of a value unless the whole is requested.
-pub(crate) const SHORT_BYTES: usize = 48;
+pub(crate) const VALUE_BYTES_SHOWN_MAX: usize = 48;
 
 /// Operations listed per entry unless all are requested.
-const OPS_SHORT: usize = 3;
+const OPS_SHOWN_MAX: usize = 3;
 
-/// A range with its purpose.
+/// Formats a range's id with its role: system, metadata or user data.
 pub(crate) fn range(range: RangeId) -> String {
     match range {
         SYSTEM_RANGE => format!("range {range} (system)"),
@@ -25,7 +25,7 @@ pub(crate) fn range(range: RangeId) -> String {
     }
 }
 
-/// A range's keys, and how far its split or merge is.
+/// Formats a range's key span, its generation, and the phase of its split or merge.
 pub(crate) fn shape(shape: &Shape) -> String {
     let phase = match &shape.phase {
         None => String::new(),
@@ -44,20 +44,20 @@ pub(crate) fn node(node: u64) -> String {
     format!("{node:016x}")
 }
 
-/// Members by role, with their ids.
+/// Formats a Raft configuration: the ids of its voters and learners.
 pub(crate) fn members(members: &Configuration) -> String {
     let list = |ids: &[dstore_raft::NodeId]| ids.iter().map(|id| node(id.0)).collect::<Vec<_>>().join(" ");
     let mut text = format!("voters {}", list(members.voters()));
     let sets = [("outgoing", members.outgoing()), ("learners", members.learners())];
     for (name, set) in sets.into_iter().chain([("then learners", members.learners_next())]) {
         if !set.is_empty() {
-            let _ = write!(text, ", {name} {}", list(set)); // strings take everything
+            let _ = write!(text, ", {name} {}", list(set)); // writing to a `String` cannot fail
         }
     }
     text
 }
 
-/// Bytes in quotes, at most `bytes_max`.
+/// Quotes and escapes bytes, and truncates them to `bytes_max`.
 pub(crate) fn quoted(bytes: &[u8], bytes_max: usize) -> String {
     match bytes.get(..bytes_max).filter(|_| bytes.len() > bytes_max) {
         Some(start) => format!("\"{}\"... ({} bytes)", start.escape_ascii(), bytes.len()),
@@ -65,13 +65,13 @@ pub(crate) fn quoted(bytes: &[u8], bytes_max: usize) -> String {
     }
 }
 
-/// A stamp: its time, and its counter within the millisecond.
+/// Formats a hybrid timestamp as its physical time and its logical counter.
 pub(crate) fn stamp(stamp: Stamp) -> String {
     let count = stamp.as_u64() & ((1 << Stamp::LOGICAL_BITS) - 1);
     format!("{} +{count}", time(stamp.ms()))
 }
 
-/// Describes what a key stores.
+/// Formats a storage key of any kind: user data, cluster metadata, range-local state or a search index.
 pub(crate) fn key(bytes: &[u8]) -> String {
     if let Some(node) = system::decode_node(bytes) {
         return format!("node {node:016x}");
@@ -103,13 +103,13 @@ pub(crate) fn key(bytes: &[u8]) -> String {
         };
     }
     if let Some((deadline_ms, data_key)) = local::decode_expiry(bytes) {
-        return format!("expiry at {} of {}", time(deadline_ms), key_of_expiry(data_key));
+        return format!("expiry at {} of {}", time(deadline_ms), expiry_target(data_key));
     }
-    range_local(bytes).or_else(|| of_section(bytes)).unwrap_or_else(|| quoted(bytes, usize::MAX))
+    range_local(bytes).or_else(|| search_index_key(bytes)).unwrap_or_else(|| quoted(bytes, usize::MAX))
 }
 
-/// Describes a record of the expiry index, which also lists generations to be deleted.
-fn key_of_expiry(data_key: &[u8]) -> String {
+/// Formats the target of an expiry index record: a user key, or orphaned members of a collection that await garbage collection.
+fn expiry_target(data_key: &[u8]) -> String {
     match key::decode(data_key) {
         Ok(user) if Generation::decode_whole(user.sub).is_some() => {
             format!("orphans of db{} {}", user.db, quoted(&user.key, usize::MAX))
@@ -118,8 +118,8 @@ fn key_of_expiry(data_key: &[u8]) -> String {
     }
 }
 
-/// Describes a record of an index. The index is named by the beginning of its id.
-fn of_section(bytes: &[u8]) -> Option<String> {
+/// Formats a storage key of a search index, with a prefix of the index's id. None for any other key.
+fn search_index_key(bytes: &[u8]) -> Option<String> {
     let anchor = key::decode(index::mirrored(bytes)?).ok()?;
     let (id, rest): (&index::IndexId, _) = anchor.sub.split_first_chunk()?;
     let what = match rest {
@@ -222,7 +222,7 @@ fn head_and_value(head: &Head, record: &Bytes, bytes_max: usize) -> String {
     text
 }
 
-/// A node's record in the system range.
+/// Formats a node's membership record: its addresses, version and start count.
 pub(crate) fn node_info(info: &NodeInfo) -> String {
     let address = |address: &String| if address.is_empty() { "-".to_owned() } else { address.clone() };
     let (peers, clients) = (address(&info.peer_address), address(&info.client_address));
@@ -234,7 +234,7 @@ pub(crate) fn node_info(info: &NodeInfo) -> String {
     )
 }
 
-/// An operation, with at most `bytes_max` bytes of its value.
+/// Formats a put, delete or range delete, with at most `bytes_max` bytes of its value.
 pub(crate) fn op(op: &WriteOp, bytes_max: usize) -> String {
     match op {
         WriteOp::Put { key: at, value: bytes } => format!("put {} = {}", key(at), value(at, bytes, bytes_max)),
@@ -245,20 +245,20 @@ pub(crate) fn op(op: &WriteOp, bytes_max: usize) -> String {
     }
 }
 
-/// The content of an entry on one line.
+/// Summarizes a Raft log entry on one line.
 pub(crate) fn content(content: &Content) -> String {
     let name = |op: &WriteOp| match op {
         WriteOp::Put { key: at, .. } => format!("put {}", key(at)),
-        other => self::op(other, SHORT_BYTES),
+        other => self::op(other, VALUE_BYTES_SHOWN_MAX),
     };
     match content {
         Content::Blank => String::new(),
         Content::Configuration(configuration) => members(configuration),
         Content::Unreadable(why) => format!("CANNOT BE READ: {why}"),
         Content::Effects(entry) => {
-            let mut names: Vec<String> = entry.ops.iter().take(OPS_SHORT).map(name).collect();
-            if entry.ops.len() > OPS_SHORT {
-                names.push(format!("and {} more", entry.ops.len() - OPS_SHORT));
+            let mut names: Vec<String> = entry.ops.iter().take(OPS_SHOWN_MAX).map(name).collect();
+            if entry.ops.len() > OPS_SHOWN_MAX {
+                names.push(format!("and {} more", entry.ops.len() - OPS_SHOWN_MAX));
             }
             let reshaped = entry.ops.last().and_then(Shape::written_by);
             names.extend(reshaped.map(|found| format!("NOW {}", shape(&found))));

@@ -1,4 +1,4 @@
-//! Checks over the network whether nodes still run, at the addresses in another node's data.
+//! Probes whether nodes of the old cluster still run, since a forced recovery beside them would cause a split brain.
 //!
 //! The caller does not have the cluster's secret. To such a connection a node only shows that it is a dstore node,
 //! which is enough here.
@@ -12,8 +12,8 @@ use dstore_config::{PeerAddress, secrets};
 /// Time to establish a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The peer addresses at which a node runs, or another process listens that does not identify itself. All are asked in
-/// parallel.
+/// Probes all addresses in parallel, and returns those where a node may be running. A listener that stays silent counts, since it may be a paused
+/// node.
 ///
 /// # Errors
 ///
@@ -50,7 +50,7 @@ mod tests {
         let at = |listener: &TcpListener| listener.local_addr().unwrap().to_string().parse::<PeerAddress>().unwrap();
         let addresses = [at(&dead), at(&silent), at(&other)];
         drop(dead);
-        // Like a paused process: only the kernel accepts connections.
+        // `silent` acts like a paused node, for which only the kernel accepts connections. `other` answers like a mail server.
         let talks = std::thread::spawn(move || {
             for stream in other.incoming().take(2) {
                 let mut stream = stream.unwrap();

@@ -1,4 +1,4 @@
-//! `dstore debug log`: the files, ranges and entries of a log, and its damage.
+//! `dstore debug log`: prints the segment files, ranges and entries of a stopped node's Raft log, and any corruption. It never writes.
 
 use std::io::Write;
 use std::process::ExitCode;
@@ -9,7 +9,7 @@ use dstore_node::offline::Content;
 use dstore_storage::log::inspect::{EntryReport, Inspection, RangeReport, inspect};
 use dstore_storage::{LogIndex, RangeId};
 
-use super::page::Page;
+use super::page::BufferedStdout;
 use super::{Directory, describe};
 
 /// The options of `dstore debug log`.
@@ -40,7 +40,7 @@ pub struct LogOptions {
 }
 
 impl LogOptions {
-    pub(super) fn print(&self, page: &mut Page) -> anyhow::Result<ExitCode> {
+    pub(super) fn print(&self, page: &mut BufferedStdout) -> anyhow::Result<ExitCode> {
         let look = self.directory.look()?;
         let path = look.log_dir();
         let log = inspect(&path).with_context(|| format!("there is no log in {}", look.path().display()))?;
@@ -66,7 +66,7 @@ impl LogOptions {
 
     fn print_entries(
         &self,
-        page: &mut Page,
+        page: &mut BufferedStdout,
         log: &Inspection,
         range: RangeId,
         report: &RangeReport,
@@ -87,7 +87,7 @@ impl LogOptions {
 
     fn print_entry(
         &self,
-        page: &mut Page,
+        page: &mut BufferedStdout,
         log: &Inspection,
         (range, index): (RangeId, LogIndex),
         report: &EntryReport,
@@ -109,7 +109,7 @@ impl LogOptions {
     }
 }
 
-fn print_files(page: &mut Page, log: &Inspection, path: &str) -> anyhow::Result<()> {
+fn print_files(page: &mut BufferedStdout, log: &Inspection, path: &str) -> anyhow::Result<()> {
     let bytes: u64 = log.segments.iter().map(|segment| segment.bytes).sum();
     let (segments, spares) = (log.segments.len(), log.spares.len());
     writeln!(page, "log {path}: {segments} segments of {bytes} bytes together, {spares} spare")?;
@@ -121,7 +121,7 @@ fn print_files(page: &mut Page, log: &Inspection, path: &str) -> anyhow::Result<
     Ok(())
 }
 
-fn print_range(page: &mut Page, range: RangeId, report: &RangeReport) -> anyhow::Result<()> {
+fn print_range(page: &mut BufferedStdout, range: RangeId, report: &RangeReport) -> anyhow::Result<()> {
     let state = report.hard_state;
     let vote = if state.vote == 0 { "nobody".to_owned() } else { describe::node(state.vote) };
     let bytes: u64 = report.entries.values().map(|entry| u64::from(entry.payload_bytes)).sum();

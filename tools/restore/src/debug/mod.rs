@@ -27,7 +27,7 @@ pub(crate) struct Directory {
 }
 
 impl Directory {
-    /// Locks and opens it. Nothing in it is changed.
+    /// Locks the data directory, and opens it read-only.
     fn look(&self) -> Result<Look, DataDirError> {
         DataDir::look(&self.dir)
     }

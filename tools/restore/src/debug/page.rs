@@ -1,22 +1,22 @@
-//! [`Page`]: long output to a reader that may stop reading.
+//! [`BufferedStdout`]: buffered standard output for long listings. A pipe that is closed early, as by `head`, must not cause an error.
 
 use std::io::{self, BufWriter, ErrorKind, StdoutLock, Write};
 use std::process::ExitCode;
 
 /// Buffered standard output.
-pub(crate) type Page = BufWriter<StdoutLock<'static>>;
+pub(crate) type BufferedStdout = BufWriter<StdoutLock<'static>>;
 
 /// Prints what `text` writes. A closed pipe (`| head`) is not an error.
 ///
 /// # Errors
 ///
 /// The errors of `text`.
-pub(crate) fn print(text: impl FnOnce(&mut Page) -> anyhow::Result<ExitCode>) -> anyhow::Result<ExitCode> {
+pub(crate) fn print(text: impl FnOnce(&mut BufferedStdout) -> anyhow::Result<ExitCode>) -> anyhow::Result<ExitCode> {
     let mut page = BufWriter::with_capacity(1 << 16, io::stdout().lock());
     let result = text(&mut page).and_then(|code| Ok(page.flush().map(|()| code)?));
     match result {
         Err(error) if error.downcast_ref::<io::Error>().is_some_and(|error| error.kind() == ErrorKind::BrokenPipe) => {
-            // Discard the buffered rest.
+            // The pipe is closed, so discard the buffered output without flushing it.
             let _unwritten = page.into_parts();
             Ok(ExitCode::SUCCESS)
         }

@@ -28,17 +28,17 @@ use dstore_storage_rocksdb::{RocksEngine, RocksOptions};
 use super::living::living;
 use super::{Directory, data, describe, survivors};
 
-/// Delay before a batch that a busy engine refused is written again.
-const BUSY_RETRY: Duration = Duration::from_millis(5);
+/// Delay before a write batch is retried after a RocksDB write stall.
+const BUSY_RETRY_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Why a survivor with torn transactions is refused.
-const TORN: &str = "this node has only a part of at least one transaction: the logs of its ranges end at different moments. \
+/// The error if the one surviving node has a transaction's writes in only some of its ranges.
+const TORN_TRANSACTION_ERROR: &str = "this node has only a part of at least one transaction: the logs of its ranges end at different moments. \
     Nothing was changed. Choose another survivor, or restore a backup; or accept that with --i-know-that-transactions-are-torn";
 
-/// Why several survivors are refused.
-const TORN_TOGETHER: &str = "the survivors have only a part of at least one transaction. Nothing was changed. \
+/// The error if the surviving nodes together have a transaction's writes in only some ranges.
+const JOINT_TORN_TRANSACTION_ERROR: &str = "the survivors have only a part of at least one transaction. Nothing was changed. \
     Add another survivor, or restore a backup; or accept that with --i-know-that-transactions-are-torn";
-const LOST: &str = "no survivor has the keys that are marked LOST. Nothing was changed. \
+const LOST_RANGES_ERROR: &str = "no survivor has the keys that are marked LOST. Nothing was changed. \
     Add another survivor, or restore a backup; or accept that with --i-know-that-ranges-are-lost";
 
 /// The options of `dstore debug recover`.
@@ -72,12 +72,12 @@ pub struct RecoverOptions {
     i_know_that_ranges_are_lost: bool,
 }
 
-/// A stopped node.
+/// The locked data directory of a stopped node that has survived the loss of its cluster's quorum.
 struct Survivor {
     look: Look,
     log: Inspection,
     identity: Identity,
-    /// Its cluster.
+    /// The id and the initial members of the node's old cluster.
     plan: Plan,
 }
 
@@ -111,13 +111,15 @@ impl RecoverOptions {
     fn recover_alone(&self, survivor: Survivor, founders: &[u64]) -> anyhow::Result<ExitCode> {
         let recovery = Recovery::plan(&data::open(&survivor.look)?, &survivor.log, survivor.identity.node.0, founders)?;
         say(&explain(&recovery, &survivor.identity));
-        ensure!(!recovery.tears_transactions() || self.i_know_that_transactions_are_torn, TORN);
-        if !self.may_begin(&survivor, recovery.nodes.iter().map(|info| (info.node, &*info.peer_address)).collect())? {
+        ensure!(!recovery.tears_transactions() || self.i_know_that_transactions_are_torn, TORN_TRANSACTION_ERROR);
+        if !self
+            .is_confirmed(&survivor, recovery.nodes.iter().map(|info| (info.node, &*info.peer_address)).collect())?
+        {
             return Ok(ExitCode::FAILURE);
         }
         let (node, plan) = plan_alone(survivor.address())?;
         let (cluster, membership) = (plan.cluster, Membership::Member(plan));
-        survivor.turn_into(Identity { node, membership }, |data, log, write| {
+        survivor.rewrite_as(Identity { node, membership }, |data, log, write| {
             recovery.carry_out(node.0, data, log, write)
         })?;
         say(&format!(
@@ -135,10 +137,10 @@ impl RecoverOptions {
         ensure!(is_begun || survivor.inventory(own.successor, founders)? == *own, RecoveryError::Changed);
         let recovery = JointRecovery::plan(&all)?;
         say(&survivors::explain(&recovery, &all, cluster));
-        ensure!(recovery.lost().is_empty() || self.i_know_that_ranges_are_lost, LOST);
-        ensure!(!recovery.tears_transactions() || self.i_know_that_transactions_are_torn, TORN_TOGETHER);
+        ensure!(recovery.lost().is_empty() || self.i_know_that_ranges_are_lost, LOST_RANGES_ERROR);
+        ensure!(!recovery.tears_transactions() || self.i_know_that_transactions_are_torn, JOINT_TORN_TRANSACTION_ERROR);
         let nodes = all.iter().flat_map(|inventory| &inventory.nodes);
-        if !self.may_begin(&survivor, nodes.map(|known| (known.node, &*known.peer_address)).collect())? {
+        if !self.is_confirmed(&survivor, nodes.map(|known| (known.node, &*known.peer_address)).collect())? {
             return Ok(ExitCode::FAILURE);
         }
         let node = NodeId(own.successor);
@@ -147,7 +149,7 @@ impl RecoverOptions {
         } else {
             (Membership::Expected(cluster), "with --join and the address of the first node")
         };
-        survivor.turn_into(Identity { node, membership }, |data, log, write| {
+        survivor.rewrite_as(Identity { node, membership }, |data, log, write| {
             recovery.carry_out((own, founders), data, log, write)
         })?;
         say(&format!(
@@ -157,8 +159,9 @@ impl RecoverOptions {
         Ok(ExitCode::SUCCESS)
     }
 
-    /// Whether the flags allow the recovery. If not, prints the command that does. `nodes` are those of the old cluster, with their addresses.
-    fn may_begin(&self, survivor: &Survivor, nodes: BTreeSet<(u64, &str)>) -> anyhow::Result<bool> {
+    /// Whether the operator has given the confirmation flags that this recovery needs. If not, prints the command line with them. `nodes` has the ids
+    /// and addresses of the old cluster.
+    fn is_confirmed(&self, survivor: &Survivor, nodes: BTreeSet<(u64, &str)>) -> anyhow::Result<bool> {
         let living = self.living(nodes, &survivor.plan)?;
         if self.i_know_that_writes_may_be_lost && (!living || self.i_know_that_two_clusters_will_diverge) {
             return Ok(true);
@@ -173,11 +176,11 @@ impl RecoverOptions {
         Ok(false)
     }
 
-    /// Whether nodes of the cluster still run. Prints which.
+    /// Probes the old cluster's nodes, prints those that still answer, and returns whether there are any.
     fn living(&self, recorded: BTreeSet<(u64, &str)>, plan: &Plan) -> anyhow::Result<bool> {
         let mut nodes = Vec::new();
         for (node, address) in recorded {
-            // A node that never announced an address is at the one from the founding.
+            // If a node has never announced an address, use its address from the cluster's bootstrap.
             let known = [address, plan.address_of(NodeId(node))];
             if let Some(address) = known.into_iter().find_map(|address| address.parse::<PeerAddress>().ok()) {
                 nodes.push((node, address));
@@ -187,7 +190,7 @@ impl RecoverOptions {
         let living = living(&addresses)?;
         let mut text = String::new();
         for (node, address) in nodes.iter().filter(|(_, address)| living.contains(address)) {
-            let _ = writeln!(text, "STILL ANSWERS: node {} at {address}", describe::node(*node)); // strings take everything
+            let _ = writeln!(text, "STILL ANSWERS: node {} at {address}", describe::node(*node)); // writing to a `String` cannot fail
         }
         if !text.is_empty() {
             say(&format!(
@@ -200,13 +203,13 @@ impl RecoverOptions {
     }
 }
 
-/// A node's cluster, and its founders if this node was one of them.
+/// The bootstrap record of a node's cluster, and the ids of the initial members. The list is empty if this node joined later.
 fn cluster_of(identity: &Identity) -> anyhow::Result<(&Plan, Vec<u64>)> {
     match &identity.membership {
         Membership::Member(plan) | Membership::Recovering(plan) => {
             Ok((plan, plan.founders.iter().map(|founder| founder.node.0).collect()))
         }
-        // The data alone tells the members.
+        // A node that joined later knows the members only from its replicated data.
         Membership::Joined(plan) => Ok((plan, Vec::new())),
         Membership::Removed(_) => bail!("node {} was removed from its cluster", node_text(identity.node)),
         Membership::New | Membership::Planned(_) | Membership::Restoring | Membership::Expected(_) => {
@@ -222,7 +225,7 @@ fn explain(recovery: &Recovery, identity: &Identity) -> String {
         let RangeRecovery { range, term, applied, last, members, .. } = found;
         let behind = last.index.0.saturating_sub(applied.index.0);
         let (name, members) = (describe::range(*range), describe::members(members));
-        // Strings take everything.
+        // Writing to a `String` cannot fail.
         let _ = write!(text, "\n{name}: term {term}, {members}\n  the data is applied up to {applied}, ");
         let _ = writeln!(text, "the log ends at {last}");
         if behind > 0 {
@@ -257,8 +260,9 @@ impl Survivor {
         Ok(Inventory::of(&data::open(&self.look)?, &self.log, (self.identity.node.0, successor), founders)?)
     }
 
-    /// Turns the directory into that of a new node in a new cluster. No node starts on it until this is complete.
-    fn turn_into(
+    /// Rewrites the data directory for a new node in a new cluster. The directory is marked as recovering meanwhile, so no node starts on a
+    /// half-written state.
+    fn rewrite_as(
         self,
         new: Identity,
         carry_out: impl FnOnce(&RocksEngine, &SegmentLog, &mut WriteBatch<'_>) -> Result<Vec<LogOp>, RecoveryError>,
@@ -272,20 +276,20 @@ impl Survivor {
 
         let engine = RocksEngine::open(&dir.engine_dir(), &RocksOptions::default())?;
         let mut options = SegmentOptions::new(random_u64());
-        // Use the existing file size: the node could not use other files.
+        // Keep the size of the existing log segments: the node could not use segments of another size.
         if let Some(bytes) = seen.segments.last().and_then(|newest| u32::try_from(newest.bytes).ok()) {
             options.segment_bytes = bytes;
         }
         let log = SegmentLog::open(&dir.log_dir(), &options)?;
         let ops = carry_out(&engine, &log, &mut |batch| write(&engine, batch))?;
-        // The log may only restart after durable data.
+        // The recovered data must be durable before the Raft log is reset.
         engine.flush()?;
         submit(&log, ops)?;
         Ok(dir.set_identity(new)?)
     }
 }
 
-/// Writes a batch to an engine that no node uses, and waits while it is busy.
+/// Writes a batch to an offline RocksDB, and retries during write stalls.
 ///
 /// # Errors
 ///
@@ -293,7 +297,7 @@ impl Survivor {
 pub(crate) fn write(engine: &RocksEngine, batch: &[WriteOp]) -> Result<(), EngineError> {
     loop {
         match engine.write(batch) {
-            Err(EngineError::Busy(_)) => std::thread::sleep(BUSY_RETRY),
+            Err(EngineError::Busy(_)) => std::thread::sleep(BUSY_RETRY_INTERVAL),
             result => return result,
         }
     }
@@ -302,7 +306,7 @@ pub(crate) fn write(engine: &RocksEngine, batch: &[WriteOp]) -> Result<(), Engin
 /// Writes to the log and waits until it is durable.
 fn submit(log: &SegmentLog, ops: Vec<LogOp>) -> anyhow::Result<()> {
     let (done, when_done) = channel();
-    // Fails only if this thread is gone.
+    // The send fails only if the waiting thread is gone, so its error is ignored.
     let told = move |result| drop(done.send(result));
     log.submit(ops, Box::new(told))?;
     when_done.recv().context("the log ended before it was written")??;

@@ -1,4 +1,5 @@
-//! The files and the texts of `dstore debug recover` with several survivors.
+//! Inventory files, for `dstore debug recover` with several surviving nodes. An inventory lists one survivor's replicas. Every survivor reads all
+//! inventories, and must derive the same recovery plan from them.
 //!
 //! ```text
 //! "dstore inventory 1\n" | the old cluster's id (u128, big-endian) | an Inventory | the SHA-256 of all that
@@ -16,11 +17,11 @@ use dstore_rpc::ClusterId;
 use prost::Message as _;
 
 use super::describe;
-use crate::cluster_id::cluster_from;
+use crate::cluster_id::derive_cluster_id;
 
 const MAGIC: &[u8] = b"dstore inventory 1\n";
 
-/// Writes an inventory into a new file.
+/// Writes a surviving node's list of replicas into a new file, with a checksum.
 pub(super) fn write(path: &Path, cluster: ClusterId, inventory: &Inventory) -> anyhow::Result<()> {
     let mut content = [MAGIC, &cluster.0.to_be_bytes(), &inventory.encode_to_vec()].concat();
     content.extend(hash(&content));
@@ -35,7 +36,8 @@ fn decode(content: &[u8]) -> Option<(ClusterId, Inventory)> {
     Some((ClusterId(u128::from_be_bytes(*cluster)), Inventory::decode(inventory).ok()?))
 }
 
-/// Reads the inventories of a cluster's survivors. Returns the new cluster's id too: nodes that were given different files refuse each other.
+/// Reads the surviving nodes' inventory files, and derives the new cluster's id from them. So nodes that were given different files refuse each
+/// other.
 pub(super) fn read(paths: &[PathBuf], old: ClusterId) -> anyhow::Result<(Vec<Inventory>, ClusterId)> {
     let mut all = Vec::<Inventory>::new();
     for path in paths {
@@ -49,11 +51,11 @@ pub(super) fn read(paths: &[PathBuf], old: ClusterId) -> anyhow::Result<(Vec<Inv
         all.push(inventory);
     }
     all.sort_by_key(|inventory| inventory.node);
-    let cluster = cluster_from(&Vec::from_iter(all.iter().flat_map(Inventory::encode_length_delimited_to_vec)));
+    let cluster = derive_cluster_id(&Vec::from_iter(all.iter().flat_map(Inventory::encode_length_delimited_to_vec)));
     Ok((all, cluster))
 }
 
-/// Describes the result of the recovery. All survivors print the same.
+/// Describes the recovery plan: the new node ids, the replica kept for each range, and the lost ranges. The text is the same on all surviving nodes.
 pub(super) fn explain(recovery: &JointRecovery, survivors: &[Inventory], cluster: ClusterId) -> String {
     let mut lines = vec![format!("the survivors go on, under new ids, as cluster {cluster}")];
     lines.extend(survivors.iter().map(|Inventory { node, successor, .. }| {

@@ -1,4 +1,5 @@
-//! [`Catalog`]: the search indexes and dictionaries of an export. For those that the file cannot hold, the output has the commands.
+//! [`Catalog`]: the search indexes and dictionaries of an export. None is dropped silently: if the RDB file cannot hold one, the commands that create
+//! it are printed.
 
 use bytes::Bytes;
 use dstore_search::{Dictionary, IndexDefinition, check_savable, save_dictionaries};
@@ -8,15 +9,15 @@ use crate::restore::Definitions;
 
 #[derive(Default)]
 pub(super) struct Catalog {
-    /// Each with its aliases.
+    /// The search indexes that go into the RDB file, each with its aliases.
     pub(super) indexes: Vec<(IndexDefinition, Vec<Bytes>)>,
     pub(super) dictionaries: Vec<(Bytes, Dictionary)>,
-    /// The commands for all others, as lines for `redis-cli`.
+    /// The `redis-cli` lines that create the indexes and dictionaries which the RDB file cannot hold.
     pub(super) left_out: Vec<String>,
 }
 
 impl Catalog {
-    /// Without `has_search`, everything is left out.
+    /// Reads the search definitions from restored data. If `has_search` is false, all of them go into `left_out`.
     pub(super) fn read(data: &dyn Reader, has_search: bool) -> anyhow::Result<Catalog> {
         let (mut catalog, Definitions { indexes, dictionaries }) = (Catalog::default(), Definitions::read(data)?);
         for (index, aliases) in indexes {

@@ -1,6 +1,6 @@
 //! `dstore export`: writes a running cluster, or a backup, as an `.rdb` file for Redis or Valkey.
 //!
-//! A cluster is first backed up into a scratch directory beside the file, so all keys are of one moment. The backup is restored into an
+//! A cluster is first backed up into a scratch directory beside the file, which gives a consistent snapshot. The backup is restored into an
 //! engine there, from which the file is [written](mod@write).
 
 mod indexes;
@@ -23,9 +23,9 @@ use dstore_storage::date::time;
 use dstore_storage_rocksdb::{RocksEngine, RocksOptions};
 use indicatif::HumanCount;
 
-use self::write::{Format, Written, write};
-use crate::backup::{back_up, in_background};
-use crate::progress::Line;
+use self::write::{ExportSummary, Format, write};
+use crate::backup::{back_up, low_priority_cluster};
+use crate::progress::ProgressLine;
 use crate::restore::{Restored, Source};
 
 #[derive(Args)]
@@ -108,12 +108,13 @@ impl Export {
         let own = Place::Directory(scratch.join("backup"));
         if backups.is_none() {
             let target = self.connect.target()?;
-            // A backup would try a wrong address for a minute.
+            // Fail fast on a wrong address, which the backup would retry for a minute.
             Link::connect(target.clone())?.ask(&[b"PING"], false)?;
-            back_up(&own, &in_background(target, self.rate))?;
+            back_up(&own, &low_priority_cluster(target, self.rate))?;
         }
         let (store, choice) = self.source.open(backups.unwrap_or(&own))?;
-        let (engine, mut line) = (RocksEngine::open(&scratch.join("data"), &RocksOptions::default())?, Line::new());
+        let (engine, mut line) =
+            (RocksEngine::open(&scratch.join("data"), &RocksOptions::default())?, ProgressLine::new());
         let Restored { last, state_ms, .. } = choice.restore(&store, &engine, &mut line)?;
         let format = match self.loader {
             Loader::Redis => None,
@@ -138,7 +139,7 @@ impl Export {
     }
 }
 
-fn report(written: &Written) -> ExitCode {
+fn report(written: &ExportSummary) -> ExitCode {
     say(match written.format {
         Format::Common => "Redis and Valkey load it from 7.2 on\n",
         Format::Redis74 => "Redis loads it from 7.4 on. Valkey needs --for valkey\n",
@@ -155,7 +156,10 @@ fn report(written: &Written) -> ExitCode {
         say("it has indexes, dictionaries or suggestions: a Redis without the search module needs --no-search\n");
     }
     for (listing, what) in [
-        (&written.reduced, "streams lose what only Redis 8.8 has: the ids of idempotent XADDs, and the marks of XNACK"),
+        (
+            &written.downgraded_streams,
+            "streams lose what only Redis 8.8 has: the ids of idempotent XADDs, and the marks of XNACK",
+        ),
         (&written.left_out, "keys are NOT in the file: fields of these hashes expire (--for redis, or --for valkey)"),
         (&written.suggestions_left_out, "keys are NOT in the file: they hold suggestions"),
         (&written.vector_sets_left_out, "keys are NOT in the file: they hold vector sets (--for redis)"),

@@ -1,4 +1,5 @@
-//! Writes restored records as an `.rdb` file. Each key is evaluated as by DUMP, whose payload is what such a file has for the key.
+//! Writes restored data as an RDB file. Each value is encoded by running DUMP, whose payload has the RDB encoding. A key that the chosen RDB version
+//! cannot hold is reported, and never dropped silently.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -24,18 +25,18 @@ use dstore_storage_rocksdb::RocksEngine;
 use indicatif::HumanCount;
 
 use super::indexes::Catalog;
-use crate::progress::Line;
-use crate::restore::Data;
+use crate::progress::ProgressLine;
+use crate::restore::OfflineView;
 
-/// Bytes of the file that gather before they are written.
-const PIECE_BYTES: usize = 1 << 20;
-/// Keys without a form in the file that are listed.
+/// Output is buffered up to this size before it is written to the file.
+const WRITE_BUFFER_BYTES: usize = 1 << 20;
+/// Maximum names that the report lists for each kind of omitted or changed data.
 const LISTED_MAX: usize = 20;
-/// The type of a stream with state that only Redis 8.8 knows.
+/// The RDB type byte of a stream with state that only Redis 8.8 knows.
 const STREAM_OF_8_8: u8 = 27;
 const MODULE_VALUE: u8 = 7;
 
-/// Who can load a file. Those of Redis are in the order of their age.
+/// An RDB format, named after the servers that load it. The formats of Redis are ordered from oldest to newest.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Format {
     #[default]
@@ -46,7 +47,7 @@ pub(super) enum Format {
 }
 
 impl Format {
-    /// The oldest format of Redis that holds all of a value.
+    /// The oldest RDB format of Redis that holds this DUMP payload without loss.
     fn needed_for(payload: &[u8]) -> Format {
         match payload.first() {
             Some(&STREAM_OF_8_8) => Format::Redis88,
@@ -55,7 +56,7 @@ impl Format {
         }
     }
 
-    /// The servers that are promised to load a file of this format.
+    /// The Lua dialects of the servers that must be able to load a file of this format.
     fn loaders(self) -> &'static [LuaDialect] {
         match self {
             Format::Common => &[LuaDialect::Redis, LuaDialect::Valkey],
@@ -74,22 +75,22 @@ impl Format {
     }
 }
 
-/// What a file has.
+/// The summary of an export: what the RDB file holds, and what was omitted or changed.
 #[derive(Default)]
-pub(super) struct Written {
+pub(super) struct ExportSummary {
     pub(super) format: Format,
     pub(super) keys: u64,
-    /// The JSON documents among them.
+    /// The number of exported keys that are JSON documents.
     pub(super) documents: u64,
-    /// Keys that have no form in it.
+    /// Hashes that are omitted, because the RDB format has no field expiry.
     pub(super) left_out: Listing,
-    /// Streams that are written in an older form.
-    pub(super) reduced: Listing,
-    /// Libraries that are left out because they would keep the server from starting, each with the reason.
+    /// Streams that are exported without the state that only Redis 8.8 knows.
+    pub(super) downgraded_streams: Listing,
+    /// Function libraries that are omitted because they would keep the target server from starting, each with the reason.
     pub(super) refused_libraries: Listing,
-    /// Libraries that the server loads with other bytes in some strings.
+    /// Function libraries with string escapes that the target server's Lua reads differently.
     pub(super) changed_libraries: Listing,
-    /// Whether only a server with the search module loads it.
+    /// Whether only a server with the search module can load the file.
     pub(super) needs_search: bool,
     pub(super) suggestions_left_out: Listing,
     pub(super) vector_sets_left_out: Listing,
@@ -99,21 +100,21 @@ pub(super) struct Written {
 
 #[derive(Debug, thiserror::Error)]
 #[error("a value needs a newer format")]
-struct Needs(Format);
+struct NeedsFormat(Format);
 
-/// Writes the data as of its last stamp. Without a `chosen` format, it takes the oldest that holds everything. A file begins with its
-/// version, so it begins again, twice at most, when a value needs a newer one.
+/// Writes the data, as of the timestamp `last`, to an RDB file. Without a `chosen` format, uses the oldest that holds every value. The version is in
+/// the file's header, so the export restarts, at most twice, when a value needs a newer one.
 pub(super) fn write(
     (engine, last): (&RocksEngine, Stamp),
     chosen: Option<Format>,
     has_search: bool,
     path: &Path,
-    line: &mut Line,
-) -> anyhow::Result<Written> {
+    line: &mut ProgressLine,
+) -> anyhow::Result<ExportSummary> {
     let mut format = chosen.unwrap_or(Format::Common);
     loop {
-        let written = Written { format, ..Written::default() };
-        let writing = Writing {
+        let written = ExportSummary { format, ..ExportSummary::default() };
+        let writing = RdbExporter {
             engine,
             rdb: format.writer(),
             file: File::create(path)?,
@@ -123,7 +124,7 @@ pub(super) fn write(
         };
         match writing.write_all(last, line) {
             Ok(written) => return Ok(written),
-            Err(error) => format = error.downcast::<Needs>()?.0,
+            Err(error) => format = error.downcast::<NeedsFormat>()?.0,
         }
     }
 }
@@ -135,18 +136,18 @@ fn list(listing: &mut Listing, line: impl std::fmt::Display) {
     }
 }
 
-struct Writing<'a> {
+struct RdbExporter<'a> {
     engine: &'a RocksEngine,
     rdb: FileWriter,
     file: File,
     may_upgrade: bool,
     /// Whether the file may hold data of the search module.
     has_search: bool,
-    written: Written,
+    written: ExportSummary,
 }
 
-impl Writing<'_> {
-    fn write_all(mut self, last: Stamp, line: &mut Line) -> anyhow::Result<Written> {
+impl RdbExporter<'_> {
+    fn write_all(mut self, last: Stamp, line: &mut ProgressLine) -> anyhow::Result<ExportSummary> {
         let Catalog { indexes, dictionaries, left_out } = Catalog::read(self.engine, self.has_search)?;
         self.written.search_commands = left_out;
         if !indexes.is_empty() || !dictionaries.is_empty() {
@@ -166,10 +167,10 @@ impl Writing<'_> {
         Ok(self.written)
     }
 
-    /// The data of the search module has the form of Redis Stack 7.4.
-    fn need_search(&mut self) -> Result<(), Needs> {
+    /// Records that the file needs the search module. Fails if the format is older than Redis 7.4, in whose encoding the module's data is written.
+    fn need_search(&mut self) -> Result<(), NeedsFormat> {
         self.written.needs_search = true;
-        if self.written.format == Format::Common { Err(Needs(Format::Redis74)) } else { Ok(()) }
+        if self.written.format == Format::Common { Err(NeedsFormat(Format::Redis74)) } else { Ok(()) }
     }
 
     fn flush(&mut self) -> anyhow::Result<()> {
@@ -189,7 +190,7 @@ impl Writing<'_> {
         Ok(())
     }
 
-    /// Writes a library, unless a server would refuse it. `taken` has the names of the functions in the file.
+    /// Writes a function library, unless a target server would refuse it. `taken` has the function names that are already in the file.
     fn write_library(&mut self, name: &[u8], text: &[u8], taken: &mut BTreeSet<String>) -> anyhow::Result<()> {
         let (name, mut loaded) = (name.escape_ascii(), None);
         for &dialect in self.written.format.loaders() {
@@ -201,8 +202,8 @@ impl Writing<'_> {
                         continue;
                     }
                 },
-                // Only Valkey refuses it, and the file need not be for Valkey.
-                Err(_) if self.may_upgrade && loaded.is_some() => return Err(Needs(Format::Redis74).into()),
+                // Only Valkey refuses this library, and the user has not asked for Valkey: restart in a format for Redis only.
+                Err(_) if self.may_upgrade && loaded.is_some() => return Err(NeedsFormat(Format::Redis74).into()),
                 Err(why) => why.replace(char::is_control, " "),
             };
             let is_for_valkey = dialect == LuaDialect::Redis && load_elsewhere(text, LuaDialect::Valkey).is_ok();
@@ -220,7 +221,7 @@ impl Writing<'_> {
         Ok(())
     }
 
-    fn write_database(&mut self, db: u8, last: Stamp, line: &mut Line) -> anyhow::Result<()> {
+    fn write_database(&mut self, db: u8, last: Stamp, line: &mut ProgressLine) -> anyhow::Result<()> {
         let span = key::db_span(db);
         let mut cursor = self.engine.scan(&span.start..&span.end, Direction::Forward)?;
         let mut is_first = true;
@@ -231,12 +232,12 @@ impl Writing<'_> {
                 }
                 let name = Bytes::from(key::decode(data_key)?.key);
                 let head = Head::decode(record)?;
-                // This is decided before DUMP, which takes long for a vector set.
+                // Check that the format supports vector sets before running DUMP, which is slow for them.
                 if head.kind != Kind::VectorSet || self.written.format == Format::Redis88 {
                     self.write_key(db, &name, head.expires_at_ms, last)?;
                 } else if head.expires_at_ms.is_none_or(|ms| ms > last.ms()) {
                     if self.may_upgrade {
-                        return Err(Needs(Format::Redis88).into());
+                        return Err(NeedsFormat(Format::Redis88).into());
                     }
                     list(&mut self.written.vector_sets_left_out, name.escape_ascii());
                 }
@@ -250,23 +251,23 @@ impl Writing<'_> {
     fn write_key(&mut self, db: u8, name: &Bytes, deadline_ms: Option<u64>, last: Stamp) -> anyhow::Result<()> {
         let spec = CommandSpec::of(CommandId::Dump);
         let args = [Bytes::from_static(b"DUMP"), name.clone()];
-        let outcome = Data(self.engine).read(db, last, |view, context| evaluate(spec, &args, view, context))?;
+        let outcome = OfflineView(self.engine).read(db, last, |view, context| evaluate(spec, &args, view, context))?;
         let payload = match outcome.reply {
             Reply::Bulk(payload) => payload,
-            Reply::Null => return Ok(()), // it had expired
+            Reply::Null => return Ok(()), // the key has expired
             other => bail!("key {} cannot be written: {other:?}", name.escape_ascii()),
         };
         let deadline_ms = deadline_ms.map(|ms| i64::try_from(ms).unwrap_or(i64::MAX));
-        if let Some(payload) = self.adapt(name, payload)? {
+        if let Some(payload) = self.convert_payload(name, payload)? {
             self.rdb.dumped(&name[..], deadline_ms, &payload)?;
             self.written.keys += 1;
             self.written.documents += u64::from(is_json(&payload));
         }
-        if self.rdb.pending() >= PIECE_BYTES { self.flush() } else { Ok(()) }
+        if self.rdb.pending() >= WRITE_BUFFER_BYTES { self.flush() } else { Ok(()) }
     }
 
-    /// The payload for this file's format, if that has a form for it.
-    fn adapt(&mut self, name: &[u8], payload: Bytes) -> anyhow::Result<Option<Bytes>> {
+    /// Converts a DUMP payload to the file's RDB format. None if the format cannot hold the value.
+    fn convert_payload(&mut self, name: &[u8], payload: Bytes) -> anyhow::Result<Option<Bytes>> {
         let parts = payload.strip_prefix(&[MODULE_VALUE]).and_then(|parts| ModuleParts::new(parts, 0).ok());
         if parts.is_some_and(|parts| parts.name() == ModuleName::SUGGESTIONS) {
             if !self.has_search {
@@ -278,7 +279,7 @@ impl Writing<'_> {
         let hash =
             |dialect, ms_max: u64| Ok(Some(rewrite_hash(&payload, dialect, usize::MAX, &|ms| ms.min(ms_max))?.into()));
         match (Format::needed_for(&payload), self.written.format) {
-            (needed, format) if self.may_upgrade && needed > format => Err(Needs(needed).into()),
+            (needed, format) if self.may_upgrade && needed > format => Err(NeedsFormat(needed).into()),
             (Format::Redis74, Format::Common) => {
                 list(&mut self.written.left_out, name.escape_ascii());
                 Ok(None)
@@ -286,7 +287,7 @@ impl Writing<'_> {
             (Format::Redis74, Format::Valkey) => hash(Dialect::Valkey, u64::MAX),
             (Format::Redis74, _) => hash(Dialect::Redis, REDIS_FIELD_DEADLINE_MS_MAX),
             (Format::Redis88, format) if format != Format::Redis88 => {
-                list(&mut self.written.reduced, name.escape_ascii());
+                list(&mut self.written.downgraded_streams, name.escape_ascii());
                 Ok(Some(payload))
             }
             _ => Ok(Some(payload)),

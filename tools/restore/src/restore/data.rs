@@ -1,4 +1,4 @@
-//! [`Data`]: evaluates reads over restored records, without a node.
+//! [`OfflineView`]: runs read-only commands, such as DUMP, directly on a restored RocksDB. Export and undo need their replies without a running node.
 
 use bytes::Bytes;
 use dstore_kv::{Context, Cursors, Direction, Limits, Meter, Mode, RangeState, View, ViewError, Visitor};
@@ -6,14 +6,14 @@ use dstore_storage::layout::Stamp;
 use dstore_storage::{RangeId, Reader};
 use dstore_storage_rocksdb::RocksEngine;
 
-/// The restored records, for evaluation.
-pub(crate) struct Data<'a>(pub &'a RocksEngine);
+/// A read-only view of a restored RocksDB, on which commands can run.
+pub(crate) struct OfflineView<'a>(pub &'a RocksEngine);
 
-impl Data<'_> {
-    /// Calls `read` with the context for a read of any size at this time.
+impl OfflineView<'_> {
+    /// Calls `read` with a command context for database `db` at the timestamp `at`, without limits on reply size or work.
     pub(crate) fn read<T>(&self, db: u8, at: Stamp, read: impl FnOnce(&dyn View, Context<'_>) -> T) -> T {
         thread_local! {
-            /// It has a cache and the users, which need not be made for each key.
+            /// The range state holds a cache and the ACL users. It is reused, so that they are not built again for each key.
             static STATE: RangeState = RangeState::default();
         }
         let limits = &Limits { reply_bytes_max: usize::MAX, ..Limits::default() };
@@ -31,7 +31,7 @@ fn unreadable(error: dstore_storage::EngineError) -> ViewError {
     ViewError::Unreadable(Box::new(error))
 }
 
-impl View for Data<'_> {
+impl View for OfflineView<'_> {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ViewError> {
         self.0.get(key).map_err(unreadable)
     }

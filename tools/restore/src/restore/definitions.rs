@@ -1,4 +1,4 @@
-//! [`Definitions`]: the search indexes and dictionaries in restored records.
+//! [`Definitions`]: reads the search catalog from restored data. Indexes and dictionaries are not keys, so export and undo must copy them separately.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -9,16 +9,16 @@ use dstore_search::{Dictionary, IndexDefinition};
 use dstore_storage::layout::library::catalog::{ALIAS, DICTIONARY_SPAN, INDEX, SPAN};
 use dstore_storage::{Direction, Reader};
 
-/// See the [module](self).
+/// The search indexes, aliases and dictionaries that a backup defines.
 pub(crate) struct Definitions {
     /// Each index with its aliases.
     pub indexes: Vec<(IndexDefinition, Vec<Bytes>)>,
-    /// Each dictionary behind its name.
+    /// The name and the terms of each dictionary.
     pub dictionaries: Vec<(Bytes, Dictionary)>,
 }
 
 impl Definitions {
-    /// Reads them.
+    /// Reads all search definitions from restored data.
     ///
     /// # Errors
     ///
@@ -44,7 +44,7 @@ impl Definitions {
     }
 }
 
-/// The names and records of one table.
+/// Reads all records in one span of the search catalog, as pairs of name and value.
 fn records(data: &dyn Reader, span: Range<[u8; 3]>) -> anyhow::Result<Vec<(Bytes, Bytes)>> {
     let mut records = Vec::new();
     let mut cursor = data.scan(&span.start[..]..&span.end[..], Direction::Forward)?;

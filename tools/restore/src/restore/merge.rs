@@ -1,5 +1,6 @@
-//! [`Merged`]: restores several ranges into the *targets*: the one range of a new cluster, or the ranges of one of its nodes. Only local
-//! records name a range; the data stays where it is. The targets do not follow the splits and merges in the log.
+//! [`MultiRangeRestore`]: restores the ranges of a backup, and their logs, into *target* ranges: the single range of a new cluster, or the ranges of one of its
+//! nodes. User keys contain no range id, so only range-local records, such as key counts and the expiry index, are rewritten. Splits and merges in
+//! the log do not change the targets.
 //!
 //! During a split or a merge, a key's record in the expiry index may be in two ranges. Only the key's owner counts here. So the copying and
 //! trimming of those records changes nothing in the new index.
@@ -19,11 +20,11 @@ use dstore_storage::snapshot::Spans;
 use dstore_storage::{Direction, Engine, EngineError, RangeId, Reader, WriteOp};
 use dstore_storage_rocksdb::RocksEngine;
 
-use super::{Failure, show_written};
+use super::{RestoreError, bytes_progress};
 use crate::debug::recover::write;
-use crate::progress::Line;
+use crate::progress::ProgressLine;
 
-/// Records of the expiry index that are written together.
+/// Maximum expiry index records in one write batch.
 const BATCH_RECORDS: usize = 1024;
 
 /// The number of a range's keys in a database.
@@ -31,26 +32,27 @@ pub(super) fn key_count(engine: &RocksEngine, range: RangeId, db: u8) -> Result<
     Ok(engine.get(&local::count_key(range, db))?.and_then(|count| local::decode_count(&count)).unwrap_or(0))
 }
 
-/// See the [module](self).
-pub(super) struct Merged<'a> {
+/// Writes the old cluster's ranges into the new cluster's ranges, and tracks the old ranges' spans and key counts during log replay.
+pub(super) struct MultiRangeRestore<'a> {
     engine: &'a RocksEngine,
-    targets: Targets,
-    ranges: BTreeMap<RangeId, Owner>,
-    /// The record of the highest level.
+    targets: TargetRanges,
+    ranges: BTreeMap<RangeId, SourceRange>,
+    /// The encoded value of the highest feature level (cluster format version) found in any range.
     level: Option<Bytes>,
     last: Stamp,
 }
 
-/// The new ranges and the ends of their spans, by their first keys.
-struct Targets(BTreeMap<Bytes, (RangeId, Bytes)>);
+/// The new cluster's ranges to restore into: maps each start key to the range's id and end key.
+struct TargetRanges(BTreeMap<Bytes, (RangeId, Bytes)>);
 
-impl Targets {
+impl TargetRanges {
     fn of(&self, data_key: &[u8]) -> Option<RangeId> {
         let (_, (range, end)) = self.0.range::<[u8], _>((Bound::Unbounded, Bound::Included(data_key))).next_back()?;
         (*end > data_key).then_some(*range)
     }
 
-    /// What a record of an expiry index, or its removal, does to the new index. `owned` is the span of the old range.
+    /// Translates a put or delete in an old range's expiry index into one in the target range's index. None if the key is outside `owned`, the old
+    /// range's span, or outside all targets.
     fn index(&self, owned: &Range<Bytes>, key: &[u8], value: Option<Bytes>) -> Option<WriteOp> {
         let (_, data_key) = local::decode_expiry(key).filter(|(_, key)| owned.start <= *key && *key < owned.end)?;
         let key = local::moved_to(self.of(data_key)?, key);
@@ -59,16 +61,16 @@ impl Targets {
 }
 
 /// A range of the old cluster.
-struct Owner {
+struct SourceRange {
     span: Range<Bytes>,
-    /// The number of its keys in each database.
+    /// The range's key count in each database.
     keys: BTreeMap<u8, u64>,
 }
 
-/// Shows the key counts and nothing else. The change of one record needs no more.
-impl View for Owner {
+/// Exposes only the range's key counts: `dstore_kv::settle` reads nothing else to apply a transaction's change.
+impl View for SourceRange {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ViewError> {
-        let db = local::range_of(key).and_then(|range| counted_by(range, key));
+        let db = local::range_of(key).and_then(|range| database_of_count_key(range, key));
         Ok(db.and_then(|db| self.keys.get(&db)).map(|keys| local::encode_count(*keys)))
     }
 
@@ -81,30 +83,36 @@ impl View for Owner {
     }
 }
 
-impl<'a> Merged<'a> {
-    /// Restores all keys as one range. `engine` has no data.
-    pub(super) fn new(engine: &'a RocksEngine) -> Merged<'a> {
-        let targets = Targets([(Bytes::new(), (USER_RANGE, Bytes::from_static(&[u8::MAX])))].into());
-        Merged { engine, targets, ranges: BTreeMap::new(), level: None, last: Stamp::ZERO }
+impl<'a> MultiRangeRestore<'a> {
+    /// Prepares to restore all keys into a single range. `engine` must be empty.
+    pub(super) fn new(engine: &'a RocksEngine) -> MultiRangeRestore<'a> {
+        let targets = TargetRanges([(Bytes::new(), (USER_RANGE, Bytes::from_static(&[u8::MAX])))].into());
+        MultiRangeRestore { engine, targets, ranges: BTreeMap::new(), level: None, last: Stamp::ZERO }
     }
 
     /// Restores only these ranges of the backup.
-    pub(super) fn only(engine: &'a RocksEngine, ranges: &[NewRange]) -> Merged<'a> {
+    pub(super) fn only(engine: &'a RocksEngine, ranges: &[NewRange]) -> MultiRangeRestore<'a> {
         let targets = ranges.iter().map(|new| (new.shape.span.start.clone(), (new.range, new.shape.span.end.clone())));
-        Merged { targets: Targets(targets.collect()), ..Merged::new(engine) }
+        MultiRangeRestore { targets: TargetRanges(targets.collect()), ..MultiRangeRestore::new(engine) }
     }
 
     /// Writes the records of a backup, several ranges at a time.
-    pub(super) fn add_backup(&mut self, store: &Store, backup: &Manifest, line: &mut Line) -> Result<(), Failure> {
-        backup.check_covers_all_keys().map_err(Failure::Damaged)?;
+    pub(super) fn add_backup(
+        &mut self,
+        store: &Store,
+        backup: &Manifest,
+        line: &mut ProgressLine,
+    ) -> Result<(), RestoreError> {
+        backup.check_covers_all_keys().map_err(RestoreError::Damaged)?;
         let mut wanted = Vec::new();
         for stored in &backup.ranges {
-            let span = stored.data_span().map_err(Failure::Damaged)?;
+            let span = stored.data_span().map_err(RestoreError::Damaged)?;
             wanted.extend(self.targets.of(&span.start).map(|_| stored));
-            self.ranges.insert(RangeId(stored.range), Owner { span, keys: BTreeMap::new() });
+            self.ranges.insert(RangeId(stored.range), SourceRange { span, keys: BTreeMap::new() });
             self.last = self.last.max(Stamp::from_u64(stored.stamp));
         }
-        let (added, mut show) = (AtomicU64::new(0), show_written(line, wanted.iter().map(|stored| stored.bytes).sum()));
+        let (added, mut show) =
+            (AtomicU64::new(0), bytes_progress(line, wanted.iter().map(|stored| stored.bytes).sum()));
         let records = in_parallel(
             &wanted,
             |(): &mut (), stored, has_failed| self.add_range(store, stored, (&added, has_failed)),
@@ -115,32 +123,32 @@ impl<'a> Merged<'a> {
         )?;
         for (stored, records) in wanted.into_iter().zip(records) {
             for (key, value) in records {
-                self.take_local(RangeId(stored.range), &key, Some(value))?;
+                self.apply_range_local(RangeId(stored.range), &key, Some(value))?;
             }
         }
         Ok(())
     }
 
-    /// Writes the keys and the expiry index of a range, and counts their bytes in `added`. Returns its key counts and its level.
+    /// Restores one range's keys and expiry index, and adds their size to `added`. Returns the range's records of key counts and feature level.
     fn add_range(
         &self,
         store: &Store,
         stored: &RangeBackup,
         (added, has_failed): (&AtomicU64, &AtomicBool),
-    ) -> Result<BTreeMap<Bytes, Bytes>, Failure> {
-        let (range, span) = (RangeId(stored.range), stored.data_span().map_err(Failure::Damaged)?);
-        let spans = Spans::new(vec![span.clone()]).map_err(|error| Failure::Damaged(error.to_string()))?;
+    ) -> Result<BTreeMap<Bytes, Bytes>, RestoreError> {
+        let (range, span) = (RangeId(stored.range), stored.data_span().map_err(RestoreError::Damaged)?);
+        let spans = Spans::new(vec![span.clone()]).map_err(|error| RestoreError::Damaged(error.to_string()))?;
         let (mut stage, mut batch, mut records) = (self.engine.stage(&spans)?, Vec::new(), BTreeMap::new());
-        store.read::<Failure>(stored, |key, value| {
+        store.read::<RestoreError>(stored, |key, value| {
             added.fetch_add((key.len() + value.len()) as u64, Ordering::Relaxed);
             if has_failed.load(Ordering::Relaxed) {
-                return Err(Failure::Elsewhere);
+                return Err(RestoreError::Cancelled);
             } else if local::range_of(key).is_none() {
                 stage.put(key, value)?;
             } else if local::decode_expiry(key).is_some() {
-                // Also those of its annex.
+                // During a split or merge, these include expiry records that are stored under the other range's id.
                 batch.extend(self.targets.index(&span, key, Some(Bytes::copy_from_slice(value))));
-            } else if *key == local::level_key(range) || counted_by(range, key).is_some() {
+            } else if *key == local::level_key(range) || database_of_count_key(range, key).is_some() {
                 records.insert(Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));
             }
             if batch.len() == BATCH_RECORDS {
@@ -153,24 +161,24 @@ impl<'a> Merged<'a> {
         Ok(records)
     }
 
-    /// Writes the effects of a range's next log entry on the data. Everything else is about the old cluster.
-    pub(super) fn apply(&mut self, range: RangeId, entry: Entry) -> Result<(), Failure> {
+    /// Applies a range's next log entry to the restored data. Writes to the old cluster's own state, such as its membership, are skipped.
+    pub(super) fn apply(&mut self, range: RangeId, entry: Entry) -> Result<(), RestoreError> {
         let (shape, mut batch) = (entry.ops.last().and_then(Shape::written_by), Vec::new());
         for op in entry.ops {
             let (WriteOp::Put { key, .. } | WriteOp::Delete { key } | WriteOp::DeleteRange { start: key, .. }) = &op;
             match &op {
                 _ if self.owner(range)?.span.contains(key) => {
-                    // A deleted span may begin before a target.
+                    // Always keep a range delete: it may begin before a target range and still overlap it.
                     if op.key().is_none_or(|key| self.targets.of(key).is_some()) {
                         batch.push(op);
                     }
                 }
                 _ if local::range_of(key) != Some(range) => {}
-                WriteOp::Put { value, .. } => batch.extend(self.take_local(range, key, Some(value.clone()))?),
-                WriteOp::Delete { .. } => batch.extend(self.take_local(range, key, None)?),
+                WriteOp::Put { value, .. } => batch.extend(self.apply_range_local(range, key, Some(value.clone()))?),
+                WriteOp::Delete { .. } => batch.extend(self.apply_range_local(range, key, None)?),
                 WriteOp::DeleteRange { .. } if *key == local::expiry_span(range).start => {
                     write(self.engine, &std::mem::take(&mut batch))?;
-                    self.empty_index(range)?;
+                    self.clear_expiry_index(range)?;
                 }
                 WriteOp::DeleteRange { .. } if *key == local::count_span(range).start => {
                     self.owner(range)?.keys.clear()
@@ -179,20 +187,20 @@ impl<'a> Merged<'a> {
             }
         }
         if let Some(shape) = shape {
-            self.reshape(range, shape)?;
+            self.apply_split_or_merge(range, shape)?;
         }
         self.last = self.last.max(entry.last_stamp);
         Ok(write(self.engine, &batch)?)
     }
 
-    /// Writes a change of a prepared part, as the range's leader would at Finish. The log may have written it already.
-    /// `staged_at` is the stamp of the part's evaluation, if it has staged records.
+    /// Applies one write of a transaction that is committed, but only prepared in this range. It is idempotent, since the log may have applied the
+    /// write already. `staged_at` is the timestamp at which a large value's records were written ahead of the commit, if any were.
     pub(super) fn write_change(
         &mut self,
         range: RangeId,
         mut change: Change,
         staged_at: Option<Stamp>,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), RestoreError> {
         let (stamp, span, mut ops) = (self.last, self.owner(range)?.span.clone(), Vec::new());
         match &mut change {
             Change::Emptied { db } => {
@@ -205,7 +213,7 @@ impl<'a> Merged<'a> {
             Change::Key { key, record, was } => {
                 *was = self.engine.get(key)?.and_then(|stored| Head::decode(&stored).ok());
                 let generation = record.as_ref().and_then(|record| Head::decode(record).ok()?.sub_records());
-                // Staged records are filed as orphans, which the new cluster would sweep.
+                // Records written ahead of the commit are listed for garbage collection. Unlist them, or the new cluster would delete them.
                 if let Some((generation, at)) = generation.zip(staged_at) {
                     ops.push(WriteOp::Delete { key: local::expiry_key(range, at.ms(), &generation.prefix(key)) });
                 }
@@ -213,17 +221,17 @@ impl<'a> Merged<'a> {
             Change::Sub { .. } => {}
         }
         dstore_kv::settle([change], &dstore_kv::Owner { range, span }, stamp, &*self.owner(range)?, &mut ops)
-            .map_err(|error| Failure::Damaged(error.to_string()))?;
+            .map_err(|error| RestoreError::Damaged(error.to_string()))?;
         self.apply(range, Entry { stamp, last_stamp: stamp, ops })
     }
 
-    /// The keys of a range of the old cluster.
+    /// The key span of a range of the old cluster.
     pub(super) fn span_of(&self, range: RangeId) -> Option<Range<Bytes>> {
         self.ranges.get(&range).map(|owner| owner.span.clone())
     }
 
     /// Removes the keys of one range from the new expiry index.
-    fn empty_index(&mut self, range: RangeId) -> Result<(), Failure> {
+    fn clear_expiry_index(&mut self, range: RangeId) -> Result<(), RestoreError> {
         let (owned, mut batch) = (self.owner(range)?.span.clone(), Vec::new());
         for (_, (target, _)) in
             self.targets.0.iter().filter(|(start, (_, end))| **start < owned.end && owned.start < *end)
@@ -241,31 +249,38 @@ impl<'a> Merged<'a> {
         Ok(write(self.engine, &batch)?)
     }
 
-    fn owner(&mut self, range: RangeId) -> Result<&mut Owner, Failure> {
-        self.ranges.get_mut(&range).ok_or_else(|| Failure::Damaged(format!("it has no range {range}")))
+    fn owner(&mut self, range: RangeId) -> Result<&mut SourceRange, RestoreError> {
+        self.ranges.get_mut(&range).ok_or_else(|| RestoreError::Damaged(format!("it has no range {range}")))
     }
 
-    /// Takes in a range-local record, or its removal. Returns what that does to the new expiry index.
-    fn take_local(&mut self, range: RangeId, key: &[u8], value: Option<Bytes>) -> Result<Option<WriteOp>, Failure> {
+    /// Applies a put or delete of a range-local record: a key count, the feature level or an expiry record. For an expiry record, returns the write
+    /// to the target range's index.
+    fn apply_range_local(
+        &mut self,
+        range: RangeId,
+        key: &[u8],
+        value: Option<Bytes>,
+    ) -> Result<Option<WriteOp>, RestoreError> {
         if local::decode_expiry(key).is_some() {
             let owned = self.owner(range)?.span.clone();
             return Ok(self.targets.index(&owned, key, value));
-        } else if let Some(db) = counted_by(range, key) {
+        } else if let Some(db) = database_of_count_key(range, key) {
             self.owner(range)?.keys.insert(db, value.and_then(|count| local::decode_count(&count)).unwrap_or(0));
         } else if let Some(level) = value.filter(|_| local::is_level(key)) {
             if decode_level(&level) > LEVEL {
-                return Err(Failure::Level(decode_level(&level)));
+                return Err(RestoreError::Level(decode_level(&level)));
             }
             self.level = self.level.take().into_iter().chain([level]).max_by_key(|level| decode_level(level));
         }
         Ok(None)
     }
 
-    /// The entry with this shape has corrected the range's own counts.
-    fn reshape(&mut self, range: RangeId, shape: Shape) -> Result<(), Failure> {
+    /// Updates the old ranges' spans after a split or merge. The same log entry has already corrected the key counts of `range`.
+    fn apply_split_or_merge(&mut self, range: RangeId, shape: Shape) -> Result<(), RestoreError> {
         match (&shape.phase, shape.child()) {
             (Some(Phase::Divided(divided)), Some((child, Shape { span, .. }))) => {
-                self.ranges.insert(child, Owner { span, keys: (0..=u8::MAX).zip(divided.keys.clone()).collect() });
+                self.ranges
+                    .insert(child, SourceRange { span, keys: (0..=u8::MAX).zip(divided.keys.clone()).collect() });
             }
             (Some(Phase::Absorbed(absorbed)), _) => drop(self.ranges.remove(&RangeId(absorbed.range))),
             _ => {}
@@ -274,14 +289,14 @@ impl<'a> Merged<'a> {
         Ok(())
     }
 
-    /// Checks that the old ranges still cover all keys. Returns the last stamp in them.
-    pub(super) fn last(&self) -> Result<Stamp, Failure> {
+    /// Checks that the old ranges still cover the whole key space. Returns the newest timestamp in the restored data.
+    pub(super) fn last(&self) -> Result<Stamp, RestoreError> {
         let ends: BTreeMap<_, _> = self.ranges.values().map(|owner| (&owner.span.start, &owner.span.end)).collect();
         let (first, end) = (Bytes::from_static(&[tag::USER]), Bytes::from_static(&[tag::USER + 1]));
-        // All but the library's span follow each other.
+        // The spans of all ranges except the metadata range must be contiguous.
         let bounds: Vec<_> = std::iter::successors(Some(&first), |end| ends.get(end).copied()).collect();
         if bounds.len() != self.ranges.len() || bounds.last() != Some(&&end) {
-            return Err(Failure::Damaged("its ranges do not cover all keys".to_owned()));
+            return Err(RestoreError::Damaged("its ranges do not cover all keys".to_owned()));
         }
         Ok(self.last)
     }
@@ -291,8 +306,8 @@ impl<'a> Merged<'a> {
         self.level.as_deref().map_or(0, decode_level).max(AUTOMATIC_MAX)
     }
 
-    /// Writes the key counts and the level of the one range.
-    pub(super) fn finish(self) -> Result<(), Failure> {
+    /// Completes a restore into a single range: writes the summed key counts and the feature level.
+    pub(super) fn finish(self) -> Result<(), RestoreError> {
         let mut counts = BTreeMap::<u8, u64>::new();
         for (db, keys) in self.ranges.values().flat_map(|owner| &owner.keys).filter(|(_, keys)| **keys > 0) {
             counts.entry(*db).and_modify(|sum| *sum = sum.saturating_add(*keys)).or_insert(*keys);
@@ -304,8 +319,8 @@ impl<'a> Merged<'a> {
     }
 }
 
-/// The database whose keys a record counts, if any.
-fn counted_by(range: RangeId, key: &[u8]) -> Option<u8> {
+/// The database number, if `key` is one of the range's key count records.
+fn database_of_count_key(range: RangeId, key: &[u8]) -> Option<u8> {
     key.last().copied().filter(|db| *key == local::count_key(range, *db))
 }
 
@@ -330,8 +345,8 @@ mod tests {
         WriteOp::Put { key: local::count_key(range, 0), value: local::encode_count(keys) }
     }
 
-    /// The names in the new index behind an entry.
-    fn after(merged: &mut Merged<'_>, range: RangeId, ops: Vec<WriteOp>) -> String {
+    /// Applies a log entry, and returns the concatenated key names in the restored expiry index.
+    fn after(merged: &mut MultiRangeRestore<'_>, range: RangeId, ops: Vec<WriteOp>) -> String {
         merged.apply(range, Entry { stamp: Stamp::ZERO, last_stamp: Stamp::ZERO, ops }).unwrap();
         let (start, end, mut names) = ([tag::RANGE_LOCAL], [tag::RANGE_LOCAL + 1], String::new());
         let mut cursor = merged.engine.scan(&start..&end, Direction::Forward).unwrap();
@@ -348,9 +363,9 @@ mod tests {
         let scratch = tempfile::tempdir().unwrap();
         let engine = RocksEngine::open(&scratch.path().join("data"), &RocksOptions::default()).unwrap();
         let [start, cut, end] = [vec![tag::USER], key::encode_prefix(0, b"h"), vec![tag::USER + 1]].map(Bytes::from);
-        let mut merged = Merged::new(&engine);
+        let mut merged = MultiRangeRestore::new(&engine);
         for (range, span) in [(USER_RANGE, start.clone()..end.clone()), (RangeId(2), dstore_node::metadata_span())] {
-            merged.ranges.insert(range, Owner { span, keys: BTreeMap::new() });
+            merged.ranges.insert(range, SourceRange { span, keys: BTreeMap::new() });
         }
         let shape = |end: &Bytes, phase| WriteOp::Put {
             key: local::span_key(USER_RANGE),
@@ -383,9 +398,9 @@ mod tests {
         let scratch = tempfile::tempdir().unwrap();
         let engine = RocksEngine::open(&scratch.path().join("data"), &RocksOptions::default()).unwrap();
         let [start, cut, end] = [vec![tag::USER], key::encode_prefix(0, b"h"), vec![tag::USER + 1]].map(Bytes::from);
-        let mut merged = Merged::new(&engine);
+        let mut merged = MultiRangeRestore::new(&engine);
         for (range, span) in [(USER_RANGE, start..cut.clone()), (CHILD, cut..end)] {
-            merged.ranges.insert(range, Owner { span, keys: BTreeMap::new() });
+            merged.ranges.insert(range, SourceRange { span, keys: BTreeMap::new() });
         }
         let name = |name: &str| Bytes::copy_from_slice(&key::encode(0, name.as_bytes()));
         let set = |key, head: Head| Change::Key { key: name(key), record: Some(head.encode(b"")), was: None };

@@ -1,9 +1,9 @@
 //! `dstore restore`: writes the data directory of a new cluster's first node from a backup, and from the log that was archived after it.
 //!
-//! The node begins as the founder of any new cluster does, only with data: its range starts at the founding position, which was never in a log.
+//! The node bootstraps like the first node of any new cluster, only with data: its range starts at the initial Raft position, which is in no log.
 //! So nothing of the old cluster's log, members or ids is needed. Until everything is written, no node starts on the directory.
 //!
-//! Several ranges are replayed up to one moment, and [merged](merge): the new cluster has one range. Or each of several nodes restores a
+//! Several ranges are replayed up to a consistent snapshot, and [merged](merge) into one range. Alternatively, each of several nodes restores a
 //! [part] of them.
 
 mod data;
@@ -36,13 +36,13 @@ use dstore_storage::{Engine, EngineError, RangeId, Reader, WriteOp};
 use dstore_storage_rocksdb::{RocksEngine, RocksOptions};
 use indicatif::{HumanBytes, HumanCount};
 
-pub(crate) use self::data::Data;
+pub(crate) use self::data::OfflineView;
 pub(crate) use self::definitions::Definitions;
-use self::merge::{Merged, key_count};
-pub(crate) use self::moment::Moment;
+use self::merge::{MultiRangeRestore, key_count};
+pub(crate) use self::moment::Cutoff;
 use self::part::Part;
 use crate::debug::recover::write;
-use crate::progress::Line;
+use crate::progress::ProgressLine;
 
 /// The arguments of `dstore restore`.
 #[derive(Args)]
@@ -85,7 +85,7 @@ pub(crate) struct Source {
 
 /// Why records could not be restored.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Failure {
+pub(crate) enum RestoreError {
     #[error(transparent)]
     Backup(#[from] StoreError),
     #[error(transparent)]
@@ -97,39 +97,40 @@ pub(crate) enum Failure {
     #[error("the backup needs a newer version of dstore: it has feature level {0}, and this version knows {LEVEL}")]
     Level(u32),
     #[error("another range has failed")]
-    Elsewhere,
+    Cancelled,
 }
 
-/// What is restored.
-pub(crate) struct Choice {
+/// The backup to restore, and how much of the archived log to replay on top of it.
+pub(crate) struct RestorePlan {
     /// The name of the backup.
     pub name: String,
-    /// The backup.
+    /// The backup's manifest, which lists its ranges and their chunks.
     pub manifest: Manifest,
     replay: Replay,
 }
 
-/// The log entries that follow the backup.
+/// How far the archived log is replayed after the backup.
 enum Replay {
     Nothing,
-    /// With one range: those up to this time in milliseconds.
+    /// For a cluster with one range: replay the entries up to this time, in milliseconds since the Unix epoch.
     ToTime(u64),
-    /// With several ranges. Only a partial point has a settlement.
+    /// For a cluster with several ranges: replay up to an archived restore point. If that is not a consistent snapshot, the second field resolves its
+    /// open transactions.
     ToPoint(Route, Option<Settlement>),
     BetweenPoints(Box<Prefixes>),
 }
 
-/// What was restored.
+/// The time of the restored state, and the number of log entries that were replayed.
 pub(crate) struct Restored {
-    /// The last stamp in the data.
+    /// The newest write timestamp in the restored data.
     pub last: Stamp,
     /// The time of the state, in milliseconds since the Unix epoch.
     pub state_ms: u64,
     entries: u64,
 }
 
-impl Choice {
-    fn new(store: &Store, name: String, manifest: Manifest, until_ms: Option<u64>) -> anyhow::Result<Choice> {
+impl RestorePlan {
+    fn new(store: &Store, name: String, manifest: Manifest, until_ms: Option<u64>) -> anyhow::Result<RestorePlan> {
         let replay = match until_ms {
             Some(ms) if manifest.has_points() => {
                 let route = store.route(&manifest, ms)?;
@@ -143,11 +144,11 @@ impl Choice {
             Some(ms) => Replay::ToTime(ms),
             None => Replay::Nothing,
         };
-        Ok(Choice { name, manifest, replay })
+        Ok(RestorePlan { name, manifest, replay })
     }
 
-    /// What the state lacks, if its ranges do not end at one moment.
-    fn shortfall(&self) -> Option<&Settlement> {
+    /// The lagging ranges and unresolved transactions, if the state to restore is not a consistent snapshot.
+    fn inconsistency(&self) -> Option<&Settlement> {
         match &self.replay {
             Replay::ToPoint(_, settlement) => settlement.as_ref(),
             Replay::BetweenPoints(prefixes) => Some(&prefixes.settlement)
@@ -156,31 +157,41 @@ impl Choice {
         }
     }
 
-    /// Writes the data into an empty engine, as that of one range.
+    /// Restores the backup and its log into an empty engine, as a single range.
     ///
     /// # Errors
     ///
     /// The backup is damaged, or the engine has failed.
-    pub(crate) fn restore(&self, store: &Store, engine: &RocksEngine, line: &mut Line) -> anyhow::Result<Restored> {
+    pub(crate) fn restore(
+        &self,
+        store: &Store,
+        engine: &RocksEngine,
+        line: &mut ProgressLine,
+    ) -> anyhow::Result<Restored> {
         let manifest = &self.manifest;
         if !manifest.has_points() {
             let [range] = &manifest.ranges[..] else { bail!("the backup is damaged: it does not have one range") };
-            let mut restoring = Restoring::new(store, (manifest, range), engine)?;
+            let mut restoring = SingleRangeRestore::new(store, (manifest, range), engine)?;
             let entries = restoring.run(&self.replay, line)?;
             return Ok(Restored { last: restoring.last, state_ms: restoring.state_ms, entries });
         }
-        let mut merged = Merged::new(engine);
+        let mut merged = MultiRangeRestore::new(engine);
         let restored = self.restore_ranges(store, &mut merged, line)?;
         merged.finish()?;
         Ok(restored)
     }
 
-    fn restore_ranges(&self, store: &Store, merged: &mut Merged<'_>, line: &mut Line) -> Result<Restored, Failure> {
+    fn restore_ranges(
+        &self,
+        store: &Store,
+        merged: &mut MultiRangeRestore<'_>,
+        line: &mut ProgressLine,
+    ) -> Result<Restored, RestoreError> {
         merged.add_backup(store, &self.manifest, line)?;
         let mut entries = 0;
         let apply = |range, entry: Entry| {
             entries += 1;
-            show_replayed(line, entry.stamp);
+            show_replay_progress(line, entry.stamp);
             merged.apply(range, entry)
         };
         match &self.replay {
@@ -194,13 +205,13 @@ impl Choice {
             }
             Replay::Nothing | Replay::ToTime(_) => {}
         }
-        if let Some(settlement) = self.shortfall() {
+        if let Some(settlement) = self.inconsistency() {
             line.note(&partial::report(settlement, |range| merged.span_of(range)));
         }
         Ok(Restored { last: merged.last()?, state_ms: self.point_state_ms(), entries })
     }
 
-    /// With several ranges: the point up to which the log is replayed.
+    /// The log positions at which the replay of a multi-range backup ends. None for a single range, or without replay.
     fn point(&self) -> Option<&Point> {
         match &self.replay {
             Replay::ToPoint(route, _) => route.end(),
@@ -209,14 +220,14 @@ impl Choice {
         }
     }
 
-    /// With several ranges: the time of the restored state.
+    /// The time to which a multi-range backup is restored, in milliseconds since the Unix epoch.
     fn point_state_ms(&self) -> u64 {
         self.manifest.state_ms().max(self.point().map_or(0, |point| point.at_ms))
     }
 }
 
-/// Shows the progress; it is told how many bytes were added.
-fn show_written(line: &mut Line, all: u64) -> impl FnMut(u64) {
+/// Returns a callback that takes a number of newly written bytes, and shows the progress towards `all` bytes.
+fn bytes_progress(line: &mut ProgressLine, all: u64) -> impl FnMut(u64) {
     let mut written = 0;
     move |bytes| {
         written += bytes;
@@ -228,7 +239,7 @@ fn show_written(line: &mut Line, all: u64) -> impl FnMut(u64) {
 }
 
 /// Shows how far a replay has come.
-pub(crate) fn show_replayed(line: &mut Line, at: Stamp) {
+pub(crate) fn show_replay_progress(line: &mut ProgressLine, at: Stamp) {
     line.show(|_| format!("replaying the log: {} UTC", time(at.ms())));
 }
 
@@ -249,10 +260,10 @@ impl Restore {
 
     fn restore_all(&self, path: &Path) -> anyhow::Result<()> {
         let (store, choice) = self.source.open(&self.place)?;
-        let Choice { name, manifest, .. } = &choice;
+        let RestorePlan { name, manifest, .. } = &choice;
         let (node, plan) = plan_alone("")?;
         let identity = Identity { node, membership: Membership::Member(plan.clone()) };
-        let (Restored { state_ms, entries, .. }, keys) = fill(path, identity, |engine, line| {
+        let (Restored { state_ms, entries, .. }, keys) = fill_data_dir(path, identity, |engine, line| {
             let restored = choice.restore(&store, engine, line)?;
             write(engine, &begin_restored(USER_RANGE, node.0, restored.last))?;
             Ok(restored)
@@ -282,7 +293,7 @@ impl Restore {
         for part in parts {
             say(&format!("  dstore restore {} --part {part} --data-dir DIR\n", self.place));
         }
-        if let Some(settlement) = choice.shortfall() {
+        if let Some(settlement) = choice.inconsistency() {
             complain(&format!("note: {}", partial::report(settlement, |_| None)));
         }
         complain("note: the placement policy is not restored: give the node of part 1 its flags, such as --replicas");
@@ -291,7 +302,7 @@ impl Restore {
 
     fn restore_part(&self, path: &Path, part: &Part) -> anyhow::Result<()> {
         let (store, (name, point_ms)) = (Store::open(&self.place, Use::Reads)?, part.state());
-        let choice = Choice::new(&store, name.to_owned(), store.manifest(name)?, point_ms)?;
+        let choice = RestorePlan::new(&store, name.to_owned(), store.manifest(name)?, point_ms)?;
         let (all, node) = (part.ranges(&choice.manifest)?, part.node());
         ensure!(
             choice.point().map(|point| point.at_ms) == point_ms,
@@ -305,8 +316,8 @@ impl Restore {
         } else {
             (Membership::Expected(cluster), "with --join and the address of the first node")
         };
-        let (restored, keys) = fill(path, Identity { node, membership }, |engine, line| {
-            let mut merged = Merged::only(engine, &own);
+        let (restored, keys) = fill_data_dir(path, Identity { node, membership }, |engine, line| {
+            let mut merged = MultiRangeRestore::only(engine, &own);
             let restored = choice.restore_ranges(&store, &mut merged, line)?;
             let level = merged.level();
             let begin = |(): &mut (), range: &NewRange, _: &_| {
@@ -337,23 +348,25 @@ impl Restore {
     }
 }
 
-/// Has `restore` write the data of a new directory, and then gives that its identity. Returns the number of keys too.
-fn fill(
+/// Fills a new data directory by calling `restore`. Stores the node's identity last, so that no node starts on partial data. Also returns the number
+/// of keys.
+fn fill_data_dir(
     path: &Path,
     identity: Identity,
-    restore: impl FnOnce(&RocksEngine, &mut Line) -> anyhow::Result<Restored>,
+    restore: impl FnOnce(&RocksEngine, &mut ProgressLine) -> anyhow::Result<Restored>,
 ) -> anyhow::Result<(Restored, u64)> {
     let mut dir = empty_directory(path)?;
     dir.set_identity(Identity { node: identity.node, membership: Membership::Restoring })?;
     let engine = RocksEngine::open(&dir.engine_dir(), &RocksOptions::default())?;
-    let (restored, mut keys) = (restore(&engine, &mut Line::new())?, 0);
+    let (restored, mut keys) = (restore(&engine, &mut ProgressLine::new())?, 0);
     for range in ranges_in(&engine)? {
         keys += (0..=u8::MAX).map(|db| key_count(&engine, range, db)).sum::<Result<u64, _>>()?;
         DataDir::fence(path, engine.get(&local::level_key(range))?.as_deref().map_or(0, decode_level))?;
     }
     engine.flush()?;
     drop(engine);
-    // Opening writes a manifest without the earlier states. No log would show that a truncated one has fallen back to them.
+    // Reopening makes RocksDB write a MANIFEST without the earlier states. Otherwise a truncated MANIFEST could fall back to one of them, and there
+    // is no Raft log yet to detect that.
     drop(RocksEngine::open(&dir.engine_dir(), &RocksOptions::default())?);
     dir.set_identity(identity)?;
     Ok((restored, keys))
@@ -378,34 +391,34 @@ fn empty_directory(path: &Path) -> anyhow::Result<DataDir> {
 }
 
 impl Source {
-    /// Opens the directory, and chooses the backup.
+    /// Opens the backup store, and chooses the backup and the log to restore according to `--at` and `--to`.
     ///
     /// # Errors
     ///
-    /// There is none, its manifest is damaged, or the state has torn transactions that the user has not accepted.
-    pub(crate) fn open(&self, place: &Place) -> anyhow::Result<(Store, Choice)> {
+    /// No backup matches, its manifest is damaged, or the state has incomplete transactions that the user has not accepted.
+    pub(crate) fn open(&self, place: &Place) -> anyhow::Result<(Store, RestorePlan)> {
         let store = Store::open(place, Use::Reads)?;
         let choice = self.choose(&store)?;
-        if let Some(settlement) = choice.shortfall() {
+        if let Some(settlement) = choice.inconsistency() {
             partial::check(settlement, self.i_know_that_transactions_are_torn)?;
         }
         Ok((store, choice))
     }
 
-    fn choose(&self, store: &Store) -> anyhow::Result<Choice> {
+    fn choose(&self, store: &Store) -> anyhow::Result<RestorePlan> {
         let (name, manifest) = match self.to {
             Some(until_ms) => backup_before(store, until_ms, |_| true)?,
             None => backup_named(store, self.at.as_deref().unwrap_or_default())?,
         };
-        Choice::new(store, name, manifest, self.at.is_none().then_some(self.to.unwrap_or(u64::MAX)))
+        RestorePlan::new(store, name, manifest, self.at.is_none().then_some(self.to.unwrap_or(u64::MAX)))
     }
 }
 
-/// The newest backup until a time that `fits`, with its name.
+/// The name and manifest of the newest backup that is no later than `until_ms` and satisfies `fits`.
 ///
 /// # Errors
 ///
-/// There is none, or its archive does not reach the time.
+/// No backup matches, or its log archive does not reach the time.
 pub(crate) fn backup_before(
     store: &Store,
     until_ms: u64,
@@ -414,7 +427,8 @@ pub(crate) fn backup_before(
     let mut resumes_ms = None;
     for name in store.names()?.into_iter().rev() {
         let manifest = store.manifest(&name)?;
-        // A restored cluster may have taken a backup here: its data is older than the backup, and follows another history.
+        // Compare the time of the backup's data, not its name: a restored cluster may have taken a backup here whose data is older, and follows
+        // another history.
         if manifest.state_ms() > until_ms {
             resumes_ms = Some(manifest.state_ms().min(resumes_ms.unwrap_or(u64::MAX)));
         } else if fits(&manifest) {
@@ -425,13 +439,13 @@ pub(crate) fn backup_before(
     bail!("there is no backup in {} from before {} UTC", store.place(), time(until_ms))
 }
 
-/// The newest backup whose name has this beginning, with its whole name.
+/// The name and manifest of the newest backup whose name starts with `beginning`.
 ///
 /// # Errors
 ///
-/// There is none, or its manifest is damaged.
+/// No backup matches, or its manifest is damaged.
 pub(crate) fn backup_named(store: &Store, beginning: &str) -> anyhow::Result<(String, Manifest)> {
-    // Names have other separators than dates.
+    // Accept a date and time too, by converting its separators to those of backup names.
     let (beginning, shown) = (beginning.replace(' ', "T").replace(':', "-"), store.place());
     let name = store.names()?.into_iter().rfind(|name| name.starts_with(&beginning));
     let name = name.with_context(|| match &beginning[..] {
@@ -457,14 +471,16 @@ fn check_archived(store: &Store, manifest: &Manifest, until_ms: u64, resumes_ms:
     }
     for range in &manifest.ranges {
         let mut is_passed = false;
-        let read = store.read_log::<Failure>((manifest, range), until_ms, |payload| {
+        let read = store.read_log::<RestoreError>((manifest, range), until_ms, |payload| {
             is_passed =
                 !payload.is_empty() && Entry::decode(&Bytes::copy_from_slice(payload))?.last_stamp.ms() > until_ms;
             Ok(if is_passed { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
         });
         let (covered_ms, cause) = match read {
             Ok(covered_ms) => (covered_ms, String::new()),
-            Err(Failure::Backup(gap @ StoreError::NotArchived { covered_ms, .. })) => (covered_ms, format!(" ({gap})")),
+            Err(RestoreError::Backup(gap @ StoreError::NotArchived { covered_ms, .. })) => {
+                (covered_ms, format!(" ({gap})"))
+            }
             Err(error) => return Err(error.into()),
         };
         ensure!(
@@ -477,36 +493,36 @@ fn check_archived(store: &Store, manifest: &Manifest, until_ms: u64, resumes_ms:
     Ok(())
 }
 
-/// The only range of a cluster, while it is restored.
-struct Restoring<'a> {
+/// The state of a restore from the backup of a cluster that has only one range.
+struct SingleRangeRestore<'a> {
     store: &'a Store,
     backup: (&'a Manifest, &'a RangeBackup),
     engine: &'a RocksEngine,
     spans: Spans,
     level_key: Bytes,
-    /// The last stamp in the data.
+    /// The newest write timestamp in the restored data.
     last: Stamp,
     state_ms: u64,
 }
 
-impl<'a> Restoring<'a> {
+impl<'a> SingleRangeRestore<'a> {
     /// Prepares to restore a range into an engine without data.
     fn new(
         store: &'a Store,
         backup: (&'a Manifest, &'a RangeBackup),
         engine: &'a RocksEngine,
-    ) -> anyhow::Result<Restoring<'a>> {
+    ) -> anyhow::Result<SingleRangeRestore<'a>> {
         let range = RangeId(backup.1.range);
         let spans = backup.1.spans().map_err(|why| anyhow::anyhow!("the backup of range {range} is damaged: {why}"))?;
         let (level_key, last) = (local::level_key(range), Stamp::from_u64(backup.1.stamp));
-        Ok(Restoring { store, backup, engine, spans, level_key, last, state_ms: backup.0.state_ms() })
+        Ok(SingleRangeRestore { store, backup, engine, spans, level_key, last, state_ms: backup.0.state_ms() })
     }
 
-    /// Writes the data. Returns the number of log entries that were replayed.
-    fn run(&mut self, replay: &Replay, line: &mut Line) -> anyhow::Result<u64> {
-        self.write_records(&mut show_written(line, self.backup.1.bytes))?;
+    /// Restores the backup, and replays the archived log. Returns the number of replayed entries.
+    fn run(&mut self, replay: &Replay, line: &mut ProgressLine) -> anyhow::Result<u64> {
+        self.write_records(&mut bytes_progress(line, self.backup.1.bytes))?;
         let &Replay::ToTime(until_ms) = replay else { return Ok(0) };
-        let entries = self.replay(until_ms, &mut |at| show_replayed(line, at))?;
+        let entries = self.replay(until_ms, &mut |at| show_replay_progress(line, at))?;
         // Files may have been removed since the log was checked.
         ensure!(
             until_ms == u64::MAX || self.state_ms == until_ms,
@@ -517,16 +533,16 @@ impl<'a> Restoring<'a> {
         Ok(entries)
     }
 
-    /// Refuses data that this version cannot read.
-    fn check_level(&self, key: &[u8], value: &[u8]) -> Result<(), Failure> {
+    /// Fails if the record is a feature level (cluster format version) that this release does not support.
+    fn check_level(&self, key: &[u8], value: &[u8]) -> Result<(), RestoreError> {
         let level = if *key == *self.level_key { decode_level(value) } else { 0 };
-        if level > LEVEL { Err(Failure::Level(level)) } else { Ok(()) }
+        if level > LEVEL { Err(RestoreError::Level(level)) } else { Ok(()) }
     }
 
-    /// Writes the records. `show` is told how many bytes were added.
-    fn write_records(&self, show: &mut dyn FnMut(u64)) -> Result<(), Failure> {
+    /// Copies the backup's records into the engine. Calls `show` with the size of each.
+    fn write_records(&self, show: &mut dyn FnMut(u64)) -> Result<(), RestoreError> {
         let mut stage = self.engine.stage(&self.spans)?;
-        self.store.read::<Failure>(self.backup.1, |key, value| {
+        self.store.read::<RestoreError>(self.backup.1, |key, value| {
             self.check_level(key, value)?;
             stage.put(key, value)?;
             show((key.len() + value.len()) as u64);
@@ -535,8 +551,8 @@ impl<'a> Restoring<'a> {
         Ok(stage.commit(&[])?)
     }
 
-    /// Writes the effects of a log entry on the data. Everything else is about the old cluster.
-    fn apply(&self, mut ops: Vec<WriteOp>) -> Result<(), Failure> {
+    /// Applies a log entry's writes within the backed-up spans. The other writes concern the old cluster's own state, and are skipped.
+    fn apply(&self, mut ops: Vec<WriteOp>) -> Result<(), RestoreError> {
         ops.retain(|op| match op {
             WriteOp::Put { key, .. } | WriteOp::Delete { key } | WriteOp::DeleteRange { start: key, .. } => {
                 self.spans.contain(key)
@@ -551,15 +567,15 @@ impl<'a> Restoring<'a> {
     }
 
     /// Applies the archived log entries up to a time, as a node applies them. Returns their number.
-    fn replay(&mut self, until_ms: u64, show: &mut dyn FnMut(Stamp)) -> Result<u64, Failure> {
+    fn replay(&mut self, until_ms: u64, show: &mut dyn FnMut(Stamp)) -> Result<u64, RestoreError> {
         let (mut entries, mut last, mut seen_ms) = (0, self.last, self.state_ms);
-        let covered_ms = self.store.read_log::<Failure>(self.backup, until_ms, |payload| {
+        let covered_ms = self.store.read_log::<RestoreError>(self.backup, until_ms, |payload| {
             if payload.is_empty() {
                 return Ok(ControlFlow::Continue(()));
             }
             let Entry { stamp, last_stamp, ops } = Entry::decode(&Bytes::copy_from_slice(payload))?;
             seen_ms = seen_ms.max(last_stamp.ms());
-            // No write of an entry is acknowledged before its last one is made.
+            // Skip the whole entry if its last write is too late: none of its writes was acknowledged before that one.
             if last_stamp.ms() > until_ms {
                 return Ok(ControlFlow::Break(()));
             }

@@ -1,4 +1,5 @@
-//! Reads the time of `--to`, as people type it or copy it from a log. A wrong guess would restore the wrong state, so it makes none.
+//! Parses the target time of a point-in-time restore, as people type it or copy it from a log. Ambiguous input is rejected, since a wrong guess would
+//! restore the wrong state.
 
 use std::fmt;
 use std::str::FromStr;
@@ -8,26 +9,27 @@ use dstore_storage::layout::Stamp;
 
 const NO_TIME: &str = "this is no time such as 2026-12-23 16:29:04, or 2026-12-23T17:29:04.5+01:00";
 
-/// A place between two stamps. A time stands for the end of its millisecond. `TIME#N` is within it: just before the stamp with the counter N.
+/// A cutoff between two hybrid timestamps. A plain time means the end of its millisecond. `TIME#N` means just before the logical counter N within
+/// that millisecond.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Moment {
-    /// The first stamp that is later.
+pub(crate) struct Cutoff {
+    /// The first timestamp after the cutoff.
     pub end: Stamp,
 }
 
-impl Moment {
-    /// The moment just before a stamp.
-    pub(crate) fn before(end: Stamp) -> Moment {
-        Moment { end }
+impl Cutoff {
+    /// The cutoff just before the timestamp `end`.
+    pub(crate) fn before(end: Stamp) -> Cutoff {
+        Cutoff { end }
     }
 
-    /// The millisecond of the last stamp before it.
+    /// The physical time of the last timestamp before the cutoff, in milliseconds since the Unix epoch.
     pub(crate) fn ms(self) -> u64 {
         Stamp::from_u64(self.end.as_u64().saturating_sub(1)).ms()
     }
 }
 
-impl fmt::Display for Moment {
+impl fmt::Display for Cutoff {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.end.as_u64() % (1 << Stamp::LOGICAL_BITS) {
             0 => f.write_str(&time(self.ms())),
@@ -36,35 +38,35 @@ impl fmt::Display for Moment {
     }
 }
 
-impl FromStr for Moment {
+impl FromStr for Cutoff {
     type Err = String;
 
-    fn from_str(text: &str) -> Result<Moment, String> {
+    fn from_str(text: &str) -> Result<Cutoff, String> {
         let whole = 1 << Stamp::LOGICAL_BITS;
         let (text, counter) = split_counter(text).unwrap_or((text, whole));
         let ms = Some(parse_ms(text)?).filter(|ms| *ms < Stamp::MS_MAX && counter <= whole).ok_or(NO_TIME)?;
-        Ok(Moment::before(Stamp::from_u64(Stamp::from_ms(ms).as_u64() + counter)))
+        Ok(Cutoff::before(Stamp::from_u64(Stamp::from_ms(ms).as_u64() + counter)))
     }
 }
 
-/// A `#` in the rest of a log line is no counter.
+/// Splits `TIME#N` into the time and the logical counter. A `#` in the message of a pasted log line is ignored.
 fn split_counter(text: &str) -> Option<(&str, u64)> {
     let (time, counter) = text.split_once('#').filter(|(time, _)| !time.contains("Z "))?;
     Some((time, counter.trim_end_matches("UTC").trim().parse().unwrap_or(u64::MAX)))
 }
 
-/// The last millisecond that is completely before a [`Moment`].
+/// Parses a [`Cutoff`], and rounds it down to the last millisecond that lies completely before it.
 pub(super) fn parse(text: &str) -> Result<u64, String> {
     match split_counter(text) {
-        Some(_) => Ok(text.parse::<Moment>()?.end.ms().saturating_sub(1)),
+        Some(_) => Ok(text.parse::<Cutoff>()?.end.ms().saturating_sub(1)),
         None => parse_ms(text),
     }
 }
 
-/// Milliseconds since the Unix epoch. The time is in UTC unless it has an offset.
+/// Parses a date and time into milliseconds since the Unix epoch. The time is in UTC unless it has an offset.
 fn parse_ms(text: &str) -> Result<u64, String> {
     let text = text.to_ascii_uppercase().replace("UTC", "").replace("GMT", "");
-    // The rest of a log line may follow.
+    // If a whole log line was pasted, ignore the text after its timestamp.
     let text = text.split_once("Z ").map_or(&*text, |(time, _)| time);
     let clock_at = text.find(':').unwrap_or(text.len());
     let (text, offset_ms) = match text[clock_at..].find(['+', '-']).map(|at| text.split_at(clock_at + at)) {
@@ -88,7 +90,7 @@ fn parse_ms(text: &str) -> Result<u64, String> {
     Ok(ms.checked_add_signed(-offset_ms).ok_or(NO_TIME)?)
 }
 
-/// Reads `+01`, `+0100` or `-01:30`. The name of the zone may follow.
+/// Parses a UTC offset such as `+01`, `+0100` or `-01:30`. The name of the zone may follow.
 fn offset_ms(text: &str) -> Option<i64> {
     let digits = text[1..].trim_end_matches(|c: char| !c.is_ascii_digit()).replace(':', "");
     let number = i64::from(digits.parse::<u16>().ok()?);
@@ -121,11 +123,11 @@ mod tests {
     #[test]
     fn a_counter_names_a_place_within_a_millisecond() {
         for (counter, text) in [(0, "1970-01-01 00:00:01.999"), (7, "1970-01-01 00:00:02.000#7")] {
-            let moment = Moment::before(Stamp::from_u64(Stamp::from_ms(2000).as_u64() + counter));
+            let moment = Cutoff::before(Stamp::from_u64(Stamp::from_ms(2000).as_u64() + counter));
             assert_eq!((moment.to_string(), text.parse(), parse(text)), (text.to_owned(), Ok(moment), Ok(1999)));
         }
         for text in ["2026-12-23 16:29#", "2026-12-23 16:29#x", "2026-12-23 16:29#9999999", "9999-01-01"] {
-            assert!(text.parse::<Moment>().is_err(), "{text}");
+            assert!(text.parse::<Cutoff>().is_err(), "{text}");
         }
     }
 

@@ -15,23 +15,23 @@ use dstore_node::{METADATA_RANGE, Shape};
 use dstore_rpc::{ClusterId, NodeId};
 use dstore_storage::RangeId;
 
-use crate::cluster_id::cluster_from;
+use crate::cluster_id::derive_cluster_id;
 
-/// See the [module](self). As text: `NUMBER/COUNT/BACKUP/POINT/NONCE`.
+/// The value of `--part`: one node's share of a restore onto several nodes. Its text form is `NUMBER/COUNT/BACKUP/POINT/NONCE`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Part {
-    /// From 1 to `count`. The first node has number 1.
+    /// This node's number among the restored nodes, from 1 to `count`.
     number: u16,
     count: u16,
     backup: String,
-    /// The time of the point up to which the log is replayed; 0 for none.
+    /// The time up to which the archived log is replayed; 0 to restore only the backup.
     point_ms: u64,
-    /// Tells two restores of one state apart.
+    /// A random number, so that two restores of the same backup get different cluster and node ids.
     nonce: u64,
 }
 
 impl Part {
-    /// The parts of a new restore.
+    /// Plans a restore onto `count` nodes, and returns one part for each node.
     pub(super) fn all(
         count: u16,
         (backup, manifest): (&str, &Manifest),
@@ -42,7 +42,7 @@ impl Part {
         Ok((1..=count).map(|number| Part { number, count, backup: backup.to_owned(), point_ms, nonce }).collect())
     }
 
-    /// The name of the backup, and the time of the point.
+    /// The name of the backup to restore, and the time up to which its log is replayed, if any.
     pub(super) fn state(&self) -> (&str, Option<u64>) {
         (&self.backup, (self.point_ms > 0).then_some(self.point_ms))
     }
@@ -55,7 +55,7 @@ impl Part {
         let ranges = manifest.ranges.iter().flat_map(|range| [range.range, range.index, range.crc32c.into()]);
         let point = point.iter().flat_map(|point| &point.indexes).flat_map(|(range, index)| [*range, *index]);
         let numbers = [self.nonce, self.count.into()].into_iter().chain(ranges).chain(point);
-        cluster_from(&Vec::from_iter(numbers.flat_map(u64::to_be_bytes)))
+        derive_cluster_id(&Vec::from_iter(numbers.flat_map(u64::to_be_bytes)))
     }
 
     pub(super) fn node(&self) -> NodeId {
@@ -63,10 +63,11 @@ impl Part {
     }
 
     fn node_of(&self, number: u16) -> NodeId {
-        NodeId(cluster_from([self.nonce, number.into()].map(u64::to_be_bytes).as_flattened()).0 as u64 | 1)
+        NodeId(derive_cluster_id([self.nonce, number.into()].map(u64::to_be_bytes).as_flattened()).0 as u64 | 1)
     }
 
-    /// The ranges of all parts. Range 1 and the library are in the first; then the largest range goes to the smallest part, and so on.
+    /// Assigns each range of the backup to a node. Range 1 and the metadata range go to the first node. The others go, largest first, to the node
+    /// with the least data.
     pub(super) fn ranges(&self, manifest: &Manifest) -> anyhow::Result<Vec<NewRange>> {
         check_ranges(self.count, manifest)?;
         let (mut stored, mut ranges) = (Vec::from_iter(&manifest.ranges), Vec::new());

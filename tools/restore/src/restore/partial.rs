@@ -1,4 +1,5 @@
-//! A restore to a partial point: finishes the transactions that are known to be committed, and says what the state lacks.
+//! Handles a restore whose ranges' logs end at different times. Committed transactions are rolled forward, and missing data is reported. A *torn*
+//! transaction, whose writes are archived in only some ranges, needs the user's consent.
 
 use std::ops::Range;
 
@@ -10,23 +11,24 @@ use dstore_storage::RangeId;
 use dstore_storage::date::time;
 use dstore_storage::layout::{Stamp, tag};
 
-use super::Failure;
-use super::merge::Merged;
+use super::RestoreError;
+use super::merge::MultiRangeRestore;
 use crate::debug::describe;
 
-/// Writes the prepared parts of committed transactions.
-pub(super) fn finish(settlement: &Settlement, merged: &mut Merged<'_>) -> Result<(), Failure> {
+/// Rolls forward the committed transactions that are still only prepared in some ranges.
+pub(super) fn finish(settlement: &Settlement, merged: &mut MultiRangeRestore<'_>) -> Result<(), RestoreError> {
     for (range, part) in &settlement.unfinished {
         let staged_at = (part.portions > 0).then(|| Stamp::from_u64(part.assumptions.stamp));
         for change in &part.changes {
-            let change = change.to_change().ok_or_else(|| Failure::Damaged("a transaction is malformed".to_owned()))?;
+            let change =
+                change.to_change().ok_or_else(|| RestoreError::Damaged("a transaction is malformed".to_owned()))?;
             merged.write_change(*range, change, staged_at)?;
         }
     }
     Ok(())
 }
 
-/// Refuses a state with torn transactions, unless the user accepts them.
+/// Fails if a committed transaction would be restored in only some of its ranges, unless the user accepts that.
 pub(crate) fn check(settlement: &Settlement, accepts_torn: bool) -> anyhow::Result<()> {
     ensure!(
         accepts_torn || settlement.torn.is_empty(),
@@ -37,7 +39,7 @@ pub(crate) fn check(settlement: &Settlement, accepts_torn: bool) -> anyhow::Resu
     Ok(())
 }
 
-/// Says what the state lacks. `span_of` gives the keys of a range, if they are known.
+/// Describes the lagging ranges and incomplete transactions of a restore. `span_of` gives a range's key span, if it is known.
 pub(crate) fn report(settlement: &Settlement, span_of: impl Fn(RangeId) -> Option<Range<Bytes>>) -> String {
     let mut lines = vec!["The ranges of this state do not end at one moment.".to_owned()];
     for (&range, &end_ms) in &settlement.behind {

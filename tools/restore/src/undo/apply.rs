@@ -1,4 +1,5 @@
-//! [`Apply`]: takes the old state to the cluster, over several connections.
+//! [`WritePhase`]: writes the old keys of an undo to the running cluster, over several connections. Newer keys are deleted only afterwards, and only if no
+//! old key has failed.
 
 use std::panic::resume_unwind;
 use std::sync::atomic::Ordering;
@@ -10,49 +11,49 @@ use anyhow::ensure;
 use bytes::Bytes;
 use dstore_config::terminal::say;
 use dstore_import::Target;
-use dstore_import::undo::{Fate, OldKey, Rules, Writer};
+use dstore_import::undo::{KeyOutcome, OldKey, Rules, Writer};
 use dstore_storage::layout::library::catalog;
 use indicatif::HumanCount;
 
 use super::old_state::OldState;
 use super::scope::Scope;
-use super::tally::Tally;
+use super::tally::OutcomeCounts;
 use crate::debug::describe::quoted;
 use crate::restore::Definitions;
 
-/// A batch ends with so many keys, or with the key that gives it so many bytes.
+/// A batch is sent when it reaches `BATCH_KEYS` keys or `BATCH_BYTES` bytes.
 const BATCH_KEYS: usize = 512;
 const BATCH_BYTES: u64 = 256 << 10;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// The search for newer keys ends at the prefix with this suffix.
+/// Appended to the key prefix to form the upper bound of the scan for newly created keys.
 const LAST_SUFFIX: [u8; 1024] = [u8::MAX; 1024];
 
 /// Keys of one database, each with its old state if it has one.
 type Batch = (u8, Vec<(Bytes, Option<OldKey>)>);
 type BatchSink<'a> = dyn FnMut(Batch) -> anyhow::Result<()> + 'a;
 
-/// See the [module](self).
-pub(super) struct Apply<'a> {
+/// The write phase of an undo: distributes batches of keys to worker threads, each with its own connection.
+pub(super) struct WritePhase<'a> {
     pub(super) target: &'a Target,
     pub(super) state: &'a OldState,
     pub(super) scope: &'a Scope,
     pub(super) rules: &'a Rules,
     pub(super) connections: usize,
-    pub(super) tally: &'a Mutex<Tally>,
+    pub(super) tally: &'a Mutex<OutcomeCounts>,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl Apply<'_> {
+impl WritePhase<'_> {
     pub(super) fn run(&self, removes_newer: bool) -> anyhow::Result<()> {
         let mut writer = Writer::new(self.target, self.state, self.rules)?;
         self.remove_temporary_keys(&mut writer)?;
         self.in_parallel(|send| self.send_old_keys(send))?;
-        // After a RENAME, the newer key may be the only copy of a value that has not come back.
+        // Delete newer keys only if no restore has failed: after a RENAME, the newer key may be the only copy of a value.
         if removes_newer && lock(self.tally).failures() == 0 {
             self.in_parallel(|send| self.send_newer_keys(&mut writer, send))?;
         }
@@ -89,14 +90,14 @@ impl Apply<'_> {
     }
 
     fn send_newer_keys(&self, writer: &mut Writer<'_>, send: &mut BatchSink<'_>) -> anyhow::Result<()> {
-        // A user who has only the prefix may not name an end beyond it.
+        // The scan's end key must keep the prefix, since the user's ACL may allow only keys with that prefix.
         let end = [self.scope.prefix(), &LAST_SUFFIX].concat();
         for db in self.scope.databases.clone() {
             let mut start = self.scope.prefix().to_vec();
             while let names @ [.., last] = &writer.names(db.into(), &start, &end)?[..] {
                 let mut keys = Vec::new();
                 for name in names {
-                    if self.scope.has(name) && !self.state.had(db, name)? {
+                    if self.scope.has(name) && !self.state.key_existed(db, name)? {
                         keys.push((name.clone(), None));
                     }
                 }
@@ -111,7 +112,7 @@ impl Apply<'_> {
         Ok(())
     }
 
-    /// Has all connections work on the batches that `produce` sends. The first error stops them.
+    /// Runs one worker thread per connection on the batches that `produce` sends. The first error stops all workers.
     fn in_parallel(&self, produce: impl FnOnce(&mut BatchSink<'_>) -> anyhow::Result<()>) -> anyhow::Result<()> {
         let ((queue, batches), failure) = (sync_channel(self.connections), Mutex::new(None));
         // The last worker drops the receiver, so that the producer does not wait for ever.
@@ -133,7 +134,7 @@ impl Apply<'_> {
             }));
             drop(queue);
             for worker in workers {
-                // One large key may take minutes.
+                // Keep the progress display alive while waiting, since one large key may take minutes.
                 while !worker.is_finished() {
                     lock(self.tally).show_progress();
                     std::thread::sleep(POLL_INTERVAL);
@@ -181,9 +182,9 @@ impl Apply<'_> {
             }
             let outcome = match writer.define(&probe, &commands, self.scope.pattern.is_none())? {
                 None => "is missing too. Only an undo without --match creates it".to_owned(),
-                Some(Fate::Added) if self.rules.is_dry => "would be created again".to_owned(),
-                Some(Fate::Added) => "is created again".to_owned(),
-                Some(Fate::Failed(why)) => {
+                Some(KeyOutcome::Added) if self.rules.is_dry => "would be created again".to_owned(),
+                Some(KeyOutcome::Added) => "is created again".to_owned(),
+                Some(KeyOutcome::Failed(why)) => {
                     are_defined = false;
                     format!("FAILED: {why}")
                 }

@@ -1,4 +1,5 @@
-//! [`Later`]: reads from the archive the newer changes that no version in the cluster shows: deletions, and the work of consumer groups.
+//! [`ArchiveWatcher`]: follows the log archive during an undo, which must not revert newer changes. Most changes raise a key's version, but deletions and
+//! consumer group updates show only in the log.
 
 use std::panic::resume_unwind;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,25 +12,27 @@ use dstore_storage::date::time;
 
 use super::old_state::OldState;
 
-/// The pause between two reads. It is longer after a slow read, by this factor.
+/// Minimum pause between two polls of the log archive. After a slow poll, the pause is `PAUSE_FACTOR` times its duration.
 const PAUSE_MIN: Duration = Duration::from_millis(250);
 const PAUSE_FACTOR: u32 = 4;
 
-/// See the [module](self).
-pub(super) struct Later<'a> {
+/// Polls the log archive for newer deletions and stream updates, and marks their keys so that the undo leaves them alone.
+pub(super) struct ArchiveWatcher<'a> {
     pub(super) store: &'a Store,
     pub(super) state: &'a OldState,
-    /// One for the running cluster, and one for that of the backup if it is another.
+    /// A reader of the running cluster's log archive, and a second reader if the backup is of another cluster.
     pub(super) tails: Vec<Tail>,
 }
 
-impl Later<'_> {
+impl ArchiveWatcher<'_> {
     fn read(&mut self) -> anyhow::Result<()> {
-        self.tails.iter_mut().try_for_each(|tail| tail.read(self.store, &mut |change| self.state.note_later(change)))
+        self.tails
+            .iter_mut()
+            .try_for_each(|tail| tail.read(self.store, &mut |change| self.state.record_newer_change(change)))
     }
 
-    /// Reads before `work` and while it runs. A failure stops the work.
-    pub(super) fn around(
+    /// Polls the log archive once before `work`, and in the background while it runs. A failed poll sets `is_stopped`.
+    pub(super) fn watch_during(
         mut self,
         is_stopped: &AtomicBool,
         work: impl FnOnce() -> anyhow::Result<()>,

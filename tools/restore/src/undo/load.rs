@@ -1,4 +1,5 @@
-//! [`Loader`]: fills the scratch engine with the keys of a scope as they were at one moment.
+//! [`Loader`]: rebuilds the keys that an undo selects, as of its target time, in a temporary RocksDB. It reads only a backup and the log archive,
+//! never the cluster.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,30 +18,31 @@ use indicatif::HumanBytes;
 
 use super::scope::Scope;
 use crate::debug::recover::write;
-use crate::progress::Line;
-use crate::restore::{Failure, Moment, show_replayed};
+use crate::progress::ProgressLine;
+use crate::restore::{Cutoff, RestoreError, show_replay_progress};
 
-/// Records of a backup are written together up to this size.
+/// The size of the write batches in which a backup's records are loaded.
 const BATCH_BYTES: usize = 1 << 20;
 
-/// See the [module](self).
+/// Loads the selected keys from a backup, and replays their archived writes up to the undo's target time.
 pub(super) struct Loader<'a> {
     store: &'a Store,
-    /// The keys of the scope, and the definitions of indexes.
+    /// The storage key spans to load: the selected user keys, and the search definitions.
     spans: Vec<Range<Bytes>>,
     is_stopped: &'a AtomicBool,
-    line: Line,
+    line: ProgressLine,
     /// The number of log entries that were read.
     pub(super) entries: u64,
 }
 
-/// Refuses data that this version cannot read.
-fn check_level(key: &[u8], value: &[u8]) -> Result<(), Failure> {
+/// Fails if the record is a feature level (cluster format version) that this release does not support.
+fn check_level(key: &[u8], value: &[u8]) -> Result<(), RestoreError> {
     let level = if local::is_level(key) { decode_level(value) } else { 0 };
-    if level > LEVEL { Err(Failure::Level(level)) } else { Ok(()) }
+    if level > LEVEL { Err(RestoreError::Level(level)) } else { Ok(()) }
 }
 
-/// Whether an operation is about a member of a value that its key does not have. No read sees that, unless a transaction adopts the value.
+/// Whether `op` writes a member record that does not belong to its key's current value. Such a record is invisible, unless a transaction commits the
+/// value that it belongs to.
 fn may_be_staged(engine: &RocksEngine, op: &WriteOp) -> anyhow::Result<bool> {
     let Some(record) = op.key().filter(|key| key::is_users(key) && key::is_head(key) == Ok(false)) else {
         return Ok(false);
@@ -59,13 +61,13 @@ impl<'a> Loader<'a> {
                     .map(|span| Bytes::copy_from_slice(&span.start)..Bytes::copy_from_slice(&span.end)),
             );
         }
-        Loader { store, spans, is_stopped, line: Line::new(), entries: 0 }
+        Loader { store, spans, is_stopped, line: ProgressLine::new(), entries: 0 }
     }
 
-    /// Writes the records of a backup. Returns the bytes that were read for them.
+    /// Copies the selected keys from a backup into `engine`. Returns the number of backup bytes read.
     pub(super) fn add_backup(&mut self, backup: &Manifest, engine: &RocksEngine) -> anyhow::Result<u64> {
         let mut spans = self.spans.clone();
-        // Of several ranges, the last one is the small one with the library.
+        // Read the feature level from the last range. With several ranges, that is the small metadata range.
         let level = backup.ranges.last().map(|last| local::level_key(RangeId(last.range)));
         spans.extend(level.map(|key| key.clone()..[&key[..], &[0]].concat().into()));
         let (mut batch, mut batch_bytes, mut found_bytes, mut read_bytes) = (Vec::new(), 0, 0, 0);
@@ -87,11 +89,11 @@ impl<'a> Loader<'a> {
         Ok(read_bytes)
     }
 
-    /// Keeps only the effects on the scope.
-    fn narrow(&mut self, mut effects: Effects) -> anyhow::Result<Effects> {
+    /// Drops a log entry's writes that lie outside the selected key spans.
+    fn filter_to_scope(&mut self, mut effects: Effects) -> anyhow::Result<Effects> {
         ensure!(!self.is_stopped.load(Ordering::Relaxed), "interrupted");
         self.entries += 1;
-        show_replayed(&mut self.line, effects.stamp);
+        show_replay_progress(&mut self.line, effects.stamp);
         for op in &effects.earlier {
             if let WriteOp::Put { key, value } = op {
                 check_level(key, value)?;
@@ -106,15 +108,15 @@ impl<'a> Loader<'a> {
         Ok(effects)
     }
 
-    /// Writes what the archive has between a backup and a moment.
+    /// Replays the archived log into `engine`, from the backup up to the target time.
     pub(super) fn replay(
         &mut self,
         backup: &Manifest,
-        moment: Moment,
+        moment: Cutoff,
         engine: &RocksEngine,
     ) -> anyhow::Result<Replayed> {
         let replayed = self.store.replay_around(backup, moment.end, |effects| {
-            let Effects { earlier, later, .. } = self.narrow(effects)?;
+            let Effects { earlier, later, .. } = self.filter_to_scope(effects)?;
             if !earlier.is_empty() {
                 write(engine, &earlier)?;
             }

@@ -36,14 +36,14 @@ use dstore_storage_rocksdb::{RocksEngine, RocksOptions};
 use indicatif::{HumanBytes, HumanCount};
 use signal_hook::consts::{SIGINT, SIGTERM};
 
-use self::apply::Apply;
-use self::later::Later;
+use self::apply::WritePhase;
+use self::later::ArchiveWatcher;
 use self::load::Loader;
 use self::old_state::OldState;
 use self::scope::Scope;
-use self::tally::Tally;
+use self::tally::OutcomeCounts;
 use self::work_dir::WorkDir;
-use crate::restore::{Moment, backup_before, backup_named, partial};
+use crate::restore::{Cutoff, backup_before, backup_named, partial};
 
 /// The arguments of `dstore undo`.
 #[derive(Args)]
@@ -54,7 +54,7 @@ pub struct Undo {
 
     /// Bring keys back as they were at this time, in UTC unless it has an offset. `dstore backup events` prints exact values
     #[arg(long, value_name = "YYYY-MM-DD HH:MM:SS", required_unless_present = "at")]
-    to: Option<Moment>,
+    to: Option<Cutoff>,
 
     /// Or as they are in this backup: its name, or the beginning of it, for the newest of these
     #[arg(long, value_name = "BACKUP", conflicts_with = "to")]
@@ -78,7 +78,7 @@ pub struct Undo {
 
     /// Leave every key alone that was written or deleted after this time [default: when the undo began]
     #[arg(long, value_name = "YYYY-MM-DD HH:MM:SS")]
-    keep_after: Option<Moment>,
+    keep_after: Option<Cutoff>,
 
     /// Change nothing, and list what would happen
     #[arg(long)]
@@ -112,19 +112,19 @@ pub struct Undo {
     i_know_that_transactions_are_torn: bool,
 }
 
-/// Where the old state comes from.
-struct Origin {
+/// The backup and the target time from which an undo takes the old values.
+struct UndoSource {
     store: Store,
     name: String,
     backup: Manifest,
-    moment: Moment,
+    moment: Cutoff,
 }
 
-fn end_of(ms: u64) -> Moment {
-    Moment::before(Stamp::from_ms(ms.saturating_add(1).min(Stamp::MS_MAX)))
+fn end_of_millisecond(ms: u64) -> Cutoff {
+    Cutoff::before(Stamp::from_ms(ms.saturating_add(1).min(Stamp::MS_MAX)))
 }
 
-/// A flag that the first signal sets. The second one ends the program at once.
+/// Returns a flag that the first SIGINT or SIGTERM sets. A second signal ends the process at once.
 fn stop_flag() -> std::io::Result<Arc<AtomicBool>> {
     let is_stopped = Arc::new(AtomicBool::new(false));
     for signal in [SIGINT, SIGTERM] {
@@ -142,7 +142,7 @@ impl Undo {
     /// The time is not archived, the backup is damaged, or the cluster refuses.
     pub fn run(self) -> anyhow::Result<ExitCode> {
         let target = self.connect.target()?;
-        // Later steps would try a wrong address or password for minutes.
+        // Fail fast on a wrong address or password, which later steps would retry for minutes.
         Link::connect(target.clone())?.ask(&[b"PING"], false)?;
         let (cluster, now_ms) = identify(&target)?;
         let origin = self.origin(&cluster)?;
@@ -153,7 +153,7 @@ impl Undo {
         let work = WorkDir::create(&parent, &id)
             .with_context(|| format!("cannot work in {} (--work-dir)", parent.display()))?;
 
-        let now = end_of(now_ms);
+        let now = end_of_millisecond(now_ms);
         let keep_after = self.begin(&work, now)?;
         let rules = Rules {
             overwrites: self.overwrite,
@@ -169,21 +169,20 @@ impl Undo {
         self.load(&origin, Loader::new(&origin.store, &scope, &rules.is_stopped), &state)?;
         let clusters = BTreeSet::from([&cluster[..], origin.backup.cluster_id()]);
         let tails = clusters.into_iter().map(|cluster| Tail::new(cluster, keep_after.end)).collect();
-        self.apply(&target, &scope, Later { store: &origin.store, state: &state, tails }, &rules).inspect_err(
-            |_| {
+        self.apply(&target, &scope, ArchiveWatcher { store: &origin.store, state: &state, tails }, &rules)
+            .inspect_err(|_| {
                 say(&format!(
                     "If you change --to, --db or --match for the next run, add --keep-after '{keep_after}'.\n"
                 ));
-            },
-        )?;
+            })?;
         if !self.dry_run {
             work.finish();
         }
         Ok(ExitCode::SUCCESS)
     }
 
-    /// Remembers when the first run began. Returns the moment after which writes are kept.
-    fn begin(&self, work: &WorkDir, now: Moment) -> anyhow::Result<Moment> {
+    /// Records the start time of this undo's first run, for reruns. Returns the time after which clients' writes must not be reverted.
+    fn begin(&self, work: &WorkDir, now: Cutoff) -> anyhow::Result<Cutoff> {
         let began = work.began().unwrap_or(now);
         if !self.dry_run {
             work.begin(began)?;
@@ -195,13 +194,13 @@ impl Undo {
         Ok(keep_after)
     }
 
-    fn origin(&self, cluster: &str) -> anyhow::Result<Origin> {
+    fn origin(&self, cluster: &str) -> anyhow::Result<UndoSource> {
         let store = Store::open(&self.place, Use::Reads)?;
         let (name, backup) = match self.to {
             Some(moment) => {
                 let is_earlier =
                     |backup: &Manifest| backup.ranges.iter().all(|range| range.stamp < moment.end.as_u64());
-                // Several clusters may share the place.
+                // Several clusters may share the backup store, so prefer a backup of this cluster.
                 backup_before(&store, moment.ms(), |backup| is_earlier(backup) && backup.cluster_id() == cluster)
                     .or_else(|_| backup_before(&store, moment.ms(), is_earlier))?
             }
@@ -212,16 +211,16 @@ impl Undo {
             "the backup {name} is of cluster {}, but --connect names cluster {cluster}. If that is meant, add --other-cluster",
             backup.cluster_id()
         );
-        let moment = self.to.unwrap_or_else(|| end_of(backup.state_ms()));
+        let moment = self.to.unwrap_or_else(|| end_of_millisecond(backup.state_ms()));
         if self.keep_after.is_some_and(|after| after <= moment) {
             bail!("--keep-after must be later than {moment} UTC, and later than the mistake");
         }
-        Ok(Origin { store, name, backup, moment })
+        Ok(UndoSource { store, name, backup, moment })
     }
 
-    /// Fills the state.
-    fn load(&self, origin: &Origin, mut loader: Loader<'_>, state: &OldState) -> anyhow::Result<()> {
-        let Origin { name, backup, moment, .. } = origin;
+    /// Loads the old keys into `state` from the backup and the log archive, and prints how much was read.
+    fn load(&self, origin: &UndoSource, mut loader: Loader<'_>, state: &OldState) -> anyhow::Result<()> {
+        let UndoSource { name, backup, moment, .. } = origin;
         let (read_bytes, mut notes) = (loader.add_backup(backup, &state.engine)?, String::new());
         if self.to.is_some()
             && let Some(settlement) = loader.replay(backup, *moment, &state.engine)?.settlement
@@ -241,7 +240,7 @@ impl Undo {
         Ok(())
     }
 
-    fn apply(&self, target: &Target, scope: &Scope, later: Later<'_>, rules: &Rules) -> anyhow::Result<()> {
+    fn apply(&self, target: &Target, scope: &Scope, later: ArchiveWatcher<'_>, rules: &Rules) -> anyhow::Result<()> {
         let (state, mut old_keys) = (later.state, 0);
         for db in scope.databases.clone() {
             let before = old_keys;
@@ -263,9 +262,9 @@ impl Undo {
             0 => format!("No such key existed at {} UTC: check the time, --db and --match.\n", state.moment),
             _ => format!("Keys at {} UTC: {}\n", state.moment, HumanCount(old_keys)),
         });
-        let tally = Mutex::new(Tally::new(old_keys, self.list || self.dry_run));
-        let apply = Apply { target, state, scope, rules, connections: self.connections.into(), tally: &tally };
-        let result = later.around(&rules.is_stopped, || apply.run(self.remove_newer));
+        let tally = Mutex::new(OutcomeCounts::new(old_keys, self.list || self.dry_run));
+        let apply = WritePhase { target, state, scope, rules, connections: self.connections.into(), tally: &tally };
+        let result = later.watch_during(&rules.is_stopped, || apply.run(self.remove_newer));
         tally.into_inner().unwrap_or_else(PoisonError::into_inner).print(match result {
             Err(_) if self.dry_run => {
                 "Nothing was changed, and the dry run is NOT complete. So far, these keys would be:"

@@ -1,4 +1,5 @@
-//! [`OldState`]: the keys as they were, in a scratch engine.
+//! [`OldState`]: the keys as of an undo's target time, in a temporary RocksDB, since they may not fit into memory. Once loaded, the values never
+//! change; only markers for newer changes are added.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -7,7 +8,7 @@ use std::sync::{Mutex, PoisonError};
 use anyhow::{Context as _, bail};
 use bytes::Bytes;
 use dstore_backup::LaterChange;
-use dstore_import::undo::{ElementSink, OldKey, Past};
+use dstore_import::undo::{BackupReader, ElementSink, OldKey};
 use dstore_kv::Traversal;
 use dstore_rdb::StreamExtras;
 use dstore_resp::{CommandSpec, Reply};
@@ -18,30 +19,31 @@ use dstore_storage_rocksdb::RocksEngine;
 
 use super::scope::Scope;
 use crate::debug::recover::write;
-use crate::restore::{Data, Moment};
+use crate::restore::{Cutoff, OfflineView};
 
-/// Stands before the data key in the note that a key was changed later. No record of a node begins with it.
+/// The prefix of the marker records for keys with a newer change that the undo must keep. No storage key of a node begins with this byte.
 const PROTECTED_TAG: &[u8] = &[0xfe];
 
-/// See the [module](self).
+/// The old values that an undo restores, and markers for the keys that it must leave alone.
 pub(super) struct OldState {
     pub(super) engine: RocksEngine,
-    pub(super) moment: Moment,
-    /// Values are read as of this time, so they lack the fields that have expired since the moment.
+    pub(super) moment: Cutoff,
+    /// The undo's start time. Values are read as of this time, so hash fields that have expired since the target time are left out.
     now: Stamp,
-    /// Whether its versions are those of the running cluster.
+    /// Whether the backup is of the running cluster, so that key versions can be compared.
     is_same_cluster: bool,
-    /// The spans of the flushes that must stay.
+    /// The key spans of newer FLUSHDB and FLUSHALL commands, which the undo must not revert.
     flushed: Mutex<BTreeSet<[Vec<u8>; 2]>>,
 }
 
 impl OldState {
-    pub(super) fn new(engine: RocksEngine, moment: Moment, now: Stamp, is_same_cluster: bool) -> OldState {
+    pub(super) fn new(engine: RocksEngine, moment: Cutoff, now: Stamp, is_same_cluster: bool) -> OldState {
         OldState { engine, moment, now, is_same_cluster, flushed: Mutex::default() }
     }
 
-    /// Takes in a later change that must stay, unless a version in the cluster shows it.
-    pub(super) fn note_later(&self, change: LaterChange<'_>) -> anyhow::Result<()> {
+    /// Records a newer deletion, flush or stream write, so that the undo does not revert it. Other writes need no record, since they raise the key's
+    /// version.
+    pub(super) fn record_newer_change(&self, change: LaterChange<'_>) -> anyhow::Result<()> {
         let is_stream = |record: Bytes| Head::decode(&record).is_ok_and(|head| head.kind == Kind::Stream);
         let data_key = match change {
             LaterChange::Deleted(key) => key,
@@ -61,7 +63,7 @@ impl OldState {
         )?)
     }
 
-    /// Whether such a change is noted for a key or a definition.
+    /// Whether a key or search definition has a recorded newer change that the undo must not revert.
     pub(super) fn is_protected(&self, data_key: &[u8]) -> anyhow::Result<bool> {
         let flushed = self.flushed.lock().unwrap_or_else(PoisonError::into_inner);
         Ok(flushed.iter().any(|[start, end]| (&start[..]..&end[..]).contains(&data_key))
@@ -72,13 +74,13 @@ impl OldState {
         head.expires_at_ms.is_none_or(|ms| ms > self.moment.ms())
     }
 
-    /// Whether a key existed at the moment.
-    pub(super) fn had(&self, db: u8, name: &[u8]) -> anyhow::Result<bool> {
+    /// Whether a key existed, unexpired, at the undo's target time.
+    pub(super) fn key_existed(&self, db: u8, name: &[u8]) -> anyhow::Result<bool> {
         let head = self.engine.get(&key::encode(db, name))?.map(|record| Head::decode(&record)).transpose()?;
         Ok(head.is_some_and(|head| self.was_live(&head)))
     }
 
-    /// Visits the keys of a scope that existed in a database, in order.
+    /// Visits the selected keys of database `db` that existed at the undo's target time, in key order.
     pub(super) fn each_key(
         &self,
         scope: &Scope,
@@ -107,7 +109,7 @@ impl OldState {
     /// Whether all fields of a hash have expired.
     fn is_empty(&self, db: u8, name: &[u8]) -> anyhow::Result<bool> {
         let mut is_empty = true;
-        Data(&self.engine).read(db, self.now, |view, context| {
+        OfflineView(&self.engine).read(db, self.now, |view, context| {
             dstore_kv::each_element(name, view, context, &mut |_| {
                 is_empty = false;
                 ControlFlow::Break(())
@@ -138,10 +140,10 @@ impl OldState {
     }
 }
 
-impl Past for OldState {
+impl BackupReader for OldState {
     fn call(&self, database: u64, args: &[Bytes]) -> anyhow::Result<Reply> {
         let spec = CommandSpec::find(args).context("there is no such command")?;
-        let outcome = Data(&self.engine)
+        let outcome = OfflineView(&self.engine)
             .read(database.try_into()?, self.now, |view, context| dstore_kv::evaluate(spec, args, view, context))?;
         match outcome.reply {
             Reply::Error(text) => bail!("key {} cannot be read: {}", args[1].escape_ascii(), text.escape_ascii()),
@@ -156,7 +158,7 @@ impl Past for OldState {
         sink: &mut ElementSink<'_>,
     ) -> anyhow::Result<Option<StreamExtras>> {
         let mut taken = Ok(());
-        let walked = Data(&self.engine).read(database.try_into()?, self.now, |view, context| {
+        let walked = OfflineView(&self.engine).read(database.try_into()?, self.now, |view, context| {
             dstore_kv::each_element(name, view, context, &mut |element| {
                 taken = sink(element);
                 if taken.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }

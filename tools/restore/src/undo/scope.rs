@@ -1,4 +1,4 @@
-//! [`Scope`]: the keys that an undo is about.
+//! [`Scope`]: the keys that `--db` and `--match` select for an undo. It never includes the internal keys of import and undo.
 
 use std::ops::Range;
 
@@ -13,7 +13,7 @@ use dstore_storage::layout::key;
 #[derive(Debug)]
 pub(super) struct Scope {
     pub(super) databases: Range<u8>,
-    /// None for all keys.
+    /// The glob pattern of `--match`; none selects all keys.
     pub(super) pattern: Option<Vec<u8>>,
 }
 
@@ -25,19 +25,19 @@ impl Scope {
         }
     }
 
-    /// What all its names begin with.
+    /// The pattern's literal prefix, with which every selected key begins.
     pub(super) fn prefix(&self) -> &[u8] {
         self.pattern.as_deref().map_or(&[], literal_prefix)
     }
 
-    /// The records of the keys with the prefix in a database. A key's members follow its head, so they are among them.
+    /// The storage key span of the keys in `db` that have the pattern's prefix. It includes the member records of collections.
     pub(super) fn span(&self, db: u8) -> Range<Bytes> {
         let start = key::encode_prefix(db, self.prefix());
         let end = key::prefix_successor(&start).expect("the tag of user data is not the last byte");
         start.into()..end.into()
     }
 
-    /// The keys that the tools use themselves are left alone.
+    /// Whether the undo selects this key: it matches the pattern, and is not an internal key of import or undo.
     pub(super) fn has(&self, name: &[u8]) -> bool {
         let is_own = [TEMPORARY_PREFIX, STAGING_PREFIX].iter().any(|prefix| name.starts_with(prefix.as_bytes()))
             || name == MARK.as_bytes();

@@ -1,19 +1,20 @@
-//! [`Tally`]: counts what has become of the keys, and prints it.
+//! [`OutcomeCounts`]: counts the outcome of an undo for each key, and prints the progress and the summary. It keeps only a few key names, so its memory is
+//! bounded.
 
 use dstore_config::terminal::say;
 use dstore_import::Listing;
-use dstore_import::undo::Fate;
+use dstore_import::undo::KeyOutcome;
 use indicatif::HumanCount;
 
 use crate::debug::describe::quoted;
-use crate::progress::Line;
+use crate::progress::ProgressLine;
 
-/// The summary names so many keys of each kind that needs attention.
+/// Maximum keys that the summary names for each outcome that needs the user's attention.
 const LISTED_MAX: usize = 10;
-/// The bytes of a name that the summary shows.
+/// The summary truncates key names to this length.
 const NAME_BYTES_MAX: usize = 200;
 
-/// For each fate: its word in a list, and its line in the summary.
+/// For each outcome of a key: its label in the output of `--list`, and its line in the summary.
 const ROWS: [(&str, &str); 8] = [
     ("add", "brought back"),
     ("overwrite", "set back"),
@@ -24,44 +25,44 @@ const ROWS: [(&str, &str); 8] = [
     ("newer", "NOT set back: they were written or deleted meanwhile, after the time in the first line"),
     ("failed", "FAILED"),
 ];
-/// From this row on, the summary names keys.
+/// The index of the first outcome in `ROWS` for which the summary also lists key names.
 const FIRST_LISTED: usize = 5;
 
-fn row(fate: &Fate) -> usize {
+fn row(fate: &KeyOutcome) -> usize {
     match fate {
-        Fate::Added => 0,
-        Fate::Replaced => 1,
-        Fate::Removed => 2,
-        Fate::Same => 3,
-        Fate::Expired => 4,
-        Fate::Differs => 5,
-        Fate::Protected => 6,
-        Fate::Failed(_) => 7,
+        KeyOutcome::Added => 0,
+        KeyOutcome::Replaced => 1,
+        KeyOutcome::Removed => 2,
+        KeyOutcome::Same => 3,
+        KeyOutcome::Expired => 4,
+        KeyOutcome::Differs => 5,
+        KeyOutcome::Protected => 6,
+        KeyOutcome::Failed(_) => 7,
     }
 }
 
-/// See the [module](self).
-pub(super) struct Tally {
+/// The number of keys with each outcome of an undo, and examples of those that were not restored.
+pub(super) struct OutcomeCounts {
     rows: [Listing; ROWS.len()],
-    /// The number of keys in the old state.
+    /// The number of selected keys at the undo's target time: the total of the progress display.
     old_keys: u64,
     lists_all: bool,
-    line: Line,
+    line: ProgressLine,
 }
 
-impl Tally {
-    pub(super) fn new(old_keys: u64, lists_all: bool) -> Tally {
-        Tally { rows: Default::default(), old_keys, lists_all, line: Line::new() }
+impl OutcomeCounts {
+    pub(super) fn new(old_keys: u64, lists_all: bool) -> OutcomeCounts {
+        OutcomeCounts { rows: Default::default(), old_keys, lists_all, line: ProgressLine::new() }
     }
 
-    pub(super) fn add(&mut self, db: u8, name: &[u8], fate: &Fate) {
+    pub(super) fn add(&mut self, db: u8, name: &[u8], fate: &KeyOutcome) {
         let shown = |bytes_max| {
-            let why = if let Fate::Failed(why) = fate { format!(": {why}") } else { String::new() };
+            let why = if let KeyOutcome::Failed(why) = fate { format!(": {why}") } else { String::new() };
             format!("db{db} {}{why}", quoted(name, bytes_max))
         };
         let listing = &mut self.rows[row(fate)];
         listing.count += 1;
-        if self.lists_all && *fate != Fate::Same {
+        if self.lists_all && *fate != KeyOutcome::Same {
             self.line.note(&format!("{} {}", ROWS[row(fate)].0, shown(usize::MAX)));
         }
         if row(fate) >= FIRST_LISTED && listing.lines.len() < LISTED_MAX {
@@ -80,7 +81,7 @@ impl Tally {
     }
 
     pub(super) fn failures(&self) -> u64 {
-        self.rows[row(&Fate::Failed(String::new()))].count
+        self.rows[row(&KeyOutcome::Failed(String::new()))].count
     }
 
     pub(super) fn print(self, heading: &str) {
@@ -94,7 +95,7 @@ impl Tally {
             }
         }
         let has = |fate| self.rows[row(&fate)].count > 0;
-        if has(Fate::Removed) && (has(Fate::Differs) || has(Fate::Protected)) {
+        if has(KeyOutcome::Removed) && (has(KeyOutcome::Differs) || has(KeyOutcome::Protected)) {
             say(
                 "Warning: if a key that is not set back was renamed to a removed key, its old value is only in the backup.\n",
             );

@@ -13,9 +13,9 @@ use std::path::{Path, PathBuf};
 
 use anyhow::ensure;
 
-use crate::restore::Moment;
+use crate::restore::Cutoff;
 
-/// See the [module](self).
+/// The temporary directory of one undo. It is locked while in use, and deleted on drop.
 pub(super) struct WorkDir {
     pub(super) path: PathBuf,
     _lock: File,
@@ -28,7 +28,7 @@ impl WorkDir {
         fs::create_dir_all(&root)?;
         let about = fs::symlink_metadata(&root)?;
         ensure!(about.is_dir() && about.uid() == user, "{} is no directory of this user", root.display());
-        // No other undo may see the new directory before it is locked.
+        // Lock the parent, so that another undo cannot delete the new directory as abandoned before it is locked.
         let turn = File::open(&root)?;
         turn.lock()?;
         for entry in fs::read_dir(&root)? {
@@ -49,26 +49,26 @@ impl WorkDir {
         self.path.with_extension("began")
     }
 
-    /// When an earlier run began that has not succeeded.
-    pub(super) fn began(&self) -> Option<Moment> {
+    /// The start time of an earlier, unfinished run of the same undo, if there is one.
+    pub(super) fn began(&self) -> Option<Cutoff> {
         fs::read_to_string(self.began_file()).ok()?.parse().ok()
     }
 
-    pub(super) fn begin(&self, moment: Moment) -> std::io::Result<()> {
+    pub(super) fn begin(&self, moment: Cutoff) -> std::io::Result<()> {
         let new = self.path.join("began");
         fs::write(&new, moment.to_string())?;
         fs::rename(new, self.began_file())
     }
 
     pub(super) fn finish(&self) {
-        // If the file stays, a later undo only protects more keys, and says so.
+        // The error is ignored: with a stale start time, a later undo only leaves more keys alone, and says so.
         let _ = fs::remove_file(self.began_file());
     }
 }
 
 impl Drop for WorkDir {
     fn drop(&mut self) {
-        // The next undo tries again.
+        // If the removal fails, the next undo deletes the directory.
         let _ = fs::remove_dir_all(&self.path);
     }
 }

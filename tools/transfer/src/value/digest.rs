@@ -5,7 +5,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 
 use dstore_rdb::{Element, Kind, RdbError, StreamPart};
 
-use crate::types::vector_set::Elements;
+use crate::types::vector_set::VectorSetDecoder;
 
 /// Fields that expire within this time of a comparison may be gone on one side only.
 const SOON_MS: i64 = 600_000;
@@ -63,20 +63,20 @@ impl Digest {
         (self.sequence, living.fold(self.sum, |sum, (_, step)| sum.wrapping_add(*step)))
     }
 
-    /// Notes that the value has a type that the cluster lacks.
-    pub fn set_foreign(&mut self) {
+    /// Marks the value as unreadable, as for an unknown module type. It then compares as different from every value, and from a missing key.
+    pub fn set_unreadable(&mut self) {
         self.kind = Some(Kind::Module);
     }
 
     /// Adds the value's next element to the digest.
     pub fn add(&mut self, element: Element<'_>) {
         match element {
-            Element::String(text) => self.add_next(Kind::String, &*text.text()),
-            Element::Item(text) => self.add_next(Kind::List, &*text.text()),
-            Element::Member(member) => self.add_any(Kind::Set, &*member.text()),
+            Element::String(text) => self.add_ordered(Kind::String, &*text.text()),
+            Element::Item(text) => self.add_ordered(Kind::List, &*text.text()),
+            Element::Member(member) => self.add_unordered(Kind::Set, &*member.text()),
             // Some encodings drop the sign of a zero.
             Element::Scored { member, score } => {
-                self.add_any(Kind::SortedSet, (&*member.text(), (score + 0.0).to_bits()))
+                self.add_unordered(Kind::SortedSet, (&*member.text(), (score + 0.0).to_bits()))
             }
             Element::Field { name, value, deadline_ms } => {
                 let deadline_ms = deadline_ms.map(|ms| (self.deadline)(ms.cast_signed()));
@@ -88,21 +88,21 @@ impl Digest {
                 self.kind = Some(Kind::Hash);
             }
             Element::Stream(part) => self.add_stream(part),
-            Element::Module(_) => self.set_foreign(),
+            Element::Module(_) => self.set_unreadable(),
         }
     }
 
     /// Adds a part of a module's value, in any order. The value counts as a string, since [`Kind::Module`] stands for the types that the cluster lacks.
     pub fn add_module_part(&mut self, part: impl Hash) {
-        self.add_any(Kind::String, part);
+        self.add_unordered(Kind::String, part);
     }
 
     /// Adds the fully received elements of a vector set, and its header with the first element. The set counts as `Kind::String`, like other module
     /// values.
-    pub fn add_vectors(&mut self, elements: &mut Elements) -> Result<(), RdbError> {
+    pub fn add_vectors(&mut self, elements: &mut VectorSetDecoder) -> Result<(), RdbError> {
         while let Some((header, element)) = elements.next_element()? {
             if self.vectors == 0 {
-                self.add_next(Kind::String, header);
+                self.add_ordered(Kind::String, header);
                 self.bare_element = Some(element.name.clone());
             }
             if !element.attributes.is_empty() {
@@ -110,7 +110,7 @@ impl Digest {
             }
             self.vectors += 1;
             let scales = [element.norm, element.range].map(f32::to_bits);
-            self.add_any(Kind::String, ([element.name, element.attributes, element.vector], scales));
+            self.add_unordered(Kind::String, ([element.name, element.attributes, element.vector], scales));
         }
         Ok(())
     }
@@ -127,7 +127,7 @@ impl Digest {
 
     /// Adds a field of an entry of a stream.
     pub fn add_entry_field(&mut self, id: [u8; 16], name: &[u8], value: &[u8]) {
-        self.add_next(Kind::Stream, (id, name, value));
+        self.add_ordered(Kind::Stream, (id, name, value));
     }
 
     /// Adds a part of a stream. Timestamps, counts of read entries and consumers without pending entries are ignored, because a source does not
@@ -141,32 +141,32 @@ impl Digest {
                     }
                 }
             }
-            StreamPart::Totals { last_id, added, .. } => self.add_any(Kind::Stream, (last_id.to_bytes(), added)),
+            StreamPart::Totals { last_id, added, .. } => self.add_unordered(Kind::Stream, (last_id.to_bytes(), added)),
             StreamPart::Group { name, last_id, .. } => {
                 self.group = hash(&*name.text());
-                self.add_any(Kind::Stream, (self.group, last_id.to_bytes()));
+                self.add_unordered(Kind::Stream, (self.group, last_id.to_bytes()));
             }
             StreamPart::Pending { id, deliveries, .. } => {
-                self.add_any(Kind::Stream, (self.group, id.to_bytes(), deliveries))
+                self.add_unordered(Kind::Stream, (self.group, id.to_bytes(), deliveries))
             }
             StreamPart::Consumers(_) => {}
             // XPENDING also shows an empty name for an entry without a consumer, so the two count as equal.
             StreamPart::Consumer { name, .. } => self.consumer = (!name.is(b"")).then(|| hash(&*name.text())),
             StreamPart::Owned(id) => {
                 if let Some(consumer) = self.consumer {
-                    self.add_any(Kind::Stream, (self.group, consumer, id.to_bytes()));
+                    self.add_unordered(Kind::Stream, (self.group, consumer, id.to_bytes()));
                 }
             }
         }
     }
 
     /// Adds an element whose position matters.
-    fn add_next(&mut self, kind: Kind, element: impl Hash) {
+    fn add_ordered(&mut self, kind: Kind, element: impl Hash) {
         (self.kind, self.sequence) = (Some(kind), hash((self.sequence, element)));
     }
 
     /// Adds an element whose position does not matter.
-    fn add_any(&mut self, kind: Kind, element: impl Hash) {
+    fn add_unordered(&mut self, kind: Kind, element: impl Hash) {
         (self.kind, self.sum) = (Some(kind), self.sum.wrapping_add(hash(element)));
     }
 }

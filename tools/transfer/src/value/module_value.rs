@@ -1,4 +1,5 @@
-//! [`ModuleValue`]: the values of modules that the cluster has types for. These are read as a whole.
+//! [`ModuleValue`]: decodes the RDB values of Redis module types that DSTORE supports, such as JSON. Unlike collections, they are buffered and
+//! decoded whole.
 
 use dstore_rdb::RdbError;
 use dstore_storage::layout::head;

@@ -1,4 +1,4 @@
-//! [`OldValue`]: a value of the earlier state, in the forms in which it is compared and written.
+//! [`OldValue`]: reads a backed-up value that `dstore undo` restores: as a digest to compare it, and as a payload or commands to write it.
 
 use std::path::Path;
 
@@ -11,7 +11,7 @@ use dstore_storage::layout::head;
 use crate::command::Key;
 use crate::digest::Digest;
 use crate::module_value::ModuleValue;
-use crate::pieces::{Pieces, Sink};
+use crate::pieces::{CommandBuilder, Sink};
 use crate::reply::string;
 use crate::{module_value, types};
 
@@ -25,8 +25,8 @@ pub type ElementSink<'a> = dyn FnMut(Element<'_>) -> anyhow::Result<()> + 'a;
 
 /// Read access to the earlier state that an undo restores. It is a trait because this crate depends on neither the storage engine nor command
 /// execution.
-pub trait Past {
-    /// Runs a read-only command on the earlier state.
+pub trait BackupReader {
+    /// Runs a read-only command on the backed-up data.
     ///
     /// # Errors
     ///
@@ -46,7 +46,7 @@ pub trait Past {
     ) -> anyhow::Result<Option<StreamExtras>>;
 }
 
-/// A key in the earlier state.
+/// The metadata of a key as of an undo's target time.
 #[derive(Clone, Copy, Debug)]
 pub struct OldKey {
     /// The type of the old value.
@@ -57,14 +57,14 @@ pub struct OldKey {
     pub deadline_ms: Option<i64>,
     /// The size of the key's stored records.
     pub bytes: u64,
-    /// Whether the archive has a newer change that must stay, and that no version shows.
+    /// Whether the log archive has a newer deletion or stream update of this key, which the undo must not revert.
     pub is_protected: bool,
 }
 
-/// Reads one key of the earlier state as a DUMP payload, as commands, or as a digest.
+/// Reads one backed-up key as a DUMP payload, as commands, or as a digest.
 pub struct OldValue<'a> {
     /// The backed-up data that holds the key.
-    pub past: &'a dyn Past,
+    pub past: &'a dyn BackupReader,
     /// The key to read.
     pub key: &'a Key,
     /// The key's metadata in `past`.
@@ -131,7 +131,7 @@ impl OldValue<'_> {
         directory: &Path,
         sink: &mut Sink<'_>,
     ) -> anyhow::Result<()> {
-        let mut pieces = Pieces::new(to, kind, directory, STRING_BYTES_MAX)?;
+        let mut pieces = CommandBuilder::new(to, kind, directory, STRING_BYTES_MAX)?;
         let extras =
             self.past.each_element(self.key.database, &self.key.name, &mut |element| pieces.add(element, sink))?;
         pieces.finish(extras, sink)

@@ -1,4 +1,4 @@
-//! [`Pages`]: reads a value of the cluster that is too large for one reply.
+//! [`PageReader`]: reads a value of the cluster that is too large for one reply.
 
 use bytes::Bytes;
 use dstore_resp::Reply;
@@ -23,7 +23,7 @@ pub trait PageSource {
 }
 
 /// A paginated reader of one value, with an adaptive page size.
-pub struct Pages<'a> {
+pub struct PageReader<'a> {
     cluster: &'a mut dyn PageSource,
     key: &'a Key,
     /// Elements in the next page.
@@ -37,10 +37,10 @@ pub(crate) fn index_range(key: &Key, name: &str, from: usize, count: usize) -> C
     key.command(name, &[from.to_string().as_bytes(), (from + count - 1).to_string().as_bytes()])
 }
 
-impl<'a> Pages<'a> {
+impl<'a> PageReader<'a> {
     /// A reader at the start of the value of `key`.
-    pub fn new(cluster: &'a mut dyn PageSource, key: &'a Key) -> Pages<'a> {
-        Pages { cluster, key, count: 16, cursor: Some("0".into()) }
+    pub fn new(cluster: &'a mut dyn PageSource, key: &'a Key) -> PageReader<'a> {
+        PageReader { cluster, key, count: 16, cursor: Some("0".into()) }
     }
 
     /// Runs a command whose reply needs no pagination.
@@ -48,7 +48,7 @@ impl<'a> Pages<'a> {
         self.cluster.call(command)
     }
 
-    /// Sends the command that `ask` makes for a number of elements. Asks for fewer if the cluster refuses.
+    /// Reads the next page with the command that `ask` builds for a page size. Halves the page size after each error reply.
     pub(crate) fn read(&mut self, ask: impl Fn(usize) -> Command) -> anyhow::Result<Reply> {
         let reply = loop {
             if self.count == 1 {
@@ -86,7 +86,7 @@ impl<'a> Pages<'a> {
             Some(kind) => (types::transfer_of(*kind).digest_pages)(&mut self, key, digest)?,
             None if name == "none" => {}
             // A type of a newer cluster must not pass for a missing key.
-            None => digest.set_foreign(),
+            None => digest.set_unreadable(),
         }
         Ok(())
     }

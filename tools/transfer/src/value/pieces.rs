@@ -9,7 +9,7 @@ use dstore_rdb::{
 };
 
 use crate::command::{Command, Key};
-use crate::records::Records;
+use crate::records::CommandFile;
 
 /// A command takes no more elements beyond these limits on its arguments and bytes.
 const ARGS_MAX: usize = 1000;
@@ -19,9 +19,9 @@ const BYTES_MAX: usize = 128 << 10;
 pub type Sink<'a> = dyn FnMut(Command) -> anyhow::Result<()> + 'a;
 
 /// Turns the elements of one value into commands.
-pub struct Pieces {
+pub struct CommandBuilder {
     key: Key,
-    /// The command that may take more elements, and their size.
+    /// The pending command, to which further elements are appended. `open_bytes` is the size of its elements.
     open: Command,
     open_bytes: usize,
     stream: Option<Stream>,
@@ -30,22 +30,23 @@ pub struct Pieces {
 /// A large stream under construction. RESTORE first creates it with only its consumer groups, since no other command creates a pending entry whose
 /// message was deleted. The entries are added afterwards. The groups come last in an RDB, so the entries are buffered on disk.
 struct Stream {
-    entries: Records,
+    entries: CommandFile,
     writer: ValueWriter,
     groups: Vec<u8>,
     groups_bytes_max: usize,
 }
 
-impl Pieces {
+impl CommandBuilder {
     /// Starts a value. Its first command is a DEL of the key.
-    pub fn new(key: &Key, kind: Kind, directory: &Path, bytes_max: usize) -> anyhow::Result<Pieces> {
+    pub fn new(key: &Key, kind: Kind, directory: &Path, bytes_max: usize) -> anyhow::Result<CommandBuilder> {
         let mut stream = None;
         if kind == Kind::Stream {
             let mut groups = Vec::new();
             let writer = ValueWriter::new(Shape::new(kind, 0), Dialect::Common, Packing::default(), &mut groups)?;
-            stream = Some(Stream { entries: Records::new(directory)?, writer, groups, groups_bytes_max: bytes_max });
+            stream =
+                Some(Stream { entries: CommandFile::new(directory)?, writer, groups, groups_bytes_max: bytes_max });
         }
-        Ok(Pieces { key: key.clone(), open: key.command("DEL", &[]), open_bytes: 0, stream })
+        Ok(CommandBuilder { key: key.clone(), open: key.command("DEL", &[]), open_bytes: 0, stream })
     }
 
     /// Adds an element of a collection.
@@ -69,7 +70,7 @@ impl Pieces {
         }
     }
 
-    /// Passes on the remaining commands.
+    /// Completes the value, and passes its remaining commands to `sink`.
     pub fn finish(self, extras: Option<StreamExtras>, sink: &mut Sink<'_>) -> anyhow::Result<()> {
         sink(self.open)?;
         let Some(Stream { entries, writer, mut groups, .. }) = self.stream else { return Ok(()) };
@@ -143,7 +144,7 @@ mod tests {
             Ok(())
         };
         let mut pieces =
-            Pieces::new(&Key { database: 0, name: "k".into() }, kind, &std::env::temp_dir(), 1 << 20).unwrap();
+            CommandBuilder::new(&Key { database: 0, name: "k".into() }, kind, &std::env::temp_dir(), 1 << 20).unwrap();
         elements.iter().for_each(|element| pieces.add(*element, &mut sink).unwrap());
         pieces.finish(None, &mut sink).unwrap();
         commands

@@ -6,7 +6,7 @@ use dstore_rdb::{Element, Kind};
 use super::Transfer;
 use crate::command::{Command, Key};
 use crate::digest::Digest;
-use crate::pages::Pages;
+use crate::pages::PageReader;
 use crate::reply::{array, integer};
 
 pub(super) const TRANSFER: Transfer = Transfer {
@@ -19,7 +19,7 @@ pub(super) const TRANSFER: Transfer = Transfer {
     pieces: |value, to, directory, sink| value.element_pieces(Kind::Hash, to, directory, sink),
 };
 
-fn digest_pages(pages: &mut Pages<'_>, key: &Key, digest: &mut Digest) -> anyhow::Result<()> {
+fn digest_pages(pages: &mut PageReader<'_>, key: &Key, digest: &mut Digest) -> anyhow::Result<()> {
     while let Some(pairs) = pages.scan("HSCAN")? {
         let deadlines = pages.call(&ask_deadlines(key, &pairs))?;
         for (pair, deadline) in pairs.chunks_exact(2).zip(array(&deadlines)?) {

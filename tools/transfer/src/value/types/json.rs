@@ -7,7 +7,7 @@ use super::Transfer;
 use crate::command::Key;
 use crate::digest::Digest;
 use crate::module_value::{Decoded, ModuleDecoder, ModuleValue};
-use crate::pages::Pages;
+use crate::pages::PageReader;
 use crate::pieces::Sink;
 use crate::reply::string;
 
@@ -42,7 +42,7 @@ fn read(value: &[u8], string_bytes_max: usize) -> Decoded {
     Ok(text.map(|text| Box::new(Document(text)) as _))
 }
 
-fn digest_pages(pages: &mut Pages<'_>, key: &Key, digest: &mut Digest) -> anyhow::Result<()> {
+fn digest_pages(pages: &mut PageReader<'_>, key: &Key, digest: &mut Digest) -> anyhow::Result<()> {
     let text = string(&pages.call(&key.command("JSON.GET", &[]))?)?;
     Document(text.into()).digest(digest);
     Ok(())

@@ -5,7 +5,7 @@ use dstore_rdb::{Element, Kind};
 use super::Transfer;
 use crate::command::Key;
 use crate::digest::Digest;
-use crate::pages::{Pages, index_range};
+use crate::pages::{PageReader, index_range};
 use crate::reply::strings;
 
 pub(super) const TRANSFER: Transfer = Transfer {
@@ -18,7 +18,7 @@ pub(super) const TRANSFER: Transfer = Transfer {
     pieces: |value, to, directory, sink| value.element_pieces(Kind::List, to, directory, sink),
 };
 
-fn digest_pages(pages: &mut Pages<'_>, key: &Key, digest: &mut Digest) -> anyhow::Result<()> {
+fn digest_pages(pages: &mut PageReader<'_>, key: &Key, digest: &mut Digest) -> anyhow::Result<()> {
     let mut from = 0;
     while let items @ [_, ..] = &strings(&pages.read(|count| index_range(key, "LRANGE", from, count))?)?[..] {
         items.iter().for_each(|item| digest.add(Element::Item(item[..].into())));

@@ -19,7 +19,7 @@ use crate::command::Key;
 use crate::digest::Digest;
 use crate::module_value::ModuleDecoder;
 use crate::old_value::OldValue;
-use crate::pages::Pages;
+use crate::pages::PageReader;
 use crate::pieces::Sink;
 
 type WritePieces = fn(&OldValue<'_>, &Key, &Path, &mut Sink<'_>) -> anyhow::Result<()>;
@@ -30,19 +30,19 @@ pub(crate) struct Transfer {
     pub(crate) module: Option<ModuleDecoder>,
     /// Whether commands other than DUMP can read the whole value.
     pub(crate) has_pages: bool,
-    /// Digests a value of the cluster with those commands.
-    pub(crate) digest_pages: fn(&mut Pages<'_>, &Key, &mut Digest) -> anyhow::Result<()>,
-    /// Digests a value of the earlier state.
+    /// Digests a value in the running cluster without DUMP, by paginated reads such as HSCAN.
+    pub(crate) digest_pages: fn(&mut PageReader<'_>, &Key, &mut Digest) -> anyhow::Result<()>,
+    /// Digests a backed-up value, for undo.
     pub(crate) digest_old: fn(&OldValue<'_>, &mut Digest) -> anyhow::Result<()>,
-    /// The stored size above which a value is large, if that is not the limit of a payload.
+    /// The stored size above which a value is written by several commands. None to use the caller's limit for one RESTORE payload.
     pub(crate) small_bytes_max: Option<u64>,
-    /// Reads a small value of the earlier state as a RESTORE payload.
+    /// Reads a small backed-up value as a RESTORE payload.
     pub(crate) payload: fn(&OldValue<'_>) -> anyhow::Result<Option<Bytes>>,
-    /// Makes the commands that create a large value of the earlier state under a new key. The directory is for temporary files.
+    /// Generates the commands that create a large backed-up value under a new key. The path is a directory for temporary files.
     pub(crate) pieces: WritePieces,
 }
 
-/// The operations on a type.
+/// Looks up the functions that read, write and digest values of this type.
 pub(crate) fn transfer_of(kind: head::Kind) -> &'static Transfer {
     match kind {
         head::Kind::String => &string::TRANSFER,

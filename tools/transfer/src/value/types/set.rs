@@ -5,7 +5,7 @@ use dstore_rdb::{Element, Kind};
 use super::Transfer;
 use crate::command::Key;
 use crate::digest::Digest;
-use crate::pages::Pages;
+use crate::pages::PageReader;
 
 pub(super) const TRANSFER: Transfer = Transfer {
     module: None,
@@ -17,7 +17,7 @@ pub(super) const TRANSFER: Transfer = Transfer {
     pieces: |value, to, directory, sink| value.element_pieces(Kind::Set, to, directory, sink),
 };
 
-fn digest_pages(pages: &mut Pages<'_>, _: &Key, digest: &mut Digest) -> anyhow::Result<()> {
+fn digest_pages(pages: &mut PageReader<'_>, _: &Key, digest: &mut Digest) -> anyhow::Result<()> {
     while let Some(members) = pages.scan("SSCAN")? {
         members.iter().for_each(|member| digest.add(Element::Member(member[..].into())));
     }

@@ -7,7 +7,7 @@ use dstore_resp::Reply;
 use super::Transfer;
 use crate::command::{Command, Key};
 use crate::digest::Digest;
-use crate::pages::Pages;
+use crate::pages::PageReader;
 use crate::reply::{array, integer, named, string, strings};
 
 pub(super) const TRANSFER: Transfer = Transfer {
@@ -21,7 +21,7 @@ pub(super) const TRANSFER: Transfer = Transfer {
 };
 
 /// Adds a stream to the digest. Fields that the digest ignores are passed as zero.
-fn digest_pages(pages: &mut Pages<'_>, key: &Key, digest: &mut Digest) -> anyhow::Result<()> {
+fn digest_pages(pages: &mut PageReader<'_>, key: &Key, digest: &mut Digest) -> anyhow::Result<()> {
     let zero = StreamId::default();
     each_by_id(
         pages,
@@ -55,7 +55,7 @@ fn digest_pages(pages: &mut Pages<'_>, key: &Key, digest: &mut Digest) -> anyhow
 
 /// Pages through rows that begin with a stream id. `ask` makes the command for a start and a count.
 fn each_by_id<const N: usize>(
-    pages: &mut Pages<'_>,
+    pages: &mut PageReader<'_>,
     ask: impl Fn(&[u8], &[u8]) -> Command,
     mut visit: impl FnMut(StreamId, &[Reply; N]) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {

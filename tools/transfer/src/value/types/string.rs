@@ -8,7 +8,7 @@ use super::Transfer;
 use crate::command::Key;
 use crate::digest::Digest;
 use crate::old_value::OldValue;
-use crate::pages::{PAGE_BYTES, Pages, index_range};
+use crate::pages::{PAGE_BYTES, PageReader, index_range};
 use crate::pieces::Sink;
 use crate::reply::string;
 
@@ -25,7 +25,7 @@ pub(super) const TRANSFER: Transfer = Transfer {
     pieces,
 };
 
-fn digest_pages(pages: &mut Pages<'_>, key: &Key, digest: &mut Digest) -> anyhow::Result<()> {
+fn digest_pages(pages: &mut PageReader<'_>, key: &Key, digest: &mut Digest) -> anyhow::Result<()> {
     let mut text = Vec::new();
     while let piece @ [_, ..] = &string(&pages.call(&index_range(key, "GETRANGE", text.len(), PAGE_BYTES))?)?[..] {
         text.extend_from_slice(piece);

@@ -15,7 +15,7 @@ pub(super) const TRANSFER: Transfer = Transfer {
     has_pages: false,
     // Only DUMP reads all suggestions. Without it, the dictionary must compare as different, and never as a missing key.
     digest_pages: |_, _, digest| {
-        digest.set_foreign();
+        digest.set_unreadable();
         Ok(())
     },
     digest_old: |value, digest| value.digest_module(digest),
@@ -89,7 +89,7 @@ mod tests {
     use dstore_resp::Reply;
 
     use super::*;
-    use crate::pages::{PageSource, Pages};
+    use crate::pages::{PageReader, PageSource};
 
     /// A cluster in which every key is a dictionary of suggestions.
     struct Dictionaries;
@@ -108,7 +108,7 @@ mod tests {
     #[test]
     fn a_dictionary_that_is_not_dumped_does_not_pass_for_a_missing_key() {
         let mut digest = Digest::new(0, |ms| ms);
-        Pages::new(&mut Dictionaries, &Key { database: 0, name: "k".into() }).digest(&mut digest).unwrap();
+        PageReader::new(&mut Dictionaries, &Key { database: 0, name: "k".into() }).digest(&mut digest).unwrap();
         assert_eq!(digest.kind_at(0), Some(dstore_rdb::Kind::Module));
     }
 }

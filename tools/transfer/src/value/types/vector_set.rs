@@ -1,4 +1,4 @@
-//! Vector sets of any size: [`Elements`] decodes a set as its bytes arrive, and [`Batch`] makes short payloads of the elements.
+//! Vector sets of any size: [`VectorSetDecoder`] decodes a set as its bytes arrive, and [`Batch`] makes short payloads of the elements.
 
 use std::path::Path;
 
@@ -10,7 +10,7 @@ use super::Transfer;
 use crate::command::Key;
 use crate::digest::Digest;
 use crate::old_value::{OldValue, STRING_BYTES_MAX, VALUE_BYTES_MIN};
-use crate::pages::Pages;
+use crate::pages::PageReader;
 use crate::pieces::Sink;
 
 /// Limits of one payload. The cluster adds all its elements in one log entry.
@@ -32,9 +32,9 @@ pub(super) const TRANSFER: Transfer = Transfer {
     pieces,
 };
 
-fn digest_pages(pages: &mut Pages<'_>, key: &Key, digest: &mut Digest) -> anyhow::Result<()> {
+fn digest_pages(pages: &mut PageReader<'_>, key: &Key, digest: &mut Digest) -> anyhow::Result<()> {
     while let Reply::Bulk(payload) = pages.call(&key.command("KV.VDUMP", &[digest.vectors().to_string().as_bytes()]))? {
-        let mut elements = Elements::new(usize::MAX);
+        let mut elements = VectorSetDecoder::new(usize::MAX);
         elements.feed(&mut payload.into());
         digest.add_vectors(&mut elements)?;
     }
@@ -48,9 +48,9 @@ fn digest_old(value: &OldValue<'_>, digest: &mut Digest) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn vectors_from(value: &OldValue<'_>, first: u64) -> anyhow::Result<Option<Elements>> {
+fn vectors_from(value: &OldValue<'_>, first: u64) -> anyhow::Result<Option<VectorSetDecoder>> {
     Ok(value.ask("KV.VDUMP", &[first.to_string().as_bytes()])?.map(|payload| {
-        let mut elements = Elements::new(STRING_BYTES_MAX);
+        let mut elements = VectorSetDecoder::new(STRING_BYTES_MAX);
         elements.feed(&mut payload.into());
         elements
     }))
@@ -76,7 +76,7 @@ fn pieces(value: &OldValue<'_>, to: &Key, _: &Path, sink: &mut Sink<'_>) -> anyh
 }
 
 /// An incremental decoder of the elements of one vector set.
-pub struct Elements {
+pub struct VectorSetDecoder {
     bytes: Vec<u8>,
     /// The length of the prefix of `bytes` that is decoded.
     read: usize,
@@ -85,10 +85,10 @@ pub struct Elements {
     string_bytes_max: usize,
 }
 
-impl Elements {
+impl VectorSetDecoder {
     /// A decoder that rejects strings longer than `string_bytes_max`.
-    pub fn new(string_bytes_max: usize) -> Elements {
-        Elements { bytes: Vec::new(), read: 0, reader: None, string_bytes_max }
+    pub fn new(string_bytes_max: usize) -> VectorSetDecoder {
+        VectorSetDecoder { bytes: Vec::new(), read: 0, reader: None, string_bytes_max }
     }
 
     /// Moves the next bytes of the value into the decoder.
@@ -101,20 +101,20 @@ impl Elements {
     pub fn next_element(&mut self) -> Result<Option<(&VectorSetHeader, VectorSetElement)>, RdbError> {
         let mut rest = &self.bytes[self.read..];
         if self.reader.is_none() {
-            self.reader = unless_cut(VectorSetReader::new(&mut rest, self.string_bytes_max))?;
+            self.reader = none_if_truncated(VectorSetReader::new(&mut rest, self.string_bytes_max))?;
         }
         let Some(reader) = &mut self.reader else { return Ok(None) };
-        let element = unless_cut(reader.next(&mut rest))?.flatten();
+        let element = none_if_truncated(reader.next(&mut rest))?.flatten();
         self.read = self.bytes.len() - rest.len();
         Ok(element.map(|element| (reader.header(), element)))
     }
 }
 
-fn unless_cut<T>(result: Result<T, RdbError>) -> Result<Option<T>, RdbError> {
+fn none_if_truncated<T>(result: Result<T, RdbError>) -> Result<Option<T>, RdbError> {
     if matches!(result, Err(RdbError::Cut)) { Ok(None) } else { result.map(Some) }
 }
 
-/// The elements for the next payload.
+/// Vector set elements that are collected for one RESTORE or KV.VRESTORE payload.
 pub struct Batch {
     /// The set's header. Its projection matrix is removed after the first payload.
     header: VectorSetHeader,

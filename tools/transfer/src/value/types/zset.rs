@@ -6,7 +6,7 @@ use dstore_rdb::{Element, Kind};
 use super::Transfer;
 use crate::command::{Key, number};
 use crate::digest::Digest;
-use crate::pages::Pages;
+use crate::pages::PageReader;
 
 pub(super) const TRANSFER: Transfer = Transfer {
     module: None,
@@ -18,7 +18,7 @@ pub(super) const TRANSFER: Transfer = Transfer {
     pieces: |value, to, directory, sink| value.element_pieces(Kind::SortedSet, to, directory, sink),
 };
 
-fn digest_pages(pages: &mut Pages<'_>, _: &Key, digest: &mut Digest) -> anyhow::Result<()> {
+fn digest_pages(pages: &mut PageReader<'_>, _: &Key, digest: &mut Digest) -> anyhow::Result<()> {
     while let Some(pairs) = pages.scan("ZSCAN")? {
         for pair in pairs.chunks_exact(2) {
             let score = number(&pair[1]).context("a score is no number")?;
