@@ -258,9 +258,9 @@ mod tests {
             (kind("/var lib/dstore"), kind("/variable"), kind("/var/x")),
             ("xfs".into(), "ext4".into(), "tmpfs".into())
         );
-        let judge = |path: &str| check_mount(&mount_of(mounts, Path::new(path)).unwrap());
-        assert!(finish("/var lib").advice.starts_with("remove nobarrier"));
-        assert_eq!((finish("/").verdict, finish("/var").verdict), (Severity::Good, Severity::Critical));
+        let check = |path: &str| check_mount(&mount_of(mounts, Path::new(path)).unwrap());
+        assert!(check("/var lib").advice.starts_with("remove nobarrier"));
+        assert_eq!((check("/").verdict, check("/var").verdict), (Severity::Good, Severity::Critical));
     }
 
     #[test]

@@ -218,11 +218,11 @@ mod tests {
 
     #[test]
     fn a_clock_that_was_set_is_reported_before_one_that_follows_nobody() {
-        let judge =
+        let check =
             |synchronised, ms| check_clock(synchronised, Duration::from_millis(ms)).map(|finding| finding.found);
-        assert_eq!(finish(Some(true), 0).unwrap(), "follows a time server");
-        assert_eq!(finish(Some(false), 0).unwrap(), "follows no time server");
-        assert_eq!(finish(Some(true), 3000).unwrap(), "was set by 3000 ms within the last seconds");
-        assert_eq!(finish(None, 0), None);
+        assert_eq!(check(Some(true), 0).unwrap(), "follows a time server");
+        assert_eq!(check(Some(false), 0).unwrap(), "follows no time server");
+        assert_eq!(check(Some(true), 3000).unwrap(), "was set by 3000 ms within the last seconds");
+        assert_eq!(check(None, 0), None);
     }
 }

@@ -245,8 +245,8 @@ mod tests {
     fn another_program_is_not_taken_for_a_node() {
         let silent = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = silent.local_addr().unwrap().to_string();
-        assert_eq!(ask(&address, &Credentials::default()), Ok(PeerInfo::default()));
+        assert_eq!(probe_peer(&address, &Credentials::default()), Ok(PeerInfo::default()));
         drop(silent);
-        assert!(ask(&address, &Credentials::default()).unwrap_err().contains("refused"));
+        assert!(probe_peer(&address, &Credentials::default()).unwrap_err().contains("refused"));
     }
 }
