@@ -104,3 +104,23 @@ fn a_limit_bounds_what_sort_without_sorting_and_geosearch_with_any_read() {
     let found = read_within(&mut store, 80_000, "geosearch places fromlonlat 13 52 byradius 1 km count 100 any");
     assert_eq!(found, members(&Vec::from_iter(0..100)));
 }
+
+#[test]
+fn a_repeated_bitop_writes_only_the_chunks_that_changed() {
+    let mut store = Store::new(1_000);
+    let mut plain = with_holes(&mut store, "k", &[1 << 20, 3]);
+    with_holes(&mut store, "out", &[1 << 20, 70_000]);
+    // The first round also fills a hole of the destination, and clears one of its chunks.
+    for (at, len, chunks) in [(0, 1, 2), (0, 1, 0), (32_767, 2, 2), (1 << 20, 5, 1), (0, 300_000, 65)] {
+        store.run(&words(&format!("setrange k {at} {}", "x".repeat(len))));
+        plain[at..at + len].fill(b'x');
+        store.run(&words("expire out 100"));
+        let args = words("bitop or out k");
+        let mode = Mode::Write { stamp: store.next_stamp(), ordinal: 0 };
+        let outcome = store.evaluate_metered(resolve(&args).unwrap(), &args, mode, &Meter::new(u64::MAX)).unwrap();
+        assert_eq!(outcome.changes.len(), 1 + chunks, "{len} bytes at {at}");
+        store.run(&args);
+        assert_eq!(store.run(&words("digest out")), Reply::Bulk(format!("{:016x}", xxh3_64(&plain)).into()));
+        assert_eq!(store.run(&words("ttl out")), Reply::Integer(-1));
+    }
+}

@@ -1,5 +1,6 @@
 //! BITOP: combines whole values bit by bit. Reads the sources piece by piece, so memory is bounded by two values.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
@@ -8,10 +9,14 @@ use dstore_storage::layout::head::Kind;
 use fearless_simd::{Level, dispatch};
 
 use crate::eval::errors;
-use crate::eval::evaluation::{Command, Evaluation};
+use crate::eval::evaluation::{Command, Evaluation, Slot};
 use crate::eval::pass::Pass;
 use crate::eval::stop::Stop;
 use crate::eval::value::{Record, WHOLE_BYTES_MAX};
+use crate::eval::view::View;
+
+/// The most that BITOP changes in the old value. Such changes share one log entry, whereas a new value can be staged in many.
+const IN_PLACE_BYTES_MAX: usize = 256 << 10;
 
 #[derive(Clone, Copy, PartialEq)]
 enum Operation {
@@ -56,13 +61,42 @@ pub(crate) fn bitop(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Re
     // The result is no longer than the longest source, so its length needs no check.
     let len = result.len();
     if len > WHOLE_BYTES_MAX {
-        evaluation.put_long(&slot, &result.into(), None)?;
+        store_long(evaluation, &slot, &result.into())?;
     } else if len > 0 {
         evaluation.put_unbounded(&slot, &result, None)?;
     } else if slot.live().is_some() {
         evaluation.remove(&slot);
     }
     Ok(Reply::Integer(len as i64))
+}
+
+/// Stores a result in chunks. Applications compute the same destination again and again, from sources that have changed little. So if only
+/// a few chunks differ from the old value, only these are written.
+fn store_long(evaluation: &mut Evaluation<'_>, slot: &Slot, result: &Bytes) -> Result<u64, Stop> {
+    // Fetching the old value from another node would cost more than writing the new one.
+    if evaluation.view.remote().is_none()
+        && let Some(old) = slot.live().filter(|old| old.head.kind == Kind::String && old.len() == result.len())
+        && let Some(chunked) = old.head.chunked
+        && let Some(changed) = changed_chunks(evaluation.view, old, result, chunked.bits)?
+    {
+        return evaluation.put_chunks(slot, chunked, changed.into_iter(), None);
+    }
+    evaluation.put_long(slot, result, None)
+}
+
+/// The chunks of `new` that differ from a string of the same length, by index. None if they exceed [`IN_PLACE_BYTES_MAX`].
+fn changed_chunks(view: &dyn View, old: &Record, new: &[u8], bits: u8) -> Result<Option<BTreeMap<usize, Bytes>>, Stop> {
+    let (mut indexes, chunks_max) = (BTreeSet::new(), IN_PLACE_BYTES_MAX >> bits);
+    Pass::Search.over(view, old, 0..new.len(), &mut |at, piece| {
+        let end = at + piece.len();
+        if *piece != new[at..end] {
+            indexes.extend(at >> bits..=(end - 1) >> bits);
+        }
+        if indexes.len() > chunks_max { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+    })?;
+    // A slice would keep the whole result in memory until the entry is applied.
+    let copy = |index: usize| (index, Bytes::copy_from_slice(&new[index << bits..new.len().min((index + 1) << bits)]));
+    Ok((indexes.len() <= chunks_max).then(|| indexes.into_iter().map(copy).collect()))
 }
 
 fn combine(evaluation: &Evaluation<'_>, operation: Operation, sources: &[Bytes]) -> Result<Vec<u8>, Stop> {
