@@ -59,8 +59,10 @@ test-packages: packages
 
 # What `scripts/profile` has recorded, if it was with this version of Rust.
 PROFILE := $(wildcard $(CURDIR)/packaging/profile/rustc-$(word 2,$(shell rustc --version 2>/dev/null)).profdata)
+WITH_PROFILE := NEXT_RUSTC_WRAPPER="$$RUSTC_WRAPPER" RUSTC_WRAPPER=$(CURDIR)/scripts/rustc-pinned \
+	RUSTFLAGS="$$RUSTFLAGS -Cprofile-use=$(PROFILE) -Cllvm-args=-no-pgo-warn-mismatch"
 build: packages
-	$(if $(PROFILE),RUSTC_WRAPPER=$(CURDIR)/scripts/rustc-pinned RUSTFLAGS="$$RUSTFLAGS -Cprofile-use=$(PROFILE) -Cllvm-args=-no-pgo-warn-mismatch") cargo build $(CARGO_FLAGS) -p dstore-server
+	$(if $(PROFILE),$(WITH_PROFILE)) cargo build $(CARGO_FLAGS) -p dstore-server
 
 profile: test-packages
 	@scripts/profile

@@ -87,6 +87,14 @@ impl Contender {
         Ok(Contender { name, setting: String::new(), processes, tls_port, spins: false })
     }
 
+    /// Shuts a single server down in order. Dropping it would kill it.
+    pub(crate) fn stop(self) -> anyhow::Result<()> {
+        let Processes::One { server, _scratch } = self.processes else { anyhow::bail!("{} is a cluster", self.name) };
+        let status = server.stop();
+        anyhow::ensure!(status.success(), "{} ended with {status}", self.name);
+        Ok(())
+    }
+
     pub(crate) fn redis(setup: Setup, io_threads: usize) -> Contender {
         Contender::with_aof("redis", &redis8_server(&requirements()), setup, io_threads)
     }

@@ -1,4 +1,4 @@
-//! The benchmarks of the server, one module for each. `make bench` lists them, and `docs/internals/tuning.md` has their options and methods.
+//! The benchmarks of the server, one module for each. `make bench` lists them, and `benches/README.md` has their options and methods.
 //!
 //! The only argument is a benchmark's name. Options come from the environment, and `DSTORE_BIN` names the program to measure.
 //! A comparison closes with lines `ratio NAME VALUE`, where higher is better.

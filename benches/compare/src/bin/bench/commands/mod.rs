@@ -1,4 +1,4 @@
-//! The processor time of every command that touches data, over that of Redis. `rows.txt` has the rows, and `docs/internals/tuning.md` the method.
+//! The processor time of every command that touches data, over that of Redis. `rows.txt` has the rows, and `benches/commands.md` the method.
 
 mod pair;
 mod picture;
@@ -16,11 +16,16 @@ use dstore_testkit::scratch::target_directory;
 
 use self::pair::{Pair, Sample};
 use self::results::Results;
+use self::side::Side;
 use self::table::{Dataset, Row};
+use crate::contender::{Contender, Setup};
 
 /// The processor time that a server gets for a row, in a full run and with `SHORT`.
 const ROW_MS: usize = 200;
 const SHORT_ROW_MS: usize = 50;
+
+/// The processor time that dstore gets for a row with `TRAIN`.
+const TRAINING_TURN: Duration = Duration::from_millis(80);
 
 /// How often the worst rows are measured in a full run.
 const ROUNDS: usize = 3;
@@ -32,6 +37,9 @@ const REPEATS_END: Duration = Duration::from_secs(13 * 60);
 const PAIRS: usize = 10;
 
 pub(crate) fn run() -> anyhow::Result<()> {
+    if options::text("TRAIN").is_some() {
+        return train();
+    }
     let (row_ms, rounds) = if options::text("SHORT").is_some() { (SHORT_ROW_MS, 1) } else { (ROW_MS, ROUNDS) };
     let budget = Duration::from_millis(options::number("ROW_MS", row_ms)? as u64);
     let rounds = options::number("ROUNDS", rounds)?;
@@ -51,6 +59,19 @@ pub(crate) fn run() -> anyhow::Result<()> {
     results.print();
     std::fs::write(&path, picture::draw(&results.medians())).with_context(|| path.display().to_string())?;
     ensure!(results.failures.is_empty(), "these rows failed:\n{}", results.failures.join("\n"));
+    Ok(())
+}
+
+/// Sends every row to dstore and measures nothing: `scripts/profile` records which code runs.
+fn train() -> anyhow::Result<()> {
+    for dataset in table::datasets() {
+        let mut side = Side::filled(Contender::dstore("dstore", None, Setup::Roomy, &[])?, &dataset)?;
+        for row in &dataset.rows {
+            side.turn(&row.ours, row.is_ordered, TRAINING_TURN).with_context(|| row.name.clone())?;
+        }
+        // An instrumented program writes its counts when it exits.
+        side.stop()?;
+    }
     Ok(())
 }
 

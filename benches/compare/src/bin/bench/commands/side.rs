@@ -153,6 +153,12 @@ impl Side {
         Ok(requests)
     }
 
+    /// Closes the connections, and shuts the server down in order.
+    pub(super) fn stop(self) -> anyhow::Result<()> {
+        drop(self.clients);
+        self.server.stop()
+    }
+
     pub(super) fn cpu(&self) -> anyhow::Result<Duration> {
         Ok(usage::exact_cpu(self.server.pids()[0])?)
     }
