@@ -69,7 +69,7 @@ impl Leader {
             Ok(Some(record)) if record.is_later_than(task.batch().first) && !planted!(context.replica, AcceptStale) => {
                 // The connection has since run a later batch. This happens only to a read-only batch that its gateway
                 // abandoned during leadership confirmation. A write batch is abandoned only with its connection, so a
-                // late duplicate is recognized by its older gateway epoch (`Life`).
+                // late duplicate is recognized by its older gateway epoch (`GatewayEpoch`).
                 mark!(BatchOvertaken);
                 BatchOutcome::Refused(Refused::Stale)
             }
