@@ -113,7 +113,7 @@ impl Stage for Chunker {
 mod tests {
     use super::*;
     use crate::files::Use;
-    use crate::place::Place;
+    use crate::location::Place;
 
     /// Stores these records, and returns the chunks and the bytes written.
     fn chunk_records(store: &Arc<Store>, records: impl Iterator<Item = (u32, u8)>) -> (Vec<ChunkId>, u64) {

@@ -29,9 +29,9 @@ use crate::connection::{RETRY_INTERVAL, has_code, number};
 use crate::files::lock;
 use crate::follow_ranges::MultiRangeArchiver;
 use crate::gaps::Gaps;
+use crate::location::Place;
 use crate::log_source::{DIVERGED, GONE, is_error_reply};
 use crate::manifest::Manifest;
-use crate::place::Place;
 use crate::reporter::Reporter;
 use crate::take::{BackupSession, Cluster, Progress, SHARDED};
 

@@ -8,7 +8,7 @@
 //! | module | contents |
 //! |---|---|
 //! | `store` | [`Store`]: the chunks and manifests of backups |
-//! | `place` | [`Place`]: the location of a store |
+//! | `location` | [`Place`]: the location of a store |
 //! | `files` | the interface of the storage backends |
 //! | `directory` | files in a directory |
 //! | `bucket` | files in Amazon S3, or a service like it |
@@ -56,10 +56,10 @@ mod follow;
 mod follow_ranges;
 mod gaps;
 mod hash;
+mod location;
 mod log_source;
 mod manifest;
 mod parallel;
-mod place;
 mod point;
 mod prefixes;
 mod read;
@@ -82,9 +82,9 @@ pub use self::files::Use;
 pub use self::follow::{Followed, Resumption, follow};
 pub use self::gaps::{Gap, Gaps};
 pub use self::hash::hash;
+pub use self::location::Place;
 pub use self::manifest::{Manifest, RangeBackup, SpanText};
 pub use self::parallel::in_parallel;
-pub use self::place::Place;
 pub use self::point::Point;
 pub use self::prefixes::Prefixes;
 pub use self::read::Verified;

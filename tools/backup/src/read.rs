@@ -114,7 +114,7 @@ impl Store {
 mod tests {
     use super::*;
     use crate::files::Use;
-    use crate::place::Place;
+    use crate::location::Place;
     use crate::read_ahead::READ_AHEAD_BYTES_MAX;
 
     #[test]

@@ -45,8 +45,8 @@ mod tests {
 
     use super::*;
     use crate::files::Use;
+    use crate::location::Place;
     use crate::manifest::RangeBackup;
-    use crate::place::Place;
 
     fn manifest(chunks: &[ChunkId]) -> Manifest {
         let range = RangeBackup { range: 1, index: 1, chunks: chunks.to_vec(), ..RangeBackup::default() };

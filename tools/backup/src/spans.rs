@@ -96,8 +96,8 @@ mod tests {
 
     use super::*;
     use crate::files::Use;
+    use crate::location::Place;
     use crate::manifest::encode_first_key;
-    use crate::place::Place;
 
     #[test]
     fn a_span_is_found_with_whole_first_keys_with_cut_ones_and_without_any() {

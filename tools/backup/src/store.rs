@@ -19,8 +19,8 @@ use crate::chunk::{CHUNKS, ChunkId};
 use crate::compression::{FILE_BYTES_MAX, check_size, compress, decompress};
 use crate::error::{StoreError, at};
 use crate::files::{DirEntry, StorageBackend, StoreLock, Use};
+use crate::location::Place;
 use crate::manifest::Manifest;
-use crate::place::Place;
 use crate::read_ahead::READ_AHEAD_BYTES_MAX;
 
 const FORMAT: &str = "FORMAT";

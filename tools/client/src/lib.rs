@@ -6,10 +6,10 @@
 
 pub mod access;
 pub mod crossings;
+pub mod debounce;
 mod discovery;
 pub mod gaps;
 pub mod info;
-pub mod lasting;
 pub mod link;
 pub mod password_file;
 pub mod placement;

@@ -22,9 +22,9 @@ use crate::applier::MARK;
 use crate::client::Client;
 use crate::connection::{Connection, is_redirect};
 use crate::deadlines::{real, storable};
+use crate::preflight::{cluster_time_ms, local_time_ms, source_time_ms};
 use crate::primaries::{Lookup, Primaries};
 use crate::source::Server;
-use crate::survey::{cluster_time_ms, local_time_ms, source_time_ms};
 use crate::target::Target;
 
 /// Deadlines that are computed from PTTL count as equal within this time.

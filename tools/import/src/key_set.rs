@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use dstore_transfer::command::{Command, Key};
-use dstore_transfer::records::CommandFile;
+use dstore_transfer::command_file::CommandFile;
 
 /// Keys move to disk when they take this much memory.
 const MEMORY_BYTES_MAX: usize = 16 << 20;

@@ -10,7 +10,7 @@
 //!
 //! | module | contents |
 //! |---|---|
-//! | `live`, `ready`, `replay` | the steps of an import from a server, and from files (which `files` finds) |
+//! | `live`, `cutover`, `replay` | the steps of an import from a server, and from files (which `files` finds) |
 //! | `primaries`, `layout`, `attach` | the servers of the source, which of them has a key, and a link to each |
 //! | `source`, `spool`, `upstream` | a replication link, and the queue on disk between it and the cluster |
 //! | `snapshot`, `value`, `load` | keys of the RDB: small ones restored as they are, large collections piece by piece |
@@ -24,8 +24,8 @@
 //! | [`undo`] | the writer of `dstore undo`, which shares connections, pieces and digests with the import |
 //! | `counts` | the keys and changes that were read, but not loaded |
 //! | `overwrites`, `missing` | the cluster's own keys: count those that are overwritten; add only what it lacks |
-//! | `guarded`, `staging` | conditional writes; build a large value under a temporary name |
-//! | `hold`, `survey` | pause writes at the source; find out whether that is safe |
+//! | `conditional`, `staging` | conditional writes; build a large value under a temporary name |
+//! | `write_pause`, `preflight` | pause writes at the source; find out whether that is safe |
 //!
 //! Start with [`import`].
 
@@ -35,16 +35,16 @@ mod changes;
 mod checkpoint;
 mod client;
 mod compare;
+mod conditional;
 mod connection;
 mod counts;
+mod cutover;
 mod deadlines;
 mod definitions;
 mod endpoint;
 mod expiry;
 mod files;
 mod follow;
-mod guarded;
-mod hold;
 mod indexes;
 mod key_set;
 mod layout;
@@ -54,10 +54,10 @@ mod missing;
 mod moves;
 mod options;
 mod overwrites;
+mod preflight;
 mod presence;
 mod primaries;
 mod progress;
-mod ready;
 mod replay;
 mod report;
 mod slots;
@@ -65,7 +65,6 @@ mod snapshot;
 mod source;
 mod spool;
 mod staging;
-mod survey;
 mod target;
 mod translate;
 pub mod undo;
@@ -73,6 +72,7 @@ mod unverified;
 mod upstream;
 mod value;
 mod verify;
+mod write_pause;
 
 use std::sync::Arc;
 

@@ -23,20 +23,20 @@ use crate::attach;
 use crate::checkpoint::Checkpoint;
 use crate::compare::Comparer;
 use crate::connection::{Side, is_permanent};
+use crate::cutover::await_cutover;
 use crate::deadlines::{Deadlines, Postponed};
 use crate::expiry::{ExpiryRestorer, restore_all};
 use crate::follow::{Follower, POLL_INTERVAL};
-use crate::hold::{WritePause, pause};
 use crate::indexes;
 use crate::key_set::KeySet;
 use crate::options::Options;
+use crate::preflight;
 use crate::progress::{Listing, Operator, Progress, Summary};
-use crate::ready::await_cutover;
 use crate::report::Report;
 use crate::source::Server;
-use crate::survey;
 use crate::target::PATIENCE;
 use crate::verify::Round;
+use crate::write_pause::{WritePause, pause};
 
 /// With at most this many unverified keys left, the final comparison is short enough to run while writes are paused.
 const FEW_KEYS: u64 = 200;
@@ -72,7 +72,7 @@ pub(crate) fn import(
 ) -> anyhow::Result<Summary> {
     let report = applier.report().clone();
     let mut sides = Comparer::new(server, &options.target, applier.string_bytes_max())?;
-    let denied_command = sides.source.find_map(survey::denied_command)?;
+    let denied_command = sides.source.find_map(preflight::denied_command)?;
     if let Some(command) = denied_command {
         ensure!(!sides.source.is_cluster(), "the source refuses {command}, which the import of a Redis Cluster needs");
         ensure!(
@@ -122,7 +122,7 @@ pub(crate) fn copy_snapshot(
         "--existing prefer copies one snapshot, and would miss keys that move between the primaries of a Redis Cluster: import a dump \
          of each primary, taken while no slots move"
     );
-    survey::warn_of_eviction(&mut sides.cluster, &report)?;
+    preflight::warn_of_eviction(&mut sides.cluster, &report)?;
     let keys = attach::load_once(options, &mut sides.source, applier, deadlines, operator)?;
     report
         .tell("not copied: what the source has accepted since the import began. --existing prefer copies one snapshot");
@@ -135,15 +135,15 @@ fn report_preflight(Comparer { source, cluster, .. }: &mut Comparer, report: &Re
         report.tell(&format!("the source is a Redis Cluster. All its primaries are imported: {}", source.addresses()));
     }
     let obstacles =
-        [source.find_map(survey::other_primary)?, source.find_map(|server| survey::clock_lead(server, cluster))?];
+        [source.find_map(preflight::other_primary)?, source.find_map(|server| preflight::clock_lead(server, cluster))?];
     for obstacle in obstacles.into_iter().flatten() {
         report.tell(&format!("warning: {obstacle}"));
     }
-    survey::warn_of_eviction(cluster, report)?;
-    if let Some(line) = source.find_map(|server| survey::missing_users(server, cluster))? {
+    preflight::warn_of_eviction(cluster, report)?;
+    if let Some(line) = source.find_map(|server| preflight::missing_users(server, cluster))? {
         report.tell(&line);
     }
-    survey::tell_not_copied(&mut source.members()[0].connection, cluster, report)
+    preflight::tell_not_copied(&mut source.members()[0].connection, cluster, report)
 }
 
 impl Live<'_> {
@@ -237,7 +237,7 @@ impl Live<'_> {
     fn missing_functions(&mut self) -> anyhow::Result<Vec<Command>> {
         let mut missing = Vec::new();
         for member in self.sides.source.members() {
-            for load in survey::missing_functions(&mut member.connection, &mut self.sides.cluster)? {
+            for load in preflight::missing_functions(&mut member.connection, &mut self.sides.cluster)? {
                 if !missing.contains(&load) {
                     missing.push(load);
                 }
@@ -262,7 +262,7 @@ impl Live<'_> {
 
     fn clock_lead(&mut self) -> anyhow::Result<Option<String>> {
         let Comparer { source, cluster, .. } = &mut self.sides;
-        source.find_map(|server| survey::clock_lead(server, cluster))
+        source.find_map(|server| preflight::clock_lead(server, cluster))
     }
 
     /// Restores expiry times and compares keys. This is the slow part of the cutover, so it runs while the source still accepts writes.
@@ -300,8 +300,9 @@ impl Live<'_> {
     fn hold(&mut self) -> anyhow::Result<WritePause> {
         loop {
             self.sides.source.refresh()?;
-            let heard = self.follower.hears_sentinel().then(|| survey::SENTINEL_WATCHES.to_owned());
-            let obstacle = match self.sides.source.find_map(survey::other_primary)?.or(heard).or(self.clock_lead()?) {
+            let heard = self.follower.hears_sentinel().then(|| preflight::SENTINEL_WATCHES.to_owned());
+            let obstacle = match self.sides.source.find_map(preflight::other_primary)?.or(heard).or(self.clock_lead()?)
+            {
                 Some(obstacle) => obstacle,
                 None => match WritePause::begin(&mut self.sides.source) {
                     Err(error) if is_permanent(&error) => format!(
@@ -338,7 +339,7 @@ impl Live<'_> {
             let different = self.last_rounds()?;
             self.unite_functions()?;
             let Comparer { source, cluster, .. } = &mut self.sides;
-            let missing_users = source.find_map(|server| survey::missing_users(server, cluster))?;
+            let missing_users = source.find_map(|server| preflight::missing_users(server, cluster))?;
             let missing_indexes = source.find_map(|server| indexes::missing(server, cluster))?;
             source.members().iter_mut().try_for_each(|member| pause(&mut member.connection))?;
             source.refresh()?;

@@ -15,8 +15,8 @@ use dstore_transfer::command::{Command, Key, number};
 use crate::client::Client;
 use crate::connection::Connection;
 use crate::counts::SkipReason;
+use crate::preflight::cluster_time_ms;
 use crate::report::Report;
-use crate::survey::cluster_time_ms;
 use crate::target::{Databases, PATIENCE, RETRY_INTERVAL, Target, is_final};
 
 /// Maximum number and size of the commands that a connection sends at once.

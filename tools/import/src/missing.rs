@@ -9,17 +9,17 @@ use anyhow::bail;
 use bytes::Bytes;
 use dstore_rdb::FileReader;
 use dstore_transfer::command::{Command, Key, shown};
+use dstore_transfer::command_file::CommandFile;
 use dstore_transfer::pieces::Sink;
-use dstore_transfer::records::CommandFile;
 use dstore_transfer::reply::integer;
 
 use crate::applier::Applier;
+use crate::conditional::Attempt;
 use crate::connection::Connection;
 use crate::counts::SkipReason;
-use crate::guarded::Attempt;
 use crate::load::COMMAND_BYTES_MAX;
+use crate::preflight::cluster_time_ms;
 use crate::staging::{Destination, Staging};
-use crate::survey::cluster_time_ms;
 use crate::target::Target;
 use crate::value::{Feed, Output, Value};
 

@@ -12,7 +12,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use dstore_resp::Reply;
 use dstore_transfer::command::{Command, Key};
-use dstore_transfer::records::scratch_file;
+use dstore_transfer::command_file::scratch_file;
 use dstore_transfer::reply::integer;
 
 use crate::connection::Connection;

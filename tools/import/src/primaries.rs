@@ -12,9 +12,9 @@ use dstore_transfer::reply::string;
 use crate::client::Client;
 use crate::connection::{Connection, Side, field};
 use crate::layout::{Layout, View};
+use crate::preflight::offset;
 use crate::slots::Slots;
 use crate::source::Server;
-use crate::survey::offset;
 use crate::target::{PATIENCE, RETRY_INTERVAL};
 
 /// Retry time for a failing primary of a Redis Cluster. Then the import looks for its replacement.

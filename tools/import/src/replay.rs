@@ -14,9 +14,9 @@ use crate::expiry::restore_all;
 use crate::files::{Part, missing_manifest, open};
 use crate::missing::NO_COMMANDS;
 use crate::options::{Existing, Options};
+use crate::preflight::warn_of_eviction;
 use crate::progress::{Operator, Progress, Snapshot, Summary};
 use crate::snapshot::{READ_BYTES, load};
-use crate::survey::warn_of_eviction;
 use crate::translate::translate;
 
 /// Imports the files that `path` stands for.

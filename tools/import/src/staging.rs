@@ -10,8 +10,8 @@ use dstore_resp::Reply;
 use dstore_transfer::command::{Command, Key};
 use dstore_transfer::pieces::Sink;
 
+use crate::conditional::{Attempt, transaction};
 use crate::connection::Connection;
-use crate::guarded::{Attempt, transaction};
 
 /// A temporary key expires this many seconds after its last piece.
 const LIFETIME_S: &[u8] = b"3600";

@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 use crate::changes::{Change, Changes};
 use crate::checkpoint::Cursor;
 use crate::moves::is_about_layout;
+use crate::preflight::SENTINEL_CHANNEL;
 use crate::snapshot::READ_BYTES;
 use crate::source::Link;
-use crate::survey::SENTINEL_CHANNEL;
 
 /// A Sentinel counts as gone after this time without a hello message. It publishes one every two seconds.
 const SENTINEL_SILENCE: Duration = Duration::from_secs(5);

@@ -21,7 +21,7 @@ use bytes::Bytes;
 use dstore_rdb::{FileReader, Kind};
 use dstore_resp::hash_slot;
 use dstore_transfer::command::Key;
-use dstore_transfer::records::scratch_file;
+use dstore_transfer::command_file::scratch_file;
 
 use crate::applier::MARK;
 use crate::compare::{Comparer, Comparison, Difference, Fetched, version_for};

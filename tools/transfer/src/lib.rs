@@ -6,7 +6,7 @@
 //! Start with [`types`], which has one file for each type. The crate opens no connection and no database: callers pass these in.
 
 pub mod command;
-pub mod records;
+pub mod command_file;
 pub mod reply;
 mod value;
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
+use dstore_client::debounce::Lasting;
 use dstore_client::info::{Asked, Member, NodeInfo, RangeInfo};
-use dstore_client::lasting::Lasting;
 use dstore_client::placement::Placement;
 use dstore_client::stalls::Stalls;
 use dstore_client::status::{ClusterStatus, Verdict, judge, newest_placement};

@@ -5,8 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use dstore_client::debounce::{LASTS_AFTER, Lasting};
 use dstore_client::info::VOTER;
-use dstore_client::lasting::{LASTS_AFTER, Lasting};
 use dstore_client::placement::Placement;
 use dstore_client::stalls::STUCK;
 use dstore_client::status::{ClusterStatus, NodeStatus, Verdict};

@@ -39,8 +39,8 @@ mod tests {
     use super::*;
     use crate::error::StoreError;
     use crate::files::{StorageBackend, Use};
+    use crate::location::Place;
     use crate::manifest::{FORMAT, Manifest, RangeBackup};
-    use crate::place::Place;
     use crate::store::Store;
 
     fn open(path: &Path) -> (Store, Arc<dyn StorageBackend>) {

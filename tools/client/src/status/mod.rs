@@ -14,10 +14,10 @@ use dstore_rpc::NodeId;
 use serde::Serialize;
 
 use crate::access::Credentials;
+use crate::debounce::Lasting;
 use crate::discovery;
 use crate::gaps::ArchiveGaps;
 use crate::info::{Asked, LEARNER, Member, NodeInfo, RangeInfo, VOTER};
-use crate::lasting::Lasting;
 use crate::placement::Placement;
 use crate::quorum::{Quorum, describe_unreachable};
 use crate::stalls::{LaggingReplica, STUCK, Stalls};

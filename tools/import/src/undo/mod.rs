@@ -14,7 +14,7 @@ pub use dstore_transfer::old_value::{BackupReader, ElementSink, OldKey};
 
 pub use self::writer::Writer;
 use crate::connection::{Connection, field};
-use crate::survey::cluster_time_ms;
+use crate::preflight::cluster_time_ms;
 use crate::target::Target;
 
 /// The names of all temporary keys begin with this.

@@ -11,10 +11,10 @@ use dstore_transfer::reply::{array, strings};
 
 use super::{BackupReader, KeyOutcome, OldKey, Rules, TEMPORARY_PREFIX};
 use crate::compare::{KeyDigest, read_cluster_digests};
+use crate::conditional::{self, Attempt};
 use crate::connection::Connection;
-use crate::guarded::{self, Attempt};
+use crate::preflight::cluster_time_ms;
 use crate::staging::{Destination, Staging, oversized};
-use crate::survey::cluster_time_ms;
 use crate::target::{PATIENCE, RETRY_INTERVAL, Target, is_final};
 
 /// A larger value is written in pieces, so that it does not hold other clients up.
@@ -136,8 +136,9 @@ impl<'a> Writer<'a> {
     /// Reads the keys' versions, compares values where these differ, and sets the outcome of the keys that need no write.
     fn look(&mut self, database: u64, tasks: &mut [Task], is_first: bool) -> anyhow::Result<()> {
         let names = Vec::from_iter(tasks.iter().map(|task| &task.key.name));
-        let (versions, mut now_ms) =
-            self.cluster.run(database, |client| Ok((guarded::versions(client, &names)?, cluster_time_ms(client)?)))?;
+        let (versions, mut now_ms) = self
+            .cluster
+            .run(database, |client| Ok((conditional::versions(client, &names)?, cluster_time_ms(client)?)))?;
         let (mut compared, mut asked) = (Vec::new(), Vec::new());
         for (task, version) in tasks.iter_mut().zip(versions) {
             task.has_moved |= !is_first && task.version != version;
@@ -171,14 +172,14 @@ impl<'a> Writer<'a> {
             }
         }
         let (tasks, commands): (Vec<_>, Vec<_>) = additions.into_iter().unzip();
-        for (task, written) in tasks.into_iter().zip(guarded::add(&mut self.cluster, &commands)?) {
+        for (task, written) in tasks.into_iter().zip(conditional::add(&mut self.cluster, &commands)?) {
             // A client has created the key. If it deletes the key before the next read, that deletion wins too.
             task.has_moved |= written == Attempt::NotExecuted;
             task.note(written);
         }
         let (tasks, commands): (Vec<_>, Vec<_>) = changes.into_iter().unzip();
         let seen = Vec::from_iter(tasks.iter().map(|task| task.version));
-        for (task, written) in tasks.into_iter().zip(guarded::change(&mut self.cluster, &commands, &seen)?) {
+        for (task, written) in tasks.into_iter().zip(conditional::change(&mut self.cluster, &commands, &seen)?) {
             task.note(written);
         }
         Ok(())
@@ -282,7 +283,7 @@ impl<'a> Writer<'a> {
                 Ok(false) if self.rules.is_dry || !is_wanted => return Ok(is_wanted.then_some(KeyOutcome::Added)),
                 Ok(false) => {}
             }
-            match guarded::transaction(&mut self.cluster, (&[], &[]), &commands)? {
+            match conditional::transaction(&mut self.cluster, (&[], &[]), &commands)? {
                 Ok(replies) => {
                     let error =
                         replies.iter().find_map(|reply| if let Reply::Error(text) = reply { Some(text) } else { None });

@@ -14,7 +14,7 @@ use dstore_storage::snapshot::{Checksum, SpanSum, Spans};
 use dstore_storage::{Bytes, Direction, RangeId, Reader};
 use dstore_storage_rocksdb::{RocksOptions, RocksView};
 
-use super::page::BufferedStdout;
+use super::stdout::BufferedStdout;
 use super::{Directory, describe};
 
 /// RocksDB's memory budget while the data is inspected; a scan needs little.

@@ -9,7 +9,7 @@ use dstore_node::offline::Content;
 use dstore_storage::log::inspect::{EntryReport, Inspection, RangeReport, inspect};
 use dstore_storage::{LogIndex, RangeId};
 
-use super::page::BufferedStdout;
+use super::stdout::BufferedStdout;
 use super::{Directory, describe};
 
 /// The options of `dstore debug log`.

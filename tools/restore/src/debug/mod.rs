@@ -6,10 +6,10 @@
 
 mod data;
 pub(crate) mod describe;
-mod living;
 mod log;
-mod page;
+mod probe;
 pub(crate) mod recover;
+mod stdout;
 mod survivors;
 
 use std::path::PathBuf;
@@ -83,8 +83,8 @@ impl DebugCommand {
     /// The directory cannot be read.
     pub fn run(self) -> anyhow::Result<ExitCode> {
         match self {
-            DebugCommand::Log(options) => page::print(|page| options.print(page)),
-            DebugCommand::Data(options) => page::print(|page| options.print(page)),
+            DebugCommand::Log(options) => stdout::print(|page| options.print(page)),
+            DebugCommand::Data(options) => stdout::print(|page| options.print(page)),
             DebugCommand::Recover(options) => options.run(),
         }
     }

@@ -25,7 +25,7 @@ use dstore_storage::log::inspect::{Inspection, inspect};
 use dstore_storage::{Engine, EngineError, Log, LogOp, SegmentLog, SegmentOptions, WriteOp};
 use dstore_storage_rocksdb::{RocksEngine, RocksOptions};
 
-use super::living::living;
+use super::probe::living;
 use super::{Directory, data, describe, survivors};
 
 /// Delay before a write batch is retried after a RocksDB write stall.

@@ -9,7 +9,7 @@ use dstore_rdb::{
 };
 
 use crate::command::{Command, Key};
-use crate::records::CommandFile;
+use crate::command_file::CommandFile;
 
 /// A command takes no more elements beyond these limits on its arguments and bytes.
 const ARGS_MAX: usize = 1000;

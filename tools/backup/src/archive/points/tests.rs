@@ -13,9 +13,9 @@ use super::*;
 use crate::files::Use;
 use crate::follow_ranges::MultiRangeArchiver;
 use crate::hash::hash;
+use crate::location::Place;
 use crate::log_source::{CommitPosition, LogEnd, LogSource};
 use crate::manifest::{FORMAT_MULTI_RANGE, RangeBackup};
-use crate::place::Place;
 
 const KEYS: u8 = 16;
 

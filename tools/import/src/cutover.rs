@@ -8,11 +8,11 @@ use anyhow::{bail, ensure};
 use crate::client::CLOSED;
 use crate::connection::field;
 use crate::follow::{Follower, POLL_INTERVAL};
-use crate::hold::{PAUSE_DURATION, WritePause, pause};
 use crate::layout::{Layout, View};
+use crate::preflight;
 use crate::primaries::{Primaries, Primary};
 use crate::progress::{Operator, Progress, Summary};
-use crate::survey;
+use crate::write_pause::{PAUSE_DURATION, WritePause, pause};
 
 /// The state of a server that has confirmed its write pause.
 struct PausedServer {
@@ -111,9 +111,9 @@ fn look(primary: &mut Primary, is_over: bool, views: Option<&mut Vec<View>>) -> 
     }
     let server = &mut primary.connection;
     Ok(PausedServer {
-        obstacle: survey::other_primary(server)?,
+        obstacle: preflight::other_primary(server)?,
         history: field(&server.info("replication")?, "master_replid").map(str::to_owned),
-        offset: survey::offset(server)?,
+        offset: preflight::offset(server)?,
     })
 }
 
