@@ -40,10 +40,6 @@ pub(crate) fn range_bytes_max(round: &Round<'_>) -> u64 {
     if round.cluster.policy.has_set_bytes_max || bytes_max != Policy::default().range_bytes_max || is_cramped(round) {
         return bytes_max;
     }
-    // A lone node sends no snapshots.
-    if round.nodes().len() == 1 {
-        return u64::MAX;
-    }
     let least_free = round.nodes().iter().filter(|node| node.stays()).filter_map(free_bytes).min();
     bytes_max.max(least_free.unwrap_or(0) / SNAPSHOT_SHARE)
 }

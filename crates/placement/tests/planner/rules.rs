@@ -65,14 +65,6 @@ fn three_nodes_split_only_so_that_a_snapshot_fits() {
 }
 
 #[test]
-fn a_lone_node_splits_only_at_a_size_that_an_operator_has_set() {
-    let mut lone = roomy(1, 257 * GIB);
-    assert_eq!(plan(&lone), []);
-    lone.policy.range_bytes_max = GIB;
-    assert_eq!(plan(&lone), [Step::Split(RangeId(1), Reason::Size)]);
-}
-
-#[test]
 fn sizes_that_an_operator_has_set_hold_without_a_need_for_room() {
     let (mut few, mut many) = (roomy(3, 2 * GIB), roomy(6, 136 * MIB));
     (few.policy.range_bytes_max, many.policy.range_bytes_min) = (GIB, 16 * MIB);
