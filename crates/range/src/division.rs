@@ -1,4 +1,4 @@
-//! [`Division`]: follows the applied entries while a leader prepares a split. It counts the child's keys, and collects the records to copy again.
+//! [`SplitTracker`]: follows the applied entries while a leader prepares a split. It counts the child's keys, and collects the records to copy again.
 //!
 //! A background thread counts an engine snapshot once. The event loop adds the changes of each later entry.
 
@@ -15,7 +15,7 @@ use crate::tally::KeyStats;
 
 /// Tracks a split in preparation: the child's key counts and sizes, and the records that must be copied to it again.
 #[derive(Debug)]
-pub(crate) struct Division {
+pub(crate) struct SplitTracker {
     range: RangeId,
     /// The keys that are counted.
     span: Range<Bytes>,
@@ -28,19 +28,19 @@ pub(crate) struct Division {
     changed: BTreeSet<Bytes>,
 }
 
-/// The effect of some entries on a `Division`: the change of its counts, and the keys of the records to copy again.
+/// The effect of some entries on a `SplitTracker`: the change of its counts, and the keys of the records to copy again.
 pub(crate) struct Changes(KeyStats, Vec<Bytes>);
 
-impl Division {
+impl SplitTracker {
     /// Starts tracking at the engine snapshot `data`. Also returns the counting job, which yields none if it is cancelled.
     pub(crate) fn begin(
         (range, token): (RangeId, Token),
         span: Range<Bytes>,
         data: Box<dyn Reader + Send + Sync>,
-    ) -> (Division, impl FnOnce() -> Result<Option<KeyStats>, EngineError>) {
+    ) -> (SplitTracker, impl FnOnce() -> Result<Option<KeyStats>, EngineError>) {
         let (wanted, count) = KeyStats::count(data, span.clone());
         let (counting, tally, changed) = (Some(token), KeyStats::default(), BTreeSet::new());
-        (Division { range, span, counting, _wanted: wanted, tally, changed }, count)
+        (SplitTracker { range, span, counting, _wanted: wanted, tally, changed }, count)
     }
 
     /// Adds the result of the counting job, unless the job belongs to an earlier split.
@@ -77,7 +77,7 @@ impl Division {
         Ok(Changes(KeyStats::of_changes(newest.into_iter(), data)?, changed))
     }
 
-    /// Adds the result of `Division::changes`, once its operations are applied.
+    /// Adds the result of `SplitTracker::changes`, once its operations are applied.
     pub(crate) fn applied(&mut self, Changes(tally, changed): Changes) {
         self.tally.add(&tally);
         self.changed.extend(changed);

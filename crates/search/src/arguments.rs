@@ -10,21 +10,21 @@ use crate::numbers::{parse_float, parse_integer};
 
 /// What is wrong with the value of an option.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Bad {
+pub(crate) enum OptionError {
     Missing,
     Type,
     Bounds,
     Unknown,
 }
 
-impl Bad {
+impl OptionError {
     /// The error for the option with this name.
     pub(crate) fn of(self, option: &str) -> Error {
         let reason = match self {
-            Bad::Missing => "Expected an argument, but none provided",
-            Bad::Type => "Could not convert argument to expected type",
-            Bad::Bounds => "Value is outside acceptable bounds",
-            Bad::Unknown => "Unknown argument",
+            OptionError::Missing => "Expected an argument, but none provided",
+            OptionError::Type => "Could not convert argument to expected type",
+            OptionError::Bounds => "Value is outside acceptable bounds",
+            OptionError::Unknown => "Unknown argument",
         };
         Error::Refused(format!("Bad arguments for {option}: {reason}"))
     }
@@ -61,36 +61,40 @@ impl<'a> Arguments<'a> {
         Arguments(ArgumentReader::new(args))
     }
 
-    pub(crate) fn value(&mut self) -> Result<&'a Bytes, Bad> {
-        self.next().ok_or(Bad::Missing)
+    pub(crate) fn value(&mut self) -> Result<&'a Bytes, OptionError> {
+        self.next().ok_or(OptionError::Missing)
     }
 
-    pub(crate) fn integer(&mut self) -> Result<i64, Bad> {
-        parse_integer(self.value()?).ok_or(Bad::Type)
+    pub(crate) fn integer(&mut self) -> Result<i64, OptionError> {
+        parse_integer(self.value()?).ok_or(OptionError::Type)
     }
 
-    pub(crate) fn unsigned(&mut self) -> Result<usize, Bad> {
-        usize::try_from(self.integer()?).map_err(|_| Bad::Bounds)
+    pub(crate) fn unsigned(&mut self) -> Result<usize, OptionError> {
+        usize::try_from(self.integer()?).map_err(|_| OptionError::Bounds)
     }
 
-    pub(crate) fn positive(&mut self) -> Result<usize, Bad> {
-        Some(self.unsigned()?).filter(|&number| number > 0).ok_or(Bad::Bounds)
+    pub(crate) fn positive(&mut self) -> Result<usize, OptionError> {
+        Some(self.unsigned()?).filter(|&number| number > 0).ok_or(OptionError::Bounds)
     }
 
-    pub(crate) fn float(&mut self) -> Result<f64, Bad> {
-        parse_float(self.value()?).ok_or(Bad::Type)
+    pub(crate) fn float(&mut self) -> Result<f64, OptionError> {
+        parse_float(self.value()?).ok_or(OptionError::Type)
     }
 
     /// Reads a count, and that many arguments.
-    pub(crate) fn counted(&mut self) -> Result<&'a [Bytes], Bad> {
+    pub(crate) fn counted(&mut self) -> Result<&'a [Bytes], OptionError> {
         let count = self.unsigned()?;
-        self.next_n(count).ok_or(Bad::Missing)
+        self.next_n(count).ok_or(OptionError::Missing)
     }
 
     /// Reads the name of one of the choices, in any case.
-    pub(crate) fn choice<T: Copy>(&mut self, choices: &[T], name: fn(T) -> &'static str) -> Result<T, Bad> {
+    pub(crate) fn choice<T: Copy>(&mut self, choices: &[T], name: fn(T) -> &'static str) -> Result<T, OptionError> {
         let word = self.value()?;
-        choices.iter().copied().find(|&choice| word.eq_ignore_ascii_case(name(choice).as_bytes())).ok_or(Bad::Unknown)
+        choices
+            .iter()
+            .copied()
+            .find(|&choice| word.eq_ignore_ascii_case(name(choice).as_bytes()))
+            .ok_or(OptionError::Unknown)
     }
 }
 

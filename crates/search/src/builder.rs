@@ -4,10 +4,10 @@
 use crate::budget::{Budget, Scope};
 use crate::documents::Document;
 use crate::error::{Error, refuse};
-use crate::execute::matcher::{Analyzer, Detail, Terms};
+use crate::execute::matcher::{Analyzer, TermDetail, Terms};
 use crate::index::IndexDefinition;
-use crate::index::field_values::{Admission, FieldValues, Item};
-use crate::schema::values::{Loaded, sort_value};
+use crate::index::field_values::{FieldValues, IndexingOutcome, Item};
+use crate::schema::values::{OwnedSortValue, sort_value};
 use crate::schema::{Algorithm, Field, FieldMask, Kind};
 use crate::segment::format::{
     self, ALL_FIELDS, KEYS, NORMS, Norms, PRESENT, PostingPayload, SortValue, Term, TermKind, sort_table, value_table,
@@ -53,11 +53,11 @@ impl<'a> Builder<'a> {
             index,
             budget,
             analyzer: Analyzer::new(index, FieldMask::MAX, budget),
-            terms: Terms::new(&[], Detail::AllPositions, budget)?,
+            terms: Terms::new(&[], TermDetail::AllPositions, budget)?,
             words: Vec::new(),
             other_postings: Vec::new(),
             row_values: vec![Vec::new(); tables],
-            groups: listed_fields(index).map(|listed| IvfGroupWriter::new(listed, 0)).collect(),
+            groups: ivf_fields(index).map(|ivf_field| IvfGroupWriter::new(ivf_field, 0)).collect(),
             writer: SegmentWriter::new(file, tables),
             rows: 0,
             length: 0,
@@ -68,7 +68,7 @@ impl<'a> Builder<'a> {
     /// one value, so the result can far exceed the document's size.
     pub fn weigh(index: &IndexDefinition, document: Document<'_>, budget: &dyn Budget) -> usize {
         let scope = Scope::new(budget);
-        if let Ok(Admission::Indexed(field_values)) = FieldValues::of(index, document, &scope) {
+        if let Ok(IndexingOutcome::Indexed(field_values)) = FieldValues::of(index, document, &scope) {
             indexed_bytes(index, &field_values)
         } else {
             0
@@ -87,17 +87,17 @@ impl<'a> Builder<'a> {
         match FieldValues::of(self.index, document, &scope)? {
             // A rejected document still needs a row if it has an expiry time: once a hash field expires, FILTER may
             // accept the document.
-            Admission::Filtered if deadline_ms.is_none() => return Ok(()),
-            Admission::Filtered => self.add_marker_term(TermKind::Excluded, 0),
-            Admission::Failed { field, .. } => {
+            IndexingOutcome::Filtered if deadline_ms.is_none() => return Ok(()),
+            IndexingOutcome::Filtered => self.add_marker_term(TermKind::Excluded, 0),
+            IndexingOutcome::Failed { field, .. } => {
                 self.add_marker_term(TermKind::Excluded, 0);
                 self.add_marker_term(TermKind::Failed, field);
             }
-            Admission::ExceedsLimits => {
+            IndexingOutcome::ExceedsLimits => {
                 self.add_marker_term(TermKind::Excluded, 0);
                 self.add_marker_term(TermKind::Failed, ALL_FIELDS);
             }
-            Admission::Indexed(field_values) => self.read(document, &field_values)?,
+            IndexingOutcome::Indexed(field_values) => self.read(document, &field_values)?,
         }
         self.other_postings.extend(deadline_ms.map(|ms| (TermKind::Deadline.term(0, &ms.to_be_bytes()), self.rows)));
         self.end_row(document.key);
@@ -121,7 +121,7 @@ impl<'a> Builder<'a> {
     fn end_row(&mut self, key: &[u8]) {
         self.writer.push(KEYS, key);
         for group in &mut self.groups {
-            group.push(self.rows, &self.row_values[value_table(group.listed.field)]);
+            group.push(self.rows, &self.row_values[value_table(group.ivf_field.field)]);
         }
         for (table, string) in self.row_values.iter_mut().enumerate().skip(NORMS) {
             self.writer.push(table, string);
@@ -159,10 +159,10 @@ impl<'a> Builder<'a> {
     fn read_sort_value(&mut self, at: usize, field: &Field, document: Document<'_>) -> Result<(), Error> {
         let loaded = sort_value(field, document, self.budget)?;
         let value = match &loaded {
-            Some(Loaded::Text(text)) if text.len() > SORT_VALUE_BYTES_MAX[usize::from(field.sortable)] => {
+            Some(OwnedSortValue::Text(text)) if text.len() > SORT_VALUE_BYTES_MAX[usize::from(field.sortable)] => {
                 SortValue::Unknown
             }
-            loaded => loaded.as_ref().map_or(SortValue::Missing, Loaded::as_sort_value),
+            loaded => loaded.as_ref().map_or(SortValue::Missing, OwnedSortValue::as_sort_value),
         };
         value.encode(&mut self.row_values[sort_table(at)]);
         Ok(())
@@ -220,7 +220,7 @@ impl<'a> Builder<'a> {
 }
 
 /// The vector fields that get an IVF index: those declared as HNSW or SVS-VAMANA.
-pub fn listed_fields(index: &IndexDefinition) -> impl Iterator<Item = IvfField> {
+pub fn ivf_fields(index: &IndexDefinition) -> impl Iterator<Item = IvfField> {
     index.schema.fields.iter().enumerate().filter_map(|(field, definition)| match &definition.kind {
         Kind::Vector(options) if options.algorithm != Algorithm::Flat => {
             Some(IvfField { field, dimensions: options.dimensions, metric: options.metric })

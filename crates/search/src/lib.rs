@@ -54,13 +54,13 @@ mod segment;
 mod tokenizer;
 
 pub use budget::Budget;
-pub use builder::{Builder, INDEXED_BYTES_MAX, listed_fields};
-pub use collector::partial_result::{Counts, PartialResult, VectorWork};
+pub use builder::{Builder, INDEXED_BYTES_MAX, ivf_fields};
+pub use collector::partial_result::{CorpusStatistics, PartialResult, VectorWork};
 pub use commands::aggregate::{AGGREGATION_ARGUMENTS_MAX, CursorOptions, GROUPINGS_MAX, aggregate, cursor_options};
 pub use commands::explain::{explain, explain_cli};
 pub use commands::hybrid::{hybrid, hybrid_cursor_options};
 pub use commands::info::{info, tag_values};
-pub use commands::legacy::{Addition, indexed_fields};
+pub use commands::legacy::{AddArguments, indexed_fields};
 pub use commands::profile::profile;
 pub use commands::search::{RESULTS_MAX, search};
 pub use commands::shard_request::execute_shard_request;

@@ -21,7 +21,7 @@ pub(crate) fn parse_float(text: &[u8]) -> Option<f64> {
 }
 
 /// Formats a number with `digits` significant digits, like C's `%g`.
-pub(crate) fn general(number: f64, digits: usize) -> String {
+pub(crate) fn format_significant(number: f64, digits: usize) -> String {
     if !number.is_finite() {
         return number.to_string().to_ascii_lowercase();
     }
@@ -39,9 +39,9 @@ pub(crate) fn general(number: f64, digits: usize) -> String {
 }
 
 /// Formats a number for a reply: an integer in full, and any other with 12 significant digits.
-pub(crate) fn shown(number: f64) -> String {
+pub(crate) fn format_number(number: f64) -> String {
     let is_integer = number.fract() == 0.0 && (i64::MIN as f64..i64::MAX as f64).contains(&number);
-    if is_integer { (number as i64).to_string() } else { general(number, 12) }
+    if is_integer { (number as i64).to_string() } else { format_significant(number, 12) }
 }
 
 #[cfg(test)]
@@ -52,7 +52,7 @@ mod tests {
     fn numbers_are_printed_as_by_c() {
         let numbers = [-0.0, 1e15, 1e30, 0.0001, 0.00001, 1.0 / 3.0, 999_999_999_999.9, f64::NEG_INFINITY, f64::NAN];
         let texts = ["0", "1000000000000000", "1e+30", "0.0001", "1e-05", "0.333333333333", "1e+12", "-inf", "nan"];
-        assert_eq!(numbers.map(shown), texts);
+        assert_eq!(numbers.map(format_number), texts);
     }
 
     #[test]

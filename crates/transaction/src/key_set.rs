@@ -186,7 +186,7 @@ impl KeySet {
     }
 
     /// Whether it has a key with records in this span.
-    pub fn meets_span(&self, start: &[u8], end: &[u8]) -> bool {
+    pub fn overlaps_span(&self, start: &[u8], end: &[u8]) -> bool {
         let from = name_of(start).unwrap_or(start);
         self.keys.range::<[u8], _>((Bound::Included(from), Bound::Excluded(end))).next().is_some()
             || self.spans.iter().any(|span| span.start[..] < *end && *start < span.end[..])
@@ -195,7 +195,7 @@ impl KeySet {
     /// Whether the two sets have a key in common.
     pub fn meets(&self, other: &KeySet) -> bool {
         other.keys.iter().any(|key| self.has(key))
-            || other.spans.iter().any(|span| self.meets_span(&span.start, &span.end))
+            || other.spans.iter().any(|span| self.overlaps_span(&span.start, &span.end))
     }
 
     /// Whether a change is to one of these keys.
@@ -204,7 +204,7 @@ impl KeySet {
             Change::Key { key, .. } | Change::Sub { key, .. } => self.has(key),
             Change::Emptied { db } => {
                 let span = db.map_or_else(key::user_span, key::db_span);
-                self.meets_span(&span.start, &span.end)
+                self.overlaps_span(&span.start, &span.end)
             }
         }
     }
@@ -263,7 +263,7 @@ impl KeyBag {
     }
 
     /// Whether it has a key with records in this span.
-    pub fn meets_span(&self, start: &[u8], end: &[u8]) -> bool {
+    pub fn overlaps_span(&self, start: &[u8], end: &[u8]) -> bool {
         let heads = || (Bound::Included(name_of(start).unwrap_or(start)), Bound::Excluded(end));
         !self.is_empty()
             && start < end
@@ -274,7 +274,7 @@ impl KeyBag {
     /// Whether it has a key of this set.
     pub fn meets(&self, set: &KeySet) -> bool {
         set.keys.iter().any(|head| self.has(head))
-            || set.spans.iter().any(|span| self.meets_span(&span.start, &span.end))
+            || set.spans.iter().any(|span| self.overlaps_span(&span.start, &span.end))
     }
 }
 
@@ -366,7 +366,7 @@ mod tests {
         let bounds = [b"j", b"k", b"l"].map(|name| [key::encode(0, name).to_vec(), member(name)]).concat();
         for (at, start) in bounds.iter().enumerate() {
             for (to, end) in bounds.iter().enumerate().skip(at + 1) {
-                assert_eq!([bag.meets_span(start, end), set.meets_span(start, end)], [at <= 3 && to >= 3; 2]);
+                assert_eq!([bag.overlaps_span(start, end), set.overlaps_span(start, end)], [at <= 3 && to >= 3; 2]);
             }
         }
         bag.remove(&set);

@@ -269,11 +269,11 @@ impl Scan {
     /// Reads the list that [`Scan::next_list`] has returned, or a piece of it. `admits` is the filter on ids. It is called for each entry within the
     /// pruning threshold, and for a sample of one entry in 64.
     pub fn read(&mut self, list: &[u8], admits: &mut dyn FnMut(u32) -> bool) {
-        self.read_before(list, &[], admits);
+        self.read_and_prefetch(list, &[], admits);
     }
 
     /// Like `read`, but also prefetches the start of `following`, the list expected next.
-    pub fn read_before(&mut self, list: &[u8], following: &[u8], admits: &mut dyn FnMut(u32) -> bool) {
+    pub fn read_and_prefetch(&mut self, list: &[u8], following: &[u8], admits: &mut dyn FnMut(u32) -> bool) {
         dispatch!(Level::new(), simd => self.read_blocks(simd, list, following, admits));
     }
 

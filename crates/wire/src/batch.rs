@@ -285,8 +285,8 @@ impl Batch {
         }
     }
 
-    /// The same if it takes an element from a list or a sorted set, as BLPOP does. Such a *taker* may wait at a home.
-    pub fn taker(&self) -> Option<&Command> {
+    /// The same if it takes an element from a list or a sorted set, as BLPOP does. Such a blocking pop may wait at a home.
+    pub fn blocking_pop(&self) -> Option<&Command> {
         self.waiting_command().filter(|command| matches!(command.spec.group, Group::List | Group::SortedSet))
     }
 

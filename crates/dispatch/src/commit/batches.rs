@@ -86,7 +86,7 @@ pub(super) struct Batches {
     alone: VecDeque<BatchMember>,
     count: u64,
     /// Whether all nodes support forwarding contended requests to one range's leader (feature level 10).
-    pub(super) has_homes: bool,
+    pub(super) supports_forwarding: bool,
 }
 
 impl Batches {
@@ -144,7 +144,7 @@ impl Batches {
     /// are queued for the coordinator to execute.
     pub(super) fn scatter(&mut self, now: Time, outbox: &mut Outbox<'_>) -> Option<(TransactionName, Scatter)> {
         let reads = self.gathered.get_mut(&BatchKind::Reads).filter(|reads| !reads.is_empty())?;
-        if !self.has_homes || outbox.ranges.states().all(|(_, replica)| replica.applied.is_some()) {
+        if !self.supports_forwarding || outbox.ranges.states().all(|(_, replica)| replica.applied.is_some()) {
             return None;
         }
         let mut scatter = Scatter::new(now, outbox);
@@ -437,7 +437,7 @@ impl Batches {
         outbox: &mut Outbox<'_>,
     ) {
         let request = &member.inner.request;
-        if member.inner.ticket.is_some() || (self.has_homes && request.routing == Routing::Direct) {
+        if member.inner.ticket.is_some() || (self.supports_forwarding && request.routing == Routing::Direct) {
             mark!(MemberSentHome);
             let is_crowded = member.inner.ticket.is_none() && self.conflicts.is_contention_widespread();
             outbox.refuse(

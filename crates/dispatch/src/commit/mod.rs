@@ -124,15 +124,15 @@ impl Coordinator {
     pub(crate) fn handle_forwarded(&mut self, now: Time, ranges: &mut RangeCache, home: RangeId, forwarded: Member) {
         self.shared.counts.guests += 1;
         let delayed_until =
-            forwarded.request.batch.taker().map_or(now, |taker| now + self.blocked.batching_delay(home, taker));
+            forwarded.request.batch.blocking_pop().map_or(now, |taker| now + self.blocked.batching_delay(home, taker));
         let member = BatchMember { delayed_until, ..BatchMember::new(forwarded, now + self.shared.request_timeout) };
         self.batches.admit(now, home, member, &mut self.shared.outbox(ranges));
     }
 
     /// Begins the batches of the queued requests; false if there are none. The later in an event loop iteration this is
-    /// called, the larger the batches. `has_homes`: whether all nodes support forwarding of contended requests.
+    /// called, the larger the batches. `supports_forwarding`: whether all nodes support forwarding of contended requests.
     #[inline]
-    pub(crate) fn begin_batches(&mut self, now: Time, ranges: &mut RangeCache, has_homes: bool) -> bool {
+    pub(crate) fn begin_batches(&mut self, now: Time, ranges: &mut RangeCache, supports_forwarding: bool) -> bool {
         if !self.batches.has_work() && !self.shared.shared_snapshots.has_work() {
             return false;
         }
@@ -140,7 +140,7 @@ impl Coordinator {
             let (name, deadline) = (self.batches.next_name(), now + self.shared.request_timeout);
             self.begin(now, ranges, ActiveTransaction::of_shared_snapshot(name, snapshot, work, deadline));
         }
-        self.batches.has_homes = has_homes;
+        self.batches.supports_forwarding = supports_forwarding;
         while let Some((number, mut scatter)) = self.batches.scatter(now, &mut self.shared.outbox(ranges)) {
             scatter.send(number, &mut self.shared.outbox(ranges));
             self.scatters.extend((!scatter.has_ended()).then_some((number, scatter)));

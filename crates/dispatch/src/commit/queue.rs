@@ -117,7 +117,7 @@ impl BatchQueue {
         outbox: &Outbox<'_>,
     ) -> Option<(RangeId, Bytes)> {
         let batch = &member.inner.request.batch;
-        if self.contended.is_empty() || batch.taker().is_some() {
+        if self.contended.is_empty() || batch.blocking_pop().is_some() {
             return None;
         }
         let contended = batch.data_keys().filter_map(|key| self.contended.get_key_value(&key[..]));
@@ -172,7 +172,11 @@ impl BatchQueue {
 
 /// Counts the non-blocking requests, up to one more than the client limit of [`GroupCommitDelay`].
 fn writers<'a>(members: impl IntoIterator<Item = &'a BatchMember>) -> usize {
-    members.into_iter().filter(|member| member.inner.request.batch.taker().is_none()).take(CLIENTS_MAX + 1).count()
+    members
+        .into_iter()
+        .filter(|member| member.inner.request.batch.blocking_pop().is_none())
+        .take(CLIENTS_MAX + 1)
+        .count()
 }
 
 fn add_key_lock(wanted: &mut BTreeMap<RangeId, Locks>, data_key: &[u8], outbox: &Outbox<'_>) {

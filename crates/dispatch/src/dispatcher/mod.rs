@@ -90,11 +90,11 @@ impl Dispatcher {
         self.evaluations.advance_clock(stamp);
     }
 
-    /// Begins the batches of the queued requests; false if there are none. `has_homes`: whether all nodes support
+    /// Begins the batches of the queued requests; false if there are none. `supports_forwarding`: whether all nodes support
     /// forwarding of contended requests.
     #[inline]
-    pub fn begin_batches(&mut self, now: Time, has_homes: bool) -> bool {
-        self.coordinator.begin_batches(now, self.sender.ranges_mut(), has_homes)
+    pub fn begin_batches(&mut self, now: Time, supports_forwarding: bool) -> bool {
+        self.coordinator.begin_batches(now, self.sender.ranges_mut(), supports_forwarding)
     }
 
     /// Recovers a transaction whose record is overdue in a range that this node leads. `is_orphan` if its coordinator's process is gone for good.

@@ -11,7 +11,8 @@ use bytes::Bytes;
 use dstore_kv::{Block, Change, Changes, Cursors, Meter, Mode, Outcome, ScriptCalls, ViewError};
 use dstore_range::blocking::{Found, timeout_reply};
 use dstore_range::eval::{
-    Evaluator, Granularity, NewRecords, Recorder, conclude_calls, done_of, encoded_for, is_of_script, loop_meter,
+    Evaluator, Granularity, NewRecords, Recorder, encoded_for, finalize_script_calls, is_script_key, loop_meter,
+    to_item_result,
 };
 use dstore_resp::Reply;
 use dstore_storage::RangeId;
@@ -256,7 +257,7 @@ impl<'a, 'b> BatchPass<'a, 'b> {
     /// Evaluates an item over the changes so far. None if it cannot run in a batch.
     fn evaluate(&mut self, item: &Item) -> Result<Option<ItemResult>, ViewError> {
         let (sources, stamp) = (self.sources, Stamp::from_u64(self.sources.assumptions().stamp));
-        if sources.settings.has_no_room(&item.work).is_some() && !planted!(sources, BatchPastFullDatabase) {
+        if sources.settings.oom_error(&item.work).is_some() && !planted!(sources, BatchPastFullDatabase) {
             return Ok(None);
         }
         let meter = loop_meter(sources.limits(), &item.work);
@@ -274,7 +275,7 @@ impl<'a, 'b> BatchPass<'a, 'b> {
         // A batch may write user keys, and the new scripts that EVAL stores, but no other metadata.
         let is_plain = |change: &Change| match change {
             Change::Key { key, .. } | Change::Sub { key, .. } => {
-                key::is_users(key) || (is_of_script(key) && !needs_metadata_version(change))
+                key::is_users(key) || (is_script_key(key) && !needs_metadata_version(change))
             }
             Change::Emptied { .. } => false,
         };
@@ -282,12 +283,13 @@ impl<'a, 'b> BatchPass<'a, 'b> {
             || meter.has_question()
             || (meter.shown_version() >= stamp.as_u64() && !planted!(sources, ShowDraftedVersions))
             || !outcome.changes.iter().all(is_plain)
-            || !NewRecords::are_few(&outcome.changes, stamp, sources.limits())
+            || !NewRecords::fit_one_entry(&outcome.changes, stamp, sources.limits())
         {
             return Ok(None);
         }
-        let mut done = done_of(&item.work, encoded_for(item, std::mem::replace(&mut outcome.reply, Reply::Null)));
-        let script_calls = meter.take_script_calls().map(|calls| conclude_calls(calls, &mut done));
+        let mut done =
+            to_item_result(&item.work, encoded_for(item, std::mem::replace(&mut outcome.reply, Reply::Null)));
+        let script_calls = meter.take_script_calls().map(|calls| finalize_script_calls(calls, &mut done));
         Ok(Some(ItemResult { done, outcome, script_calls }))
     }
 
@@ -346,7 +348,7 @@ impl<'a, 'b> BatchPass<'a, 'b> {
     fn serve_blocked_member(&mut self) -> Result<bool, ViewError> {
         for at in 0..self.blocked.len() {
             let batch = self.blocked[at].1.request.batch.clone();
-            if batch.taker().into_iter().flat_map(awaited_keys).any(|key| self.filled.has(&key))
+            if batch.blocking_pop().into_iter().flat_map(awaited_keys).any(|key| self.filled.has(&key))
                 && let Some(item_result) = self.evaluate_blocked(&batch.items[0])?
                 && Found::of(&batch.items[0].work, &item_result.done, true).is_none()
             {

@@ -9,7 +9,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use dstore_kv::{Change, Need, RemoteRanges, View, ViewError, Visitor};
-use dstore_range::eval::{is_of_code, is_of_script};
+use dstore_range::eval::{is_code_or_index_key, is_script_key};
 use dstore_range::metadata_span;
 use dstore_storage::Direction;
 use dstore_storage::layout::library::{self, Table};
@@ -30,7 +30,7 @@ pub(super) enum MetadataLockScope {
 impl MetadataLockScope {
     /// The metadata lock that is needed to validate that a record is absent.
     fn for_absent_record(key: &[u8]) -> MetadataLockScope {
-        match (is_of_code(key), is_of_script(key)) {
+        match (is_code_or_index_key(key), is_script_key(key)) {
             (false, _) => MetadataLockScope::Nothing,
             (true, true) => MetadataLockScope::Scripts,
             (true, false) => MetadataLockScope::All,
@@ -74,7 +74,7 @@ pub(super) fn used_code(reads: &KeySet) -> KeySet {
 pub(super) fn needs_metadata_version(change: &Change) -> bool {
     let Change::Sub { key, record } = change else { return false };
     let flushes_scripts = || record.is_none() && *key == library::key(Table::Counts, b"");
-    key.first() == Some(&tag::LIBRARY) && (!is_of_script(key) || flushes_scripts())
+    key.first() == Some(&tag::LIBRARY) && (!is_script_key(key) || flushes_scripts())
 }
 
 /// The scripts, functions and indexes that changes remove or replace. A range that missed this would go on using the old ones.
@@ -82,9 +82,9 @@ pub(super) fn removed_code(changes: &[Change], view: &dyn View) -> Result<KeySet
     let mut removed = KeySet::default();
     for change in changes.iter().filter(|change| needs_metadata_version(change)) {
         let Change::Sub { key, record } = change else { continue };
-        if is_of_script(key) {
+        if is_script_key(key) {
             removed.join(&KeySet::scripts());
-        } else if is_of_code(key) && (record.is_none() || view.get(key)?.is_some()) {
+        } else if is_code_or_index_key(key) && (record.is_none() || view.get(key)?.is_some()) {
             removed.add_record(key);
         }
     }

@@ -28,7 +28,9 @@ use std::time::Duration;
 
 use dstore_kv::{Cursors, Meter, ViewError};
 use dstore_raft::{NodeId, Time};
-use dstore_range::eval::{CancelOnDrop, FETCHES_TOO_MUCH, IoMode, LongWork, OverlayView, freeze_for, loop_meter};
+use dstore_range::eval::{
+    BackgroundEvaluation, CancelOnDrop, FETCHES_TOO_MUCH, IoMode, OverlayView, loop_meter, snapshot_for,
+};
 use dstore_range::{EVICTION_WAIT_MAX, Job, NodeError, NodePool, Range, STAMP_MAX, may_grow, preload_for};
 use dstore_storage::{Engine, Reader};
 use dstore_transaction::messages::fetch::Page;
@@ -342,7 +344,7 @@ impl Evaluations {
                 return Ok(PassStart::Ended(Pass::Missed(unfetched_ranges, 0)));
             }
             let data =
-                long.frozen.insert((bare, freeze_for(&task.request.batch.items[0].work, engine).into())).1.clone();
+                long.frozen.insert((bare, snapshot_for(&task.request.batch.items[0].work, engine).into())).1.clone();
             return Ok(PassStart::Elsewhere { sources: sources.into(), data, is_first: true });
         }
         let sources = bare.with_fetched(&task.request, &self.fetches);
@@ -361,7 +363,7 @@ impl Evaluations {
         let pass = sources.run_pass(batch, &ClusterView::new(&local, &sources), cursors, &meter, &|| false);
         self.pool.turn.spend(meter.spent());
         if let Err(ViewError::NotInMemory) = pass {
-            let data = freeze_for(&batch.items[0].work, engine).into();
+            let data = snapshot_for(&batch.items[0].work, engine).into();
             return Ok(PassStart::Elsewhere { sources: sources.into(), data, is_first: false });
         } else if let (Ok(Pass::Evaluated(_)), Some(twin)) = (&pass, twin) {
             self.cursors.join(twin);
@@ -446,7 +448,10 @@ impl Evaluations {
     fn job(&mut self, mut task: Task, sources: Sources, local: EngineSnapshot) -> Job<JobDone> {
         mark!(DraftElsewhere);
         let (batch, running) = (task.request.batch.clone(), CancelOnDrop::default());
-        let long = task.long.as_ref().map(|long| LongWork::new(&batch.items[0].work, long.claim.clone(), &running));
+        let long = task
+            .long
+            .as_ref()
+            .map(|long| BackgroundEvaluation::new(&batch.items[0].work, long.claim.clone(), &running));
         let mut cursors = task.cursors(&mut self.cursors);
         let pool = self.pool.clone();
         self.last_token += 1;
@@ -456,7 +461,7 @@ impl Evaluations {
             let (work, local) = (&batch.items[0].work, OverlayView::of_node(&*local, IoMode::Blocking));
             let memory = long.as_ref().map(|long| long.memory(pool, sources.limits()));
             let data = ClusterView::new(&local, &sources).with_memory(memory.as_ref());
-            let claim = long.as_ref().map(LongWork::claim);
+            let claim = long.as_ref().map(BackgroundEvaluation::claim);
             let is_last_try = || claim.is_some_and(|claim| !claim.waits());
             let mut evaluate = |meter: &Meter<'_>| sources.run_pass(&batch, &data, &mut cursors, meter, &is_last_try);
             let pass = match &long {

@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dstore_range::eval::{Barrier, Decided, Ownership};
+use dstore_range::eval::{Barrier, DecidedTransactions, Ownership};
 use dstore_range::{Applied, span_of};
 use dstore_storage::RangeId;
 use dstore_storage::layout::tag;
@@ -23,7 +23,7 @@ pub(crate) struct Source {
     span: Range<Bytes>,
     location: Location,
     /// For a local replica: the prepared transactions whose outcome is known, so that reads need not wait for them.
-    decided: Decided,
+    decided: DecidedTransactions,
 }
 
 /// Where an evaluation finds a range's records.
@@ -39,16 +39,21 @@ pub(crate) enum Location {
 }
 
 impl Source {
-    pub(super) fn local(range: RangeId, ownership: Arc<Ownership>, applied: Applied, decided: Decided) -> Source {
+    pub(super) fn local(
+        range: RangeId,
+        ownership: Arc<Ownership>,
+        applied: Applied,
+        decided: DecidedTransactions,
+    ) -> Source {
         Source { range: Some(range), span: Range::default(), location: Location::Local(ownership, applied), decided }
     }
 
     pub(super) fn remote(range: RangeId, span: Range<Bytes>) -> Source {
-        Source { range: Some(range), span, location: Location::Unfetched, decided: Decided::default() }
+        Source { range: Some(range), span, location: Location::Unfetched, decided: DecidedTransactions::default() }
     }
 
     fn unknown(span: Range<Bytes>) -> Source {
-        Source { range: None, span, location: Location::Unreachable, decided: Decided::default() }
+        Source { range: None, span, location: Location::Unreachable, decided: DecidedTransactions::default() }
     }
 
     /// Marks the range as unreachable for this evaluation.
@@ -56,7 +61,7 @@ impl Source {
         *self = Source { range: self.range, ..Source::unknown(self.span().clone()) };
     }
 
-    pub(super) fn decided(&self) -> &Decided {
+    pub(super) fn decided(&self) -> &DecidedTransactions {
         &self.decided
     }
 
@@ -124,7 +129,7 @@ impl Source {
 fn find_locked(locked: &impl Barrier, reads: &KeySet, found: &mut Vec<Bytes>) -> bool {
     let before = found.len();
     found.extend(reads.keys().filter(|key| locked.has(key)).cloned());
-    found.len() > before || reads.spans().iter().any(|span| locked.meets_span(&span.start, &span.end))
+    found.len() > before || reads.spans().iter().any(|span| locked.overlaps_span(&span.start, &span.end))
 }
 
 /// The state of a replica on this node.

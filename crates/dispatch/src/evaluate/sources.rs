@@ -9,8 +9,8 @@ use bytes::Bytes;
 use dstore_cache::Cached;
 use dstore_kv::{Change, Cursors, Meter, Need, Outcome, View, ViewError};
 use dstore_range::eval::{
-    CHANGES_TOO_LARGE, Evaluator, NewRecords, Settings, conclude_calls, done_of, encoded_for, nothing_done,
-    why_too_long,
+    CHANGES_TOO_LARGE, Evaluator, NewRecords, Settings, encoded_for, finalize_script_calls, limit_error,
+    rejection_reply, to_item_result,
 };
 use dstore_range::{AppliedView, METADATA_RANGE, encode_request_record, metadata_span};
 use dstore_resp::Group;
@@ -215,7 +215,7 @@ impl Sources {
         meter: &Meter<'_>,
         is_last_try: &dyn Fn() -> bool,
     ) -> Result<Evaluated, ViewError> {
-        if let Some(refusal) = self.settings.has_no_room(&first.work) {
+        if let Some(refusal) = self.settings.oom_error(&first.work) {
             return Ok(Evaluated::Refused(refusal));
         }
         let data = &MergedFeeds::new(all_data, self, &first.work);
@@ -225,7 +225,7 @@ impl Sources {
         let (result, read) = evaluator.optimistic(&first.work, &all, stamp, all_data.memory());
         let (Outcome { reply, changes, versions_used, needs_time, messages }, staged) =
             self.within_limits(result, &first.work, is_last_try)?;
-        let mut done = vec![done_of(&first.work, encoded_for(first, reply))];
+        let mut done = vec![to_item_result(&first.work, encoded_for(first, reply))];
         let (ends, changes_metadata) = (read.ends(), changes.iter().any(needs_metadata_version));
         let assumptions = Assumptions {
             versions: versions_used,
@@ -237,7 +237,7 @@ impl Sources {
             changes_metadata,
             ..self.assumptions.clone()
         };
-        let script_calls = meter.take_script_calls().map(|calls| done.iter_mut().fold(calls, conclude_calls));
+        let script_calls = meter.take_script_calls().map(|calls| done.iter_mut().fold(calls, finalize_script_calls));
         let (feed, flushes_nothing) = (data.feed_read(), flushes_nothing(&changes, &all)?);
         let messages = messages.into_iter().map(Into::into).collect();
         let mut evaluation =
@@ -340,7 +340,7 @@ impl Sources {
         is_last_try: &dyn Fn() -> bool,
     ) -> Result<(Outcome, NewRecords), ViewError> {
         let why = match &outcome {
-            Err(ViewError::TooMuch) if is_last_try() => why_too_long(work),
+            Err(ViewError::TooMuch) if is_last_try() => limit_error(work),
             Ok((outcome, _))
                 if outcome.changes.iter().map(Change::bytes_len).sum::<usize>() > self.limits().entry_bytes_max =>
             {
@@ -348,7 +348,7 @@ impl Sources {
             }
             _ => return outcome,
         };
-        Ok((Outcome::unchanged(nothing_done(why)), NewRecords::default()))
+        Ok((Outcome::unchanged(rejection_reply(why)), NewRecords::default()))
     }
 
     /// The position in `all` of the range that owns an encoded key.
@@ -435,7 +435,7 @@ pub(super) fn forwarded_request_record(Member { request, ticket }: &Member, done
 
 /// The result of work that exceeds a limit.
 pub(super) fn refusal(why: &str) -> Evaluated {
-    Evaluated::Refused(Done::Reply(nothing_done(why)))
+    Evaluated::Refused(Done::Reply(rejection_reply(why)))
 }
 
 /// Whether `changes` flush databases that are all empty already. Flushes come first in `changes`.

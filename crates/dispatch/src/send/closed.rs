@@ -24,7 +24,7 @@ pub(super) struct ClosedLanes {
 
 impl Sender {
     /// Tells the leaders which connections are closed. A range without a leader is told when it has one again.
-    pub fn send_forgets(&mut self) {
+    pub fn report_closed_connections(&mut self) {
         let ClosedLanes { mut new, mut missed, .. } = std::mem::take(&mut self.closed);
         let (epoch, incarnation, ranges) = (self.epoch, self.incarnation.0, self.router.ranges.ids());
         // Any range may have inherited the records of a range that is gone, so tell them all.
@@ -72,7 +72,7 @@ mod tests {
         let close = |sender: &mut Sender, count: usize| {
             let mut told = [0, 0];
             sender.closed.new.extend((0..count as u64).map(LaneId::decode));
-            sender.send_forgets();
+            sender.report_closed_connections();
             while let Some(Sent::Notice(Target::Range(range), Notice::Forget(forget))) = sender.poll_output() {
                 told[usize::from(range == RangeId(3))] += forget.connections.len();
             }

@@ -50,7 +50,7 @@ impl Sender {
             connections.sort_unstable();
             let awaited = Awaited { range: range.0, incarnation: self.incarnation.0, connections };
             if leader == self.node {
-                self.prolong(now, &working_on(&awaited));
+                self.extend_timeouts(now, &working_on(&awaited));
             } else {
                 self.out.send(leader, AWAITED.number, &awaited);
             }
@@ -59,7 +59,7 @@ impl Sender {
     }
 
     /// Restarts the timeouts of the sub-batches that a leader reports to be working on.
-    pub fn prolong(&mut self, now: Time, working: &Awaited) {
+    pub fn extend_timeouts(&mut self, now: Time, working: &Awaited) {
         for (id, sub_batch) in sub_batches(&mut self.queues) {
             if working.incarnation == self.incarnation.0 && working.connections.binary_search(&id.id().encode()).is_ok()
             {

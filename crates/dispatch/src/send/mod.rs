@@ -367,7 +367,7 @@ impl Sender {
     }
 
     /// Reroutes the sub-batches of each range that is gone to the range that has inherited its first key and its deduplication records.
-    pub fn follow_ranges(&mut self, now: Time) {
+    pub fn reroute_removed_ranges(&mut self, now: Time) {
         let successors = self.router.ranges.take_successors();
         for (id, sub_batch) in sub_batches(&mut self.queues) {
             let Target::Range(range) = &mut sub_batch.target else { continue };
@@ -484,7 +484,7 @@ impl Sender {
     #[inline]
     pub fn begin_turn(&mut self) {
         if self.closed.is_urgent {
-            self.send_forgets();
+            self.report_closed_connections();
         }
     }
 
@@ -575,7 +575,7 @@ impl Sender {
     }
 
     /// The number of sub-batches that wait for a leader.
-    pub fn held_len(&self) -> usize {
+    pub fn awaiting_leader_len(&self) -> usize {
         self.retries.held.len()
     }
 

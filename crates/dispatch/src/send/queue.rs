@@ -293,7 +293,7 @@ impl Queue {
         // A blocking command whose keys now lie in several ranges is forwarded to the range at which the other clients
         // of these keys wait.
         let is_parted = sub_batch.routing == Routing::Direct
-            && sub_batch.batch.taker().is_some()
+            && sub_batch.batch.blocking_pop().is_some()
             && router.target_of(&items[0].work) == Target::Coordinator;
         let home = is_parted
             .then(|| router.initial_forward_target(&sub_batch.batch))

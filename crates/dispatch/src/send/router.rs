@@ -63,7 +63,7 @@ impl Router {
     /// The range whose leader should coordinate a new cross-range request; none if this node should.
     #[inline(never)]
     pub(super) fn initial_forward_target(&self, batch: &Batch) -> Option<RangeId> {
-        if let Some(taker) = batch.taker() {
+        if let Some(taker) = batch.blocking_pop() {
             // Send all consumers of the same keys to the lowest of their ranges. A push can then serve one without
             // asking other nodes.
             let names = Wait::of(taker.spec, &taker.args)?.keys;
@@ -78,7 +78,7 @@ impl Router {
     #[inline(never)]
     pub(super) fn note_forwarded(&mut self, now: Time, batch: &Batch, home: RangeId) {
         self.homes.note_written(now, batch.commands().filter(|it| it.spec.writes()).flat_map(Command::data_keys));
-        if let Some(taker) = batch.taker()
+        if let Some(taker) = batch.blocking_pop()
             && let Some(wait) = Wait::of(taker.spec, &taker.args)
         {
             wait.keys
@@ -101,7 +101,7 @@ impl Router {
         let crowded =
             || keys().filter(|_| writes).find_map(|key| self.homes.for_contended_range(self.ranges.range_at(&key)));
         let homes = keys().filter_map(|key| home_for(&key)).min().or_else(crowded).into_iter().chain(contended);
-        let may_join = || batch.may_join() || batch.taker().is_some();
+        let may_join = || batch.may_join() || batch.blocking_pop().is_some();
         homes
             .min()
             .filter(|home| self.ranges.ids().contains(home) && self.ranges.route(*home).leader.is_some() && may_join())

@@ -31,7 +31,7 @@ impl Sender {
     }
 
     /// The arrival time of the oldest request that waits for a leader. Blocking commands count as new: they may have waited for data.
-    pub fn held_since(&self, now: Time) -> Option<Time> {
+    pub fn awaiting_leader_since(&self, now: Time) -> Option<Time> {
         let held = self.retries.held.iter().filter_map(|id| Some(&self.sub_batch(*id)?.batch));
         held.map(|batch| if batch.waiting_command().is_some() { now } else { batch.items[0].arrived }).min()
     }

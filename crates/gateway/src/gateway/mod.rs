@@ -321,7 +321,7 @@ impl Gateway {
         let strangers = self.auth.take_strangers(now.mono, &self.sessions);
         self.abort(strangers);
         self.pubsub.tick(now.mono, &mut self.out);
-        self.dispatcher.sender.send_forgets();
+        self.dispatcher.sender.report_closed_connections();
         Sample { incarnation: self.settings.identity().incarnation.0, ..sample }
     }
 
@@ -494,7 +494,7 @@ impl Gateway {
 
     /// Requests that wait for a leader.
     pub fn requests_held(&self) -> usize {
-        self.dispatcher.sender.held_len() + self.auth.waiting_len()
+        self.dispatcher.sender.awaiting_leader_len() + self.auth.waiting_len()
     }
 
     /// Number of connected clients.
@@ -552,8 +552,8 @@ impl Gateway {
     /// Fills in what a gateway knows of a node's overview.
     pub fn describe_clients(&self, now: Now, overview: &mut Overview) {
         self.stats.describe(overview);
-        let held_since = self.dispatcher.sender.held_since(now.mono);
-        overview.held_ms = held_since.map(|since| now.mono.since(since).as_millis() as u64);
+        let awaiting_leader_since = self.dispatcher.sender.awaiting_leader_since(now.mono);
+        overview.held_ms = awaiting_leader_since.map(|since| now.mono.since(since).as_millis() as u64);
         let dir = self.settings.info().settings.iter().find(|(name, _)| *name == "dir");
         overview.data_dir = dir.map(|(_, path)| path.clone()).unwrap_or_default();
     }

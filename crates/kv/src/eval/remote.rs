@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use dstore_search::{Counts, PartialResult};
+use dstore_search::{CorpusStatistics, PartialResult};
 
 use crate::eval::error::ViewError;
 
@@ -42,7 +42,7 @@ pub struct ShardRequest {
     pub left_out: Vec<Vec<u8>>,
     /// The counts of the whole index, if an earlier answer has needed them.
     #[prost(message, optional, tag = 5)]
-    pub sums: Option<Counts>,
+    pub sums: Option<CorpusStatistics>,
     /// The number of items that earlier answers have listed.
     #[prost(uint64, tag = 6)]
     pub listed: u64,

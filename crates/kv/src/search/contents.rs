@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
-use dstore_search::{Budget, Counts, Error, Segment};
+use dstore_search::{Budget, CorpusStatistics, Error, Segment};
 use dstore_storage::layout::index::{IndexId, SectionId};
 use dstore_storage::layout::key;
 
@@ -44,9 +44,9 @@ pub(super) struct Share {
     pub(super) span: Range<Bytes>,
     pub(super) left_out: Keys,
     /// The counts of the whole index, if the shard request has them.
-    pub(super) sums: Option<Counts>,
+    pub(super) sums: Option<CorpusStatistics>,
     /// Otherwise this gets the counts of the share.
-    pub(super) counts: Cell<Counts>,
+    pub(super) counts: Cell<CorpusStatistics>,
 }
 
 /// Documents that no segment answers for.

@@ -5,8 +5,8 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use dstore_search::{
-    Backlog, Budget, Counts, Documents, Error, Fields, INDEXED_BYTES_MAX, IndexDefinition, Pages, PartialResult,
-    Segment, SegmentCache, Visitor,
+    Backlog, Budget, CorpusStatistics, Documents, Error, Fields, INDEXED_BYTES_MAX, IndexDefinition, Pages,
+    PartialResult, Segment, SegmentCache, Visitor,
 };
 
 use super::contents::{Contents, Role, Unindexed};
@@ -183,7 +183,7 @@ impl Documents for StoredDocuments<'_, '_> {
         self.show_key(key, Some(fields), each)
     }
 
-    fn exchange(&self, own: &dyn Fn() -> Counts) -> Result<Option<PartialResult>, Error> {
+    fn exchange(&self, own: &dyn Fn() -> CorpusStatistics) -> Result<Option<PartialResult>, Error> {
         let (reader, remote_shards) = (&self.reader, &self.contents()?.remote_shards);
         match (self.role, reader.evaluation.view.remote()) {
             (Role::Answers(share), _) => {

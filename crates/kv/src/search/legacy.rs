@@ -1,7 +1,7 @@
 //! FT.ADD, FT.DEL, FT.GET and FT.MGET. Redis has deprecated them, but clients still offer them.
 
 use dstore_resp::{CommandId, Reply};
-use dstore_search::{Addition, indexed_fields};
+use dstore_search::{AddArguments, indexed_fields};
 
 use super::definitions;
 use super::documents::StoredDocuments;
@@ -13,7 +13,7 @@ use crate::types::hash::Hash;
 /// `FT.ADD index key score [option ...] FIELDS field value ...`
 pub(super) fn add(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
     let (index, key) = (definitions::find(evaluation, command)?, &command.args[2]);
-    let addition = Addition::parse(&index, &command.args[3..]).map_err(refusal)?;
+    let addition = AddArguments::parse(&index, &command.args[3..]).map_err(refusal)?;
     let mut hash = match Hash::read(evaluation, key)? {
         Some(_) if !addition.replaces => return Err(Stop::error("Document already exists")),
         None if addition.must_exist => return Err(Stop::error("Document does not exist")),

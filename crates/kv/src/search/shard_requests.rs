@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use dstore_search::{Budget, Counts, PartialResult};
+use dstore_search::{Budget, CorpusStatistics, PartialResult};
 use prost::Message as _;
 
 use super::reader::Reader;
@@ -23,7 +23,7 @@ pub(super) fn collect(
     remote: &dyn RemoteRanges,
     ranges: &RemoteShards,
     shard_request: ShardRequest,
-    own: Counts,
+    own: CorpusStatistics,
 ) -> Result<Option<PartialResult>, Stop> {
     let Some(mut first) = ask_all(reader, remote, ranges, &shard_request)? else { return Ok(None) };
     first.counts.add(own);

@@ -105,7 +105,9 @@ impl<E: Engine> Node<E> {
             number if number == FENCED.number => self.cluster.handle_fenced(now, from, decode(body)),
             number if number == AWAITED.number => self.handle_awaited(now, from, &decode(body)),
             number if number == INTEREST.number => self.backups.handle_interest(now.mono, from, &decode(body)),
-            number if number == WORKING.number => self.gateway.dispatcher.sender.prolong(now.mono, &decode(body)),
+            number if number == WORKING.number => {
+                self.gateway.dispatcher.sender.extend_timeouts(now.mono, &decode(body))
+            }
             number if number == DISCARD.number => self.answers.discard(from, decode(body)),
             _ if self.gateway.handle_message(now, peer, method, &body) => self.drain_gateway(now),
             _ => self.handle_placement(now, peer, method, body)?,

@@ -109,7 +109,7 @@ impl<E: Engine> Node<E> {
         while let Some(changed) = self.gateway.dispatcher.sender.ranges_mut().take_changed() {
             // The generations first: a batch must not reach a range that lacks the records of one that it has absorbed.
             changed.into_iter().for_each(|range| self.update_route(now, range));
-            self.gateway.dispatcher.sender.follow_ranges(now.mono);
+            self.gateway.dispatcher.sender.reroute_removed_ranges(now.mono);
         }
         self.cluster.follow_plan(now, &mut self.ranges)
     }

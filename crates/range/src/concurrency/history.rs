@@ -48,7 +48,7 @@ struct KeyChange {
 
 impl KeyChange {
     fn meets(&self, keys: &KeySet) -> bool {
-        if self.end.is_empty() { keys.has(&self.start) } else { keys.meets_span(&self.start, &self.end) }
+        if self.end.is_empty() { keys.has(&self.start) } else { keys.overlaps_span(&self.start, &self.end) }
     }
 
     fn bytes(&self) -> usize {
@@ -161,8 +161,8 @@ impl ChangedKeys<'_> {
     }
 
     /// Whether a key with records in this span has changed.
-    pub(crate) fn meets_span(&self, start: &[u8], end: &[u8]) -> bool {
+    pub(crate) fn overlaps_span(&self, start: &[u8], end: &[u8]) -> bool {
         let first = self.heads.range(name_of(start).unwrap_or(start)..).next();
-        start < end && (first.is_some_and(|head| *head < end) || self.spans.meets_span(start, end))
+        start < end && (first.is_some_and(|head| *head < end) || self.spans.overlaps_span(start, end))
     }
 }

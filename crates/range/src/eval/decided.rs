@@ -1,4 +1,4 @@
-//! [`Decided`]: the prepared transactions of a range whose outcome is known, although the second phase of their
+//! [`DecidedTransactions`]: the prepared transactions of a range whose outcome is known, although the second phase of their
 //! two-phase commit (Finish) is not applied yet.
 //!
 //! The last participant's vote fixes the outcome. So a reader that knows the outcome need not wait for another Raft commit: it reads a
@@ -19,36 +19,38 @@ use crate::pool::UnfinishedMetadata;
 /// The prepared transactions of a range that are known to be committed or aborted. Readers need not wait for their
 /// locks to be released.
 #[derive(Clone, Debug, Default)]
-pub struct Decided {
+pub struct DecidedTransactions {
     /// Each transaction's id, its writes in this range, and whether it is committed.
     transactions: Vec<(Id, Arc<Prepared>, bool)>,
 }
 
 /// A view that adds the changes of transactions that are committed, but still only prepared in this range.
 pub struct DecidedView<'a> {
-    decided: &'a Decided,
+    decided: &'a DecidedTransactions,
     below: &'a dyn View,
 }
 
 /// The keys written by prepared transactions whose outcome is unknown.
 pub struct UndecidedLocks<'a> {
-    decided: &'a Decided,
+    decided: &'a DecidedTransactions,
     ownership: &'a Ownership,
 }
 
-impl Decided {
+impl DecidedTransactions {
     /// Collects the prepared transactions for which `outcome` returns true (committed) or false (aborted). Considers
     /// only cross-range batches, since only their changes are kept in memory.
-    pub(crate) fn of(ownership: &Ownership, outcome: impl Fn(Id) -> Option<bool>) -> Decided {
+    pub(crate) fn of(ownership: &Ownership, outcome: impl Fn(Id) -> Option<bool>) -> DecidedTransactions {
         let batches = ownership.prepared().iter().filter(|(_, part)| part.changes.is_some());
-        Decided { transactions: batches.filter_map(|(id, part)| Some((*id, part.clone(), outcome(*id)?))).collect() }
+        DecidedTransactions {
+            transactions: batches.filter_map(|(id, part)| Some((*id, part.clone(), outcome(*id)?))).collect(),
+        }
     }
 
     /// Makes readable a cluster metadata change that is committed, but not yet applied on this node.
-    pub(crate) fn of_metadata(UnfinishedMetadata { id, part }: &UnfinishedMetadata) -> Decided {
+    pub(crate) fn of_metadata(UnfinishedMetadata { id, part }: &UnfinishedMetadata) -> DecidedTransactions {
         let by_key = BTreeMap::from_iter(part.changes.iter().map(|change| (&change.key, change.clone())));
         let prepared = Prepared { keys: (&part.locks.writes).into(), changes: Some(by_key.into_values().collect()) };
-        Decided { transactions: vec![(*id, Arc::new(prepared), true)] }
+        DecidedTransactions { transactions: vec![(*id, Arc::new(prepared), true)] }
     }
 
     /// Whether no prepared transaction has a known outcome.
@@ -104,7 +106,7 @@ impl View for DecidedView<'_> {
     }
 }
 
-impl Layer for Decided {
+impl Layer for DecidedTransactions {
     fn nearest(&self, (lower, upper): Bounds<'_>, direction: Direction) -> Option<(&Bytes, Option<&Bytes>)> {
         let within = self.changes().map(|changes| {
             let lower_bound = |key: &[u8]| changes.partition_point(|change| change.key[..] < *key);
@@ -139,9 +141,9 @@ impl Barrier for UndecidedLocks<'_> {
             && !self.decided.transactions.iter().any(|(_, part, _)| part.keys.has(data_key))
     }
 
-    fn meets_span(&self, start: &[u8], end: &[u8]) -> bool {
+    fn overlaps_span(&self, start: &[u8], end: &[u8]) -> bool {
         let is_decided = |id: &Id| self.decided.transactions.iter().any(|(decided, ..)| decided == id);
-        self.ownership.locked().meets_span(start, end)
-            && self.ownership.prepared().iter().any(|(id, part)| !is_decided(id) && part.keys.meets_span(start, end))
+        self.ownership.locked().overlaps_span(start, end)
+            && self.ownership.prepared().iter().any(|(id, part)| !is_decided(id) && part.keys.overlaps_span(start, end))
     }
 }

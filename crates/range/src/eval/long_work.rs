@@ -1,7 +1,7 @@
-//! [`LongWork`]: the read limit, memory reservation and cancellation of an evaluation that runs on a background thread,
+//! [`BackgroundEvaluation`]: the read limit, memory reservation and cancellation of an evaluation that runs on a background thread,
 //! because it would stall the event loop.
 //!
-//! Long reads, long writes and long cross-range transactions all use it, over an [engine snapshot](freeze_for). The
+//! Long reads, long writes and long cross-range transactions all use it, over an [engine snapshot](snapshot_for). The
 //! caller only schedules the evaluation.
 
 use std::sync::{Arc, Weak};
@@ -30,22 +30,22 @@ const SCRIPT_READ_LIMIT_FACTOR: u64 = 4;
 /// The execution budget of a read-only script, in the meter's unit (bytes read): about ten seconds.
 const READ_ONLY_SCRIPT_BUDGET_BYTES: u64 = 10 << 30;
 
-/// Cancels a [`LongWork`] when dropped. The evaluation checks for cancellation each time it has read another
+/// Cancels a [`BackgroundEvaluation`] when dropped. The evaluation checks for cancellation each time it has read another
 /// `portion_bytes_max` bytes.
 #[derive(Debug, Default)]
 pub struct CancelOnDrop(Arc<()>);
 
 /// The read limit, memory reservation and cancellation flag of one evaluation on another thread.
-pub struct LongWork {
+pub struct BackgroundEvaluation {
     cancel_handle: Weak<()>,
     /// The memory reservation for the reply, the changes and the messages.
     claim: Claim,
     read_bytes_max: u64,
 }
 
-impl LongWork {
+impl BackgroundEvaluation {
     /// Prepares an evaluation of `work`. The memory reservation `claim` must be granted already.
-    pub fn new(work: &Work, claim: Claim, handle: &CancelOnDrop) -> LongWork {
+    pub fn new(work: &Work, claim: Claim, handle: &CancelOnDrop) -> BackgroundEvaluation {
         let loads_functions = |id| matches!(id, CommandId::FunctionLoad | CommandId::FunctionRestore);
         let read_bytes_max = match (work.writes(), work.runs_script()) {
             (true, true) if !work.commands().iter().all(|command| loads_functions(command.spec.id)) => {
@@ -55,13 +55,13 @@ impl LongWork {
             (false, true) => READ_ONLY_SCRIPT_BUDGET_BYTES,
             (false, false) => u64::MAX,
         };
-        LongWork { cancel_handle: Arc::downgrade(&handle.0), claim, read_bytes_max }
+        BackgroundEvaluation { cancel_handle: Arc::downgrade(&handle.0), claim, read_bytes_max }
     }
 
     /// Caps an unlimited read-only evaluation at the read limit of write commands. Used when the range's background
     /// writes queue behind it.
-    pub(crate) fn within_write_limit(self) -> LongWork {
-        LongWork {
+    pub(crate) fn within_write_limit(self) -> BackgroundEvaluation {
+        BackgroundEvaluation {
             read_bytes_max: if self.read_bytes_max == u64::MAX {
                 WRITE_COMMAND_READ_BYTES_MAX
             } else {
@@ -106,7 +106,7 @@ impl LongWork {
 }
 
 /// Takes an engine snapshot for evaluating `work` on another thread. Scans do not fill the cache: their many keys are not worth caching.
-pub fn freeze_for(work: &Work, engine: &impl Engine) -> Box<dyn Reader + Send + Sync> {
+pub fn snapshot_for(work: &Work, engine: &impl Engine) -> Box<dyn Reader + Send + Sync> {
     let is_scan = work.commands().iter().any(|command| command.spec.walks());
     engine.freeze(if is_scan { Caching::Pass } else { Caching::Keep })
 }
@@ -123,7 +123,7 @@ pub fn loop_meter(limits: &NodeLimits, work: &Work) -> Meter<'static> {
 }
 
 /// The error message for `work` that has exceeded its read limit or script budget on a background thread.
-pub fn why_too_long(work: &Work) -> &'static str {
+pub fn limit_error(work: &Work) -> &'static str {
     match work {
         Work::One(command) if command.spec.id == CommandId::FunctionLoad => LOADS_TOO_LONG,
         work if work.runs_script() => RUNS_TOO_LONG,

@@ -23,12 +23,12 @@ use dstore_resp::{CommandId, Group, PieceEncoder, ProtocolVersion, Reply};
 use dstore_storage::layout::{Stamp, key};
 use dstore_wire::{Command, Done, Item, NodeLimits, Watched, Work, planted};
 
-pub use self::decided::Decided;
-pub use self::long_work::{CancelOnDrop, LongWork, freeze_for, loop_meter, why_too_long};
+pub use self::decided::DecidedTransactions;
+pub use self::long_work::{BackgroundEvaluation, CancelOnDrop, limit_error, loop_meter, snapshot_for};
 pub use self::overflow::WorkMemory;
-pub use self::ownership::{Barrier, Ownership, is_of_code, is_of_script};
+pub use self::ownership::{Barrier, Ownership, is_code_or_index_key, is_script_key};
 pub use self::read_set::{Granularity, ReadSet, Recorder};
-pub use self::refusals::{CHANGES_TOO_LARGE, FETCHES_TOO_MUCH, nothing_done};
+pub use self::refusals::{CHANGES_TOO_LARGE, FETCHES_TOO_MUCH, rejection_reply};
 use self::refusals::{REPLIES_TOO_LARGE, TOO_MANY_EVENTS, changes_too_large};
 pub use self::staged::NewRecords;
 pub use self::view::{IoMode, OverlayView};
@@ -49,7 +49,7 @@ pub struct Settings {
 impl Settings {
     /// Returns an OOM error if `work` may grow the data while the disks are full or its database is over its quota.
     #[inline]
-    pub fn has_no_room(&self, work: &Work) -> Option<Done> {
+    pub fn oom_error(&self, work: &Work) -> Option<Done> {
         let state = &self.state;
         if state.growth.is_none() && state.full.is_empty() {
             return None;
@@ -65,7 +65,7 @@ impl Settings {
 
 /// The outcome of one attempt to run a command, MULTI block or WATCH on the event loop: its result, or the reason to
 /// retry it.
-pub(crate) enum Tried {
+pub(crate) enum Attempt {
     /// The result, and whether the work changed anything.
     Done(Done, bool),
     /// A key has expired by the wall clock, but not yet by the applied log timestamp. Retry through the Raft log, which
@@ -214,13 +214,13 @@ impl<'a> Evaluator<'a> {
             reply_bytes += bytes;
             replies.push(reply);
             if reply_bytes > self.settings.limits.commands.reply_bytes_max {
-                return Ok(Outcome::unchanged(nothing_done(REPLIES_TOO_LARGE)));
+                return Ok(Outcome::unchanged(rejection_reply(REPLIES_TOO_LARGE)));
             }
             // A script has already charged its changes and Pub/Sub messages to the meter.
             let growth = block.take_growth();
             self.meter.keep(bytes + if command.spec.group == Group::Scripting { 0 } else { growth })?;
             if block.has_too_many_events() {
-                return Ok(Outcome::unchanged(nothing_done(TOO_MANY_EVENTS)));
+                return Ok(Outcome::unchanged(rejection_reply(TOO_MANY_EVENTS)));
             }
             if block.bytes_len() > self.settings.limits.entry_bytes_max {
                 return Ok(Outcome::unchanged(changes_too_large()));
@@ -311,7 +311,7 @@ impl<'a> Evaluator<'a> {
             reply_bytes += outcome.reply.bytes_len();
             if reply_bytes > self.settings.limits.commands.reply_bytes_max {
                 events.clear();
-                return Ok(Some(Done::Reply(nothing_done(REPLIES_TOO_LARGE))));
+                return Ok(Some(Done::Reply(rejection_reply(REPLIES_TOO_LARGE))));
             }
             let reply = encode_if_large(outcome.reply, item.version);
             self.meter.keep(reply.bytes_len())?;
@@ -356,8 +356,8 @@ impl Versions<'_> {
     /// The current version of a key that had the version `watched` at WATCH. Equals `watched` if the key is unchanged.
     pub(crate) fn since(&self, db: u8, name: &[u8], watched: u64) -> Result<u64, ViewError> {
         let current = self.of(db, name)?;
-        let has_stayed = |absent: &AbsentKeys| absent.has_stayed(&key::encode_buf(db, name), watched);
-        Ok(if is_absent(current) && self.absent.is_some_and(has_stayed) { watched } else { current })
+        let has_stayed_absent = |absent: &AbsentKeys| absent.has_stayed_absent(&key::encode_buf(db, name), watched);
+        Ok(if is_absent(current) && self.absent.is_some_and(has_stayed_absent) { watched } else { current })
     }
 
     /// Executes WATCH: returns the current version of each key in `names`.
@@ -368,7 +368,7 @@ impl Versions<'_> {
 
 /// Converts the evaluator's `reply` to the result of `work`. For a MULTI block, an array holds one reply per command.
 #[inline]
-pub fn done_of(work: &Work, reply: Reply) -> Done {
+pub fn to_item_result(work: &Work, reply: Reply) -> Done {
     match reply {
         Reply::Array(replies) if matches!(work, Work::Block { .. }) => Done::Block(Some(replies)),
         reply => Done::Reply(reply),
@@ -403,7 +403,7 @@ fn encode_if_large(reply: Reply, version: ProtocolVersion) -> Reply {
 ///
 /// If a script stopped at a command that only the gateway can answer, replaces `done` with that command
 /// ([`Done::Question`]) and returns empty statistics.
-pub fn conclude_calls(mut calls: Box<ScriptCalls>, done: &mut Done) -> Box<ScriptCalls> {
+pub fn finalize_script_calls(mut calls: Box<ScriptCalls>, done: &mut Done) -> Box<ScriptCalls> {
     if let Some(question) = calls.question.take() {
         *done = Done::Question(question);
         return Box::default();

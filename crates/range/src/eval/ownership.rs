@@ -54,7 +54,7 @@ pub trait Barrier {
     /// Whether the engine key `data_key` belongs to a locked Redis key.
     fn has(&self, data_key: &[u8]) -> bool;
     /// Whether any locked key overlaps the span `start..end`.
-    fn meets_span(&self, start: &[u8], end: &[u8]) -> bool;
+    fn overlaps_span(&self, start: &[u8], end: &[u8]) -> bool;
 }
 
 impl Barrier for KeyBag {
@@ -63,20 +63,20 @@ impl Barrier for KeyBag {
         KeyBag::has(self, data_key)
     }
 
-    fn meets_span(&self, start: &[u8], end: &[u8]) -> bool {
-        KeyBag::meets_span(self, start, end)
+    fn overlaps_span(&self, start: &[u8], end: &[u8]) -> bool {
+        KeyBag::overlaps_span(self, start, end)
     }
 }
 
 /// A view that rejects reads outside the range's span, and reads of the locked keys in `barrier`, which replaces the
 /// range's own lock set.
-pub(crate) struct Guarded<'a, B> {
+pub(crate) struct LockCheckedView<'a, B> {
     pub(crate) below: &'a dyn View,
     pub(crate) ownership: &'a Ownership,
     pub(crate) barrier: &'a B,
 }
 
-impl<B: Barrier> View for Guarded<'_, B> {
+impl<B: Barrier> View for LockCheckedView<'_, B> {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ViewError> {
         self.ownership.get(self.below, self.barrier, key)
     }
@@ -137,13 +137,13 @@ pub(crate) fn metadata_version(stored: Option<&[u8]>) -> u64 {
 }
 
 /// Whether a metadata key belongs to a script. Scripts are added without a new metadata version.
-pub fn is_of_script(key: &[u8]) -> bool {
+pub fn is_script_key(key: &[u8]) -> bool {
     matches!(key, [tag::LIBRARY, table, ..] if *table <= Table::Texts as u8)
 }
 
 /// Whether a metadata key belongs to a script, function, search index or dictionary. These can be created without
 /// raising every range's metadata version, so a local miss does not prove that they do not exist.
-pub fn is_of_code(key: &[u8]) -> bool {
+pub fn is_code_or_index_key(key: &[u8]) -> bool {
     matches!(key, [tag::LIBRARY, table, ..] if *table <= Table::Functions as u8)
         || library::catalog::name(key).is_some()
         || library::catalog::dictionary_name(key).is_some()
@@ -276,7 +276,8 @@ impl Ownership {
             [tag::LIBRARY, ..] => {
                 let found = node_view.get(data_key)?;
                 let version = metadata_version(node_view.get(&local::library_version_key(METADATA_RANGE))?.as_deref());
-                let is_up_to_date = version == self.metadata_version && (found.is_some() || !is_of_code(data_key));
+                let is_up_to_date =
+                    version == self.metadata_version && (found.is_some() || !is_code_or_index_key(data_key));
                 is_up_to_date.then_some(found).ok_or(ViewError::NotHere)
             }
             _ => Err(ViewError::NotHere),
@@ -313,7 +314,7 @@ impl Ownership {
         if !self.contains_span(start, end) {
             return Err(ViewError::NotHere);
         }
-        if locked.meets_span(start, end) { Err(ViewError::Locked) } else { Ok(()) }
+        if locked.overlaps_span(start, end) { Err(ViewError::Locked) } else { Ok(()) }
     }
 }
 

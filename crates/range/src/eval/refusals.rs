@@ -30,10 +30,10 @@ pub const CHANGES_TOO_LARGE: &str = "the changes are too large for one log entry
 
 /// The reply for [`CHANGES_TOO_LARGE`].
 pub(crate) fn changes_too_large() -> Reply {
-    nothing_done(CHANGES_TOO_LARGE)
+    rejection_reply(CHANGES_TOO_LARGE)
 }
 
 /// Builds an error reply that gives the `reason` and tells the client that no data was changed.
-pub fn nothing_done(reason: &str) -> Reply {
+pub fn rejection_reply(reason: &str) -> Reply {
     Reply::error(format!("ERR {reason}; nothing was done"))
 }

@@ -44,7 +44,7 @@ pub struct NewRecords {
 
 impl NewRecords {
     /// Whether the elements of the values that `changes` create fit into one log entry, so that they need no staging.
-    pub fn are_few(changes: &Changes, stamp: Stamp, limits: &NodeLimits) -> bool {
+    pub fn fit_one_entry(changes: &Changes, stamp: Stamp, limits: &NodeLimits) -> bool {
         let new = changes.iter().filter(|change| new_generation_prefix(change, stamp).is_some());
         let (records, bytes) = new.fold((0, 0), |(records, bytes), change| (records + 1, bytes + change.bytes_len()));
         records <= limits.staged_records_max && bytes <= portion_bytes_max(limits)
@@ -67,7 +67,7 @@ impl NewRecords {
             return Ok(NewRecords::default());
         }
         let spilled = memory.map(|memory| memory.referenced_prefixes(changes)).unwrap_or_default();
-        if spilled.is_empty() && NewRecords::are_few(changes, stamp, limits) {
+        if spilled.is_empty() && NewRecords::fit_one_entry(changes, stamp, limits) {
             return Ok(NewRecords::default());
         }
         let others = changes.extract_if(.., |change| new_generation_prefix(change, stamp).is_none()).collect();
@@ -189,7 +189,7 @@ impl Staged {
     }
 
     /// The operations for the final log entry that cancel the cleanup of the values that it makes visible.
-    pub(crate) fn adoptions(&self) -> impl Iterator<Item = WriteOp> {
+    pub(crate) fn cancel_cleanup_ops(&self) -> impl Iterator<Item = WriteOp> {
         self.generations.intersection(&self.referenced).filter_map(|prefix| Some(self.cleanup?.withdraw(prefix)))
     }
 }

@@ -82,7 +82,7 @@ impl<E: Engine> LeaseReader<E> {
 }
 
 fn evaluate(now: Now, command: &Command, data: &Pinned<'_>, lease: &Lease, cursors: &mut Cursors) -> Option<Reply> {
-    if (now.mono >= lease.until && !planted!(lease, ThreadReadsAfterLease)) || lease.pauses.clone().look(now) {
+    if (now.mono >= lease.until && !planted!(lease, ThreadReadsAfterLease)) || lease.pauses.clone().detect_step(now) {
         mark!(ThreadFindsLeaseEnded);
         return None;
     }

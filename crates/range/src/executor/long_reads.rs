@@ -31,9 +31,9 @@ use dstore_wire::{Batch, Claim, Done, Now, Origin, Refused, Work};
 
 use super::Executor;
 use super::searches::{CacheFillLimiter, SearchCosts, is_costly, is_search};
-use crate::eval::refusals::{RUNS_TOO_LONG, nothing_done};
+use crate::eval::refusals::{RUNS_TOO_LONG, rejection_reply};
 use crate::eval::view::OverlayView;
-use crate::eval::{CancelOnDrop, Evaluator, LongWork, conclude_calls, freeze_for};
+use crate::eval::{BackgroundEvaluation, CancelOnDrop, Evaluator, finalize_script_calls, snapshot_for};
 use crate::job::{Answer, JobPurpose, Read, Reading, Token};
 use crate::output::Output;
 use crate::pool::absent_keys::AbsentKeys;
@@ -92,7 +92,12 @@ struct RunningRead {
 
 impl LongReads {
     /// Whether a search should go straight to another thread, without an attempt on the event loop.
-    pub(crate) fn wants_search(&self, search: &Work, executor: &Executor, replica: &Replica<impl Engine>) -> bool {
+    pub(crate) fn should_offload_search(
+        &self,
+        search: &Work,
+        executor: &Executor,
+        replica: &Replica<impl Engine>,
+    ) -> bool {
         let limits = &executor.settings.limits;
         let is_busy = is_costly(executor.pool.turn.read_bytes(), limits)
             || self.running_and_queued().any(|read| read.queue == Queue::Searches);
@@ -148,7 +153,7 @@ impl LongReads {
                 let (data, misses) = replica.state().engine().freeze_with_misses();
                 (data, Some(misses))
             } else {
-                (freeze_for(work, replica.state().engine()), None)
+                (snapshot_for(work, replica.state().engine()), None)
             };
             let running = RunningRead { read, now_ms, cancel_handle: CancelOnDrop::default(), misses };
             running.spawn(data, absent.map(AbsentKeys::freeze), replica, executor, scheduler);
@@ -195,7 +200,7 @@ impl LongReads {
             return true;
         };
         let mut task = scheduler.take(Reason::LongRead, token).expect("a long read is in the table").task;
-        task.script_calls = script_calls.map(|calls| conclude_calls(calls, &mut done));
+        task.script_calls = script_calls.map(|calls| finalize_script_calls(calls, &mut done));
         scheduler.publish_events(&task, 0, events);
         scheduler.finish(task, vec![done]);
         false
@@ -251,7 +256,7 @@ impl LongReads {
     }
 
     /// Cancels the reads that wait for a later log timestamp. After a step-down, the log may never reach it.
-    pub(crate) fn cancel_those_needing_time(&mut self, scheduler: &mut Scheduler) {
+    pub(crate) fn cancel_timestamp_waits(&mut self, scheduler: &mut Scheduler) {
         for read in self.queued.iter().filter(|read| read.as_of_ms.is_some()) {
             scheduler.cancel(Reason::LongRead, read.token, Refused::NotLeader);
         }
@@ -272,7 +277,7 @@ impl RunningRead {
         let (batch, is_oversized) = (self.read.batch.clone(), self.read.queue == Queue::Oversized);
         let (range, applied, now_ms) = (replica.id(), replica.state().applied().stamp, self.now_ms);
         let (settings, work) = (executor.settings.clone(), &batch.items[0].work);
-        let mut long_work = LongWork::new(work, self.read.claim.clone(), &self.cancel_handle);
+        let mut long_work = BackgroundEvaluation::new(work, self.read.claim.clone(), &self.cancel_handle);
         if !is_oversized {
             long_work.set_limit(FIRST_ATTEMPT_LIMIT_FACTOR * settings.limits.portion_bytes_max);
         }
@@ -300,7 +305,7 @@ impl RunningRead {
                 Ok(done) => Ok(Read::Answer(Answer { spent, done, events, script_calls, cursors })),
                 // Fails a script that has used up its budget: it may never end, and other reads need the thread.
                 Err(ViewError::TooMuch) if is_oversized && item.work.runs_script() => {
-                    let done = Some(Done::Reply(nothing_done(RUNS_TOO_LONG)));
+                    let done = Some(Done::Reply(rejection_reply(RUNS_TOO_LONG)));
                     Ok(Read::Answer(Answer { spent, done, events: Vec::new(), script_calls: None, cursors }))
                 }
                 Err(ViewError::TooMuch) => Ok(Read::Stopped),

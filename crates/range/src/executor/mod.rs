@@ -32,10 +32,10 @@ use self::hot_keys::HotKeySampler;
 use self::load::{LoadEpoch, LoadMeter};
 use self::preload::preload_for;
 use crate::error::NodeError;
-use crate::eval::decided::Decided;
-use crate::eval::ownership::{Guarded, metadata_version};
+use crate::eval::decided::DecidedTransactions;
+use crate::eval::ownership::{LockCheckedView, metadata_version};
 use crate::eval::view::IoMode;
-use crate::eval::{Evaluator, Settings, Tried, Versions, conclude_calls, done_of, loop_meter};
+use crate::eval::{Attempt, Evaluator, Settings, Versions, finalize_script_calls, loop_meter, to_item_result};
 use crate::format::level;
 use crate::format::request_record::RECORD_BYTES_MAX;
 use crate::format::spans::METADATA_RANGE;
@@ -108,11 +108,11 @@ impl Executor {
         self.level = level;
     }
 
-    pub(crate) fn has_homes(&self) -> bool {
+    pub(crate) fn supports_forwarding(&self) -> bool {
         self.level >= level::HOMES
     }
 
-    pub(crate) fn has_sections(&self) -> bool {
+    pub(crate) fn supports_index_sections(&self) -> bool {
         self.level >= level::SECTIONS
     }
 
@@ -146,7 +146,7 @@ impl Executor {
         if let Some(Action::Validate(part) | Action::Prepare(part)) = &step.action
             && self.hot_keys.should_sample()
         {
-            self.load.count_transaction(now.mono, period_of(replica), part);
+            self.load.count_transaction(now.mono, load_epoch(replica), part);
         }
     }
 
@@ -187,8 +187,11 @@ impl Executor {
 
     fn reload_cluster_settings(&mut self, replica: &Replica<impl Engine>) -> Result<(), NodeError> {
         let (stored, unfinished) = (stored_metadata_version(replica)?, self.pool.unfinished_metadata());
-        let changes =
-            if stored < unfinished.version() { Decided::of_metadata(&unfinished) } else { Decided::default() };
+        let changes = if stored < unfinished.version() {
+            DecidedTransactions::of_metadata(&unfinished)
+        } else {
+            DecidedTransactions::default()
+        };
         let Settings { limits, state, .. } = Arc::make_mut(&mut self.settings);
         state.shared = Shared::read(&state.shared, &changes.over(&replica.state().view(IoMode::Blocking)))?;
         self.metadata_reads += 1;
@@ -264,23 +267,23 @@ impl Executor {
         now: Now,
         work: &Work,
         replica: &mut Replica<E>,
-        run: impl FnOnce(&mut Executor, &mut Replica<E>, &Meter<'_>) -> Result<Tried, ViewError>,
-    ) -> Result<Tried, ViewError> {
-        if let Some(refusal) = self.settings.has_no_room(work) {
-            return Ok(Tried::Done(refusal, false));
+        run: impl FnOnce(&mut Executor, &mut Replica<E>, &Meter<'_>) -> Result<Attempt, ViewError>,
+    ) -> Result<Attempt, ViewError> {
+        if let Some(refusal) = self.settings.oom_error(work) {
+            return Ok(Attempt::Done(refusal, false));
         }
         self.maybe_sample(now, work, replica);
         let meter = loop_meter(&self.settings.limits, work);
         let mut tried = match run(self, replica, &meter) {
-            Err(ViewError::NotInMemory) => Ok(Tried::NotInMemory),
-            Err(ViewError::TooMuch) => Ok(Tried::TooMuch),
-            Err(ViewError::NotHere) => Ok(Tried::NotHere),
-            Err(ViewError::Locked) => Ok(Tried::Locked),
+            Err(ViewError::NotInMemory) => Ok(Attempt::NotInMemory),
+            Err(ViewError::TooMuch) => Ok(Attempt::TooMuch),
+            Err(ViewError::NotHere) => Ok(Attempt::NotHere),
+            Err(ViewError::Locked) => Ok(Attempt::Locked),
             tried => tried,
         };
         self.pool.turn.spend(meter.spent());
-        if let (Ok(Tried::Done(done, _)), Some(calls)) = (&mut tried, meter.take_script_calls()) {
-            self.script_calls.get_or_insert_default().add(*conclude_calls(calls, done));
+        if let (Ok(Attempt::Done(done, _)), Some(calls)) = (&mut tried, meter.take_script_calls()) {
+            self.script_calls.get_or_insert_default().add(*finalize_script_calls(calls, done));
         }
         tried
     }
@@ -316,7 +319,7 @@ impl Executor {
         io: IoMode,
         absent: Option<&AbsentKeys>,
         replica: &mut Replica<impl Engine>,
-    ) -> Result<Tried, ViewError> {
+    ) -> Result<Attempt, ViewError> {
         self.metered(now, work, replica, |executor, replica, meter| {
             let ownership =
                 replica.state().ownership().map(Arc::as_ref).filter(|_| !planted!(replica, ReadPastPrepared));
@@ -330,13 +333,14 @@ impl Executor {
         now: Now,
         work: &Work,
         io: IoMode,
-        decided: &Decided,
+        decided: &DecidedTransactions,
         replica: &mut Replica<impl Engine>,
-    ) -> Result<Tried, ViewError> {
+    ) -> Result<Attempt, ViewError> {
         self.metered(now, work, replica, |executor, replica, meter| {
-            let Some(ownership) = replica.state().ownership() else { return Ok(Tried::Locked) };
+            let Some(ownership) = replica.state().ownership() else { return Ok(Attempt::Locked) };
             let applied = replica.state().view(io);
-            let view = Guarded { below: &decided.over(&applied), ownership, barrier: &decided.undecided(ownership) };
+            let view =
+                LockCheckedView { below: &decided.over(&applied), ownership, barrier: &decided.undecided(ownership) };
             executor.read_over(now, work, (&view, meter), None, replica)
         })
     }
@@ -350,7 +354,7 @@ impl Executor {
         (view, meter): (&impl View, &Meter<'_>),
         absent: Option<&AbsentKeys>,
         replica: &Replica<impl Engine>,
-    ) -> Result<Tried, ViewError> {
+    ) -> Result<Attempt, ViewError> {
         let (applied, now_ms) = (replica.state().applied().stamp, replica.date_ms(now));
         let by_clock = || applied.max(Stamp::from_ms(now.wall_ms()));
         let mode = Mode::Read { applied: if planted!(replica, ExpiredByClockAlone) { by_clock() } else { applied } };
@@ -362,7 +366,7 @@ impl Executor {
                     && let Some(reply) =
                         dstore_kv::get_plain(view, meter, (command.db, name), now_ms.max(applied.ms()))?
                 {
-                    return Ok(Tried::Done(Done::Reply(reply), false));
+                    return Ok(Attempt::Done(Done::Reply(reply), false));
                 }
                 self.evaluator(now_ms, meter).evaluate_command(command, view, mode)?
             }
@@ -371,13 +375,17 @@ impl Executor {
             // WATCH ignores unapplied writes, because a later GET must not see an older state than WATCH did.
             Work::Watch { db, keys } => {
                 let at = if planted!(replica, WatchMissesExpiry) { Stamp::ZERO } else { applied };
-                return Ok(Tried::Done(Versions { view, absent, at, seen: applied, meter }.watch(*db, keys)?, false));
+                return Ok(Attempt::Done(Versions { view, absent, at, seen: applied, meter }.watch(*db, keys)?, false));
             }
         };
         self.admit(&outcome.reply)?;
         self.recycle(outcome.changes);
         self.read_events.extend(outcome.messages);
-        Ok(if outcome.needs_time { Tried::NeedsTime } else { Tried::Done(done_of(work, outcome.reply), false) })
+        Ok(if outcome.needs_time {
+            Attempt::NeedsTime
+        } else {
+            Attempt::Done(to_item_result(work, outcome.reply), false)
+        })
     }
 
     /// Passes a random fraction of its calls on to [`Executor::sample`]. Call it for every command or MULTI block, so
@@ -392,7 +400,7 @@ impl Executor {
     /// Adds `work` to the load statistics, and the first key of a single command to the hot-key counts.
     #[inline(never)]
     pub(crate) fn sample(&mut self, now: Now, work: &Work, replica: &Replica<impl Engine>) {
-        self.load.count_work(now.mono, period_of(replica), work);
+        self.load.count_work(now.mono, load_epoch(replica), work);
         let Work::One(command) = work else { return };
         let Some(name) = command.spec.keys(&command.args).next() else { return };
         self.hot_keys.count(now.mono, (command.db, name));
@@ -400,7 +408,7 @@ impl Executor {
 }
 
 /// The range's descriptor generation and Raft term. The load statistics restart when either changes.
-pub(crate) fn period_of(replica: &Replica<impl Engine>) -> LoadEpoch {
+pub(crate) fn load_epoch(replica: &Replica<impl Engine>) -> LoadEpoch {
     (replica.state().shape().map_or(0, |shape| shape.generation), replica.raft().term().0)
 }
 

@@ -17,7 +17,7 @@ use crate::replica::Replica;
 use crate::scheduler::Scheduler;
 
 /// Maximum number of keys in one message of access statistics, which is then about 200 KiB.
-pub(crate) const TOLD_KEYS_MAX: usize = 1 << 14;
+pub(crate) const ACCESS_STATS_KEYS_MAX: usize = 1 << 14;
 
 impl Executor {
     /// Records a batch's key accesses once, on arrival, since the batch may be evaluated several times.
@@ -47,32 +47,37 @@ impl Executor {
 
     /// Periodically sends recent key accesses to the other members. A lost message only makes eviction slightly less accurate.
     #[inline]
-    pub(crate) fn tell_uses(&mut self, now: Now, replica: &Replica<impl Engine>, scheduler: &mut Scheduler) {
+    pub(crate) fn maybe_send_access_stats(
+        &mut self,
+        now: Now,
+        replica: &Replica<impl Engine>,
+        scheduler: &mut Scheduler,
+    ) {
         let Some(uses) = self.settings.state.uses.as_ref().filter(|_| now.mono >= self.next_access_report_at) else {
             return;
         };
         self.next_access_report_at = now.mono + Duration::from_millis(USES_TOLD_EVERY_MS);
         let (now_ms, raft) = (replica.date_ms(now), replica.raft());
-        for keys in uses.take_untold().chunks(TOLD_KEYS_MAX) {
+        for keys in uses.take_untold().chunks(ACCESS_STATS_KEYS_MAX) {
             let accesses = keys.iter().filter_map(|key| Some((*key, uses.get(now_ms, *key)?)));
             let peers = Vec::from_iter(raft.configuration().members().into_iter().filter(|node| *node != raft.id()));
-            send_uses(now_ms, accesses, &peers, scheduler);
+            send_access_stats(now_ms, accesses, &peers, scheduler);
         }
     }
 
     /// Merges the key access statistics of another node's replica, of any range, into this node's table.
-    pub(crate) fn hear_uses(&self, now: Now, received: &Uses, replica: &Replica<impl Engine>) {
+    pub(crate) fn merge_access_stats(&self, now: Now, received: &Uses, replica: &Replica<impl Engine>) {
         let (Some(uses), now_ms) = (&self.settings.state.uses, replica.date_ms(now)) else { return };
         for ((key, idle_ms), count) in
-            received.keys.iter().zip(&received.idle_ms).zip(&received.counts).take(TOLD_KEYS_MAX)
+            received.keys.iter().zip(&received.idle_ms).zip(&received.counts).take(ACCESS_STATS_KEYS_MAX)
         {
             uses.merge(now_ms, KeyHash(*key), Use { at_ms: received.now_ms.saturating_sub(*idle_ms), count: *count });
         }
     }
 }
 
-/// Sends the access times and counts of at most [`TOLD_KEYS_MAX`] keys.
-pub(crate) fn send_uses(
+/// Sends the access times and counts of at most [`ACCESS_STATS_KEYS_MAX`] keys.
+pub(crate) fn send_access_stats(
     now_ms: u64,
     accesses: impl Iterator<Item = (KeyHash, Use)>,
     to: &[NodeId],

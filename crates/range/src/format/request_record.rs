@@ -46,7 +46,7 @@ pub(crate) struct RequestRecord {
 
 /// Whether a batch item was executed, according to a deduplication record.
 #[derive(Debug, PartialEq)]
-pub(crate) enum Remembered {
+pub(crate) enum RecordedOutcome {
     /// Not executed, as far as this record shows.
     No,
     /// Executed, with this result.
@@ -98,12 +98,14 @@ impl RequestRecord {
     }
 
     /// Looks up the result of the item with this sequence number.
-    pub(crate) fn recall(&self, number: u64) -> Remembered {
+    pub(crate) fn lookup_result(&self, number: u64) -> RecordedOutcome {
         let at = number.checked_sub(self.first);
         match at.and_then(|at| self.done.get(usize::try_from(at).ok()?)) {
-            None => Remembered::No,
-            Some(None) => Remembered::Forgotten,
-            Some(Some(bytes)) => Executed::from_memory(bytes.clone()).map_or(Remembered::Forgotten, Remembered::Done),
+            None => RecordedOutcome::No,
+            Some(None) => RecordedOutcome::Forgotten,
+            Some(Some(bytes)) => {
+                Executed::from_memory(bytes.clone()).map_or(RecordedOutcome::Forgotten, RecordedOutcome::Done)
+            }
         }
     }
 
@@ -149,10 +151,10 @@ mod tests {
         let done = [Done::Reply(Reply::Integer(7)), Done::Versions(vec![3])];
         let record = RequestRecord::decode(encode(&batch(10, 3), &done)).unwrap();
         let seven = Done::Reply(Reply::Encoded(Bytes::from_static(b":7\r\n")));
-        assert_eq!(record.recall(10), Remembered::Done(seven));
-        assert_eq!(record.recall(11), Remembered::Done(Done::Versions(vec![3])));
-        assert_eq!(record.recall(12), Remembered::No);
-        assert_eq!(record.recall(9), Remembered::No);
+        assert_eq!(record.lookup_result(10), RecordedOutcome::Done(seven));
+        assert_eq!(record.lookup_result(11), RecordedOutcome::Done(Done::Versions(vec![3])));
+        assert_eq!(record.lookup_result(12), RecordedOutcome::No);
+        assert_eq!(record.lookup_result(9), RecordedOutcome::No);
         assert!(record.is_later_than(9) && !record.is_later_than(10));
     }
 
@@ -162,8 +164,8 @@ mod tests {
         let stored = encode(&batch(1, 2), &[Done::Reply(long), Done::Reply(Reply::OK)]);
         assert!(stored.len() < RECORD_BYTES_MAX);
         let record = RequestRecord::decode(stored).unwrap();
-        assert_eq!(record.recall(1), Remembered::Forgotten);
-        assert!(matches!(record.recall(2), Remembered::Done(_)));
+        assert_eq!(record.lookup_result(1), RecordedOutcome::Forgotten);
+        assert!(matches!(record.lookup_result(2), RecordedOutcome::Done(_)));
     }
 
     #[test]

@@ -12,7 +12,7 @@ use dstore_storage::{Caching, Engine};
 
 use crate::context::Context;
 use crate::eval::view::OverlayView;
-use crate::executor::uses::{TOLD_KEYS_MAX, send_uses};
+use crate::executor::uses::{ACCESS_STATS_KEYS_MAX, send_access_stats};
 use crate::format::spans::METADATA_RANGE;
 use crate::job::{Read, Token};
 
@@ -57,7 +57,7 @@ impl AccessStatsSync {
         self.running = Some(token);
         context.scheduler.spawn(owner.range, token, move || {
             let view = OverlayView::frozen(owner.range, &*data);
-            let (known, next) = dstore_kv::known_uses((&view, &owner), (&uses, now_ms), &from, TOLD_KEYS_MAX)?;
+            let (known, next) = dstore_kv::known_uses((&view, &owner), (&uses, now_ms), &from, ACCESS_STATS_KEYS_MAX)?;
             Ok(Read::Uses(known, next))
         });
     }
@@ -71,7 +71,12 @@ impl AccessStatsSync {
     ) {
         if self.running.take_if(|running| *running == token).is_some() {
             mark!(MemberBriefed);
-            send_uses(context.replica.date_ms(context.now), known.into_iter(), &self.listeners, context.scheduler);
+            send_access_stats(
+                context.replica.date_ms(context.now),
+                known.into_iter(),
+                &self.listeners,
+                context.scheduler,
+            );
             match next {
                 Some(next) => self.next = next,
                 None => self.listeners.clear(),

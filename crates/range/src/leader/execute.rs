@@ -25,10 +25,10 @@ use crate::blocking::{Found, timeout_reply};
 use crate::context::Context;
 use crate::error::NodeError;
 use crate::eval::view::IoMode;
-use crate::eval::{Tried, done_of};
+use crate::eval::{Attempt, to_item_result};
 use crate::executor::{Executor, prefetch};
 use crate::format::request_record;
-use crate::format::request_record::{Remembered, RequestRecord};
+use crate::format::request_record::{RecordedOutcome, RequestRecord};
 use crate::format::shape::Shape;
 use crate::replica::Replica;
 use crate::replica::tracking::Author;
@@ -99,7 +99,7 @@ impl Leader {
         match outcome {
             BatchOutcome::Done(begun, done) => self.proposals.answer(Pending { begun, task, done }, context),
             BatchOutcome::Refused(reason) => context.scheduler.refuse(task, reason),
-            BatchOutcome::ToCoordinator if context.executor.has_homes() => {
+            BatchOutcome::ToCoordinator if context.executor.supports_forwarding() => {
                 self.forwarded_requests.hand_over(context.now, task, context.scheduler)
             }
             BatchOutcome::ToCoordinator => context.scheduler.refuse(task, Refused::Unbatched),
@@ -134,7 +134,7 @@ impl Leader {
     #[inline]
     fn may_need_rerouting(&self, task: &Task) -> bool {
         task.request.routing == Routing::ToHome
-            || self.forwarded_requests.is_inviting()
+            || self.forwarded_requests.has_joinable_batch()
             || self.concurrency.blocked().has_forwarded()
     }
 
@@ -148,10 +148,14 @@ impl Leader {
     ) -> Option<BatchOutcome> {
         if record.is_some_and(|record| record.has(task.batch().first)) {
             return None;
-        } else if self.forwarded_requests.is_invited(&task.request, context.executor.has_homes(), &self.concurrency) {
+        } else if self.forwarded_requests.should_join_batch(
+            &task.request,
+            context.executor.supports_forwarding(),
+            &self.concurrency,
+        ) {
             return Some(BatchOutcome::ToCoordinator);
         }
-        let (key, home) = forwarded_requests::awaited_at_home(
+        let (key, home) = forwarded_requests::find_forwarded_blocked_key(
             task.batch(),
             context.replica.id(),
             &self.concurrency,
@@ -174,34 +178,34 @@ impl Leader {
         let mut bytes = 0;
         for (at, item) in items.iter().enumerate() {
             let item = if planted!(context.replica, ReorderConnection) { &items[items.len() - 1 - at] } else { item };
-            match record.map_or(Remembered::No, |record| record.recall(first + at as u64)) {
-                Remembered::Done(done) => {
+            match record.map_or(RecordedOutcome::No, |record| record.lookup_result(first + at as u64)) {
+                RecordedOutcome::Done(done) => {
                     mark!(BatchRemembered);
                     self.proposals.publish(context.now, task.request.copies(at, &done), context.replica);
                     run.done.push(done);
                 }
-                Remembered::Forgotten => {
+                RecordedOutcome::Forgotten => {
                     mark!(BatchForgotten);
                     return Ok(BatchOutcome::Refused(Refused::Forgotten));
                 }
-                Remembered::No => match self.run_item(&item.work, &mut run, context)? {
+                RecordedOutcome::No => match self.run_item(&item.work, &mut run, context)? {
                     // A script's query to the gateway is returned alone, to keep it out of the deduplication record.
-                    Tried::Done(question @ Done::Question(_), _) if at == 0 => {
+                    Attempt::Done(question @ Done::Question(_), _) if at == 0 => {
                         return Ok(BatchOutcome::Done(None, vec![question]));
                     }
-                    Tried::Done(Done::Question(_), _) => break,
+                    Attempt::Done(Done::Question(_), _) => break,
                     // A blocking command found no data. Its side effects (creating a consumer) are idempotent.
-                    Tried::Done(done, _) if Found::of(&item.work, &done, item.has_waited && at == 0).is_some() => {
+                    Attempt::Done(done, _) if Found::of(&item.work, &done, item.has_waited && at == 0).is_some() => {
                         if at == 0 {
                             return Ok(BatchOutcome::BlockedOnKeys(timeout_reply(&done)));
                         }
                         break;
                     }
-                    Tried::Done(done, has_changed) => {
+                    Attempt::Done(done, has_changed) => {
                         if !has_changed && has_flushed(&item.work, &done) {
                             context.scheduler.tell(Told::FlushedNothing);
                         }
-                        self.proposals.sign_messages(task, at);
+                        self.proposals.tag_messages_with_cause(task, at);
                         run.needs_dedup_record |= has_changed;
                         run.done.push(done);
                         if self.concurrency.blocked().has_ready_keys() {
@@ -211,7 +215,7 @@ impl Leader {
                             self.wake_blocked(context)?;
                         }
                     }
-                    Tried::NotHere if at == 0 => return Ok(self.route_cross_range(task.batch())),
+                    Attempt::NotHere if at == 0 => return Ok(self.route_cross_range(task.batch())),
                     tried if at == 0 => return Ok(BatchOutcome::MustWait(reason_to_wait(&tried, &item.work))),
                     _ => break,
                 },
@@ -232,7 +236,7 @@ impl Leader {
     /// Handles a batch whose first item needs keys of other ranges.
     fn route_cross_range(&self, batch: &Batch) -> BatchOutcome {
         mark!(BatchNotHere);
-        if forwarded_requests::is_home_of_script(batch, &self.proposals) {
+        if forwarded_requests::owns_declared_script_keys(batch, &self.proposals) {
             BatchOutcome::ToCoordinator
         } else {
             BatchOutcome::Refused(Refused::WrongRange)
@@ -246,7 +250,7 @@ impl Leader {
         work: &Work,
         run: &mut BatchProgress<'_>,
         context: &mut Context<'_, impl Engine>,
-    ) -> Result<Tried, ViewError> {
+    ) -> Result<Attempt, ViewError> {
         let mut is_full = self.proposals.has_open() && work.bytes().max(self.proposals.open_bytes()) > SHARED_BYTES_MAX;
         loop {
             if is_full {
@@ -256,7 +260,7 @@ impl Leader {
                 run.begun = run.begun.or(sealed.filter(|_| !run.done.is_empty()));
             }
             match self.try_work(work, run.task, run.task.io(), context) {
-                Ok(Tried::EntryFull) if !is_full => is_full = true,
+                Ok(Attempt::EntryFull) if !is_full => is_full = true,
                 tried => return tried,
             }
         }
@@ -270,11 +274,11 @@ impl Leader {
         task: &Task,
         io: IoMode,
         context: &mut Context<'_, impl Engine>,
-    ) -> Result<Tried, ViewError> {
+    ) -> Result<Attempt, ViewError> {
         let (now, Context { replica, executor, .. }) = (context.now, context);
         self.proposals.set_writer(Some(Author::Client(task.origin())));
         let tried = executor.metered(now, work, replica, |executor, replica, meter| match work {
-            Work::Watch { db, keys } => Ok(Tried::Done(
+            Work::Watch { db, keys } => Ok(Attempt::Done(
                 watch::with_versions(now, (io, meter), &mut self.proposals, &self.concurrency, replica, |versions| {
                     versions.watch(*db, keys)
                 })?,
@@ -290,18 +294,18 @@ impl Leader {
                     replica,
                 )? =>
             {
-                Ok(Tried::Done(Done::Block(None), false))
+                Ok(Attempt::Done(Done::Block(None), false))
             }
             Work::Block { commands, .. } if planted!(replica, SplitBlock) => {
                 let mut replies = Vec::new();
                 for command in commands {
                     match self.evaluate(now, &Work::One(command.clone()), (io, meter), replica, executor)? {
-                        Tried::Done(Done::Reply(reply), _) => replies.push(reply),
+                        Attempt::Done(Done::Reply(reply), _) => replies.push(reply),
                         other => return Ok(other),
                     }
                     self.proposals.seal(replica);
                 }
-                Ok(Tried::Done(Done::Block(Some(replies)), true))
+                Ok(Attempt::Done(Done::Block(Some(replies)), true))
             }
             Work::One(_) | Work::Block { .. } => self.evaluate(now, work, (io, meter), replica, executor),
         });
@@ -319,7 +323,7 @@ impl Leader {
         (io, meter): (IoMode, &Meter<'_>),
         replica: &mut Replica<impl Engine>,
         executor: &mut Executor,
-    ) -> Result<Tried, ViewError> {
+    ) -> Result<Attempt, ViewError> {
         let mode = self.proposals.mode(now, replica);
         let mut outcome = {
             let view = self.proposals.view(io, replica).within(self.proposals.ownership());
@@ -341,16 +345,16 @@ impl Leader {
             ownership.check_changes(&outcome.changes)?;
         }
         if self.concurrency.forbids(&outcome.changes) && !planted!(replica, IgnoreLocks) {
-            return Ok(Tried::Locked);
+            return Ok(Attempt::Locked);
         }
         let Some(has_changed) = self.proposals.append(now, &mut outcome, io, &mut self.concurrency, replica)? else {
-            return Ok(Tried::EntryFull);
+            return Ok(Attempt::EntryFull);
         };
         executor.recycle(outcome.changes);
         if planted!(replica, KeepHalfBlock) && matches!((work, &outcome.reply), (Work::Block { .. }, Reply::Null)) {
-            return Ok(Tried::NotInMemory);
+            return Ok(Attempt::NotInMemory);
         }
-        Ok(Tried::Done(done_of(work, outcome.reply), has_changed))
+        Ok(Attempt::Done(to_item_result(work, outcome.reply), has_changed))
     }
 }
 
@@ -373,16 +377,16 @@ impl BatchProgress<'_> {
     }
 }
 
-fn reason_to_wait(tried: &Tried, work: &Work) -> Reason {
+fn reason_to_wait(tried: &Attempt, work: &Work) -> Reason {
     match tried {
-        Tried::TooMuch if work.writes() => Reason::LongWrite,
-        Tried::TooMuch => Reason::LongRead,
-        Tried::NotInMemory => Reason::Disk,
-        Tried::Locked => {
+        Attempt::TooMuch if work.writes() => Reason::LongWrite,
+        Attempt::TooMuch => Reason::LongRead,
+        Attempt::NotInMemory => Reason::Disk,
+        Attempt::Locked => {
             mark!(BatchWaitsForLock);
             Reason::Lock
         }
-        Tried::Done(..) | Tried::NotHere | Tried::NeedsTime | Tried::EntryFull => {
+        Attempt::Done(..) | Attempt::NotHere | Attempt::NeedsTime | Attempt::EntryFull => {
             unreachable!("no wait helps with these")
         }
     }

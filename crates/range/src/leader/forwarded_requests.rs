@@ -57,7 +57,7 @@ impl ForwardedRequests {
     }
 
     #[inline]
-    pub(super) fn is_inviting(&self) -> bool {
+    pub(super) fn has_joinable_batch(&self) -> bool {
         self.joinable_batch.is_some()
     }
 
@@ -97,20 +97,27 @@ impl ForwardedRequests {
     }
 
     /// Whether a request should join this range's next cross-range batch, instead of running here or waiting for locks.
-    pub(super) fn is_invited(&self, request: &Request, has_homes: bool, concurrency: &ConcurrencyManager) -> bool {
+    pub(super) fn should_join_batch(
+        &self,
+        request: &Request,
+        supports_forwarding: bool,
+        concurrency: &ConcurrencyManager,
+    ) -> bool {
         request.routing == Routing::ToHome
-            || self.joinable_batch.filter(|_| has_homes).and_then(|owner| concurrency.locks_of(owner)).is_some_and(
-                |locks| {
+            || self
+                .joinable_batch
+                .filter(|_| supports_forwarding)
+                .and_then(|owner| concurrency.locks_of(owner))
+                .is_some_and(|locks| {
                     let mut commands = joining(&request.batch.items).flat_map(|item| item.work.commands());
                     commands.any(|command| command.data_keys().any(|key| locks.reads.has(&key)))
-                },
-            )
+                })
     }
 
     /// Hands the first items of a batch to the coordinator. The gateway sends the rest again.
     pub(super) fn hand_over(&mut self, now: Now, task: Task, scheduler: &mut Scheduler) {
         let items = &task.batch().items;
-        let count = if task.batch().taker().is_some() { 1 } else { joining(items).count() };
+        let count = if task.batch().blocking_pop().is_some() { 1 } else { joining(items).count() };
         let batch = match count {
             0 => return scheduler.refuse(task, Refused::Unbatched),
             count if count < items.len() => task.batch().with_items(items[..count].to_vec()),
@@ -227,7 +234,7 @@ impl Leader {
 
 /// Finds a key of a write batch that cross-range commands are blocked on, and the range that they were forwarded to. If
 /// the write is sent there, they are served in the same transaction.
-pub(super) fn awaited_at_home(
+pub(super) fn find_forwarded_blocked_key(
     batch: &Batch,
     own: RangeId,
     concurrency: &ConcurrencyManager,
@@ -251,7 +258,7 @@ pub(super) fn awaited_at_home(
 }
 
 /// Whether a batch that needs keys of other ranges begins with a script whose declared keys are all in this range.
-pub(super) fn is_home_of_script(batch: &Batch, proposals: &Proposals) -> bool {
+pub(super) fn owns_declared_script_keys(batch: &Batch, proposals: &Proposals) -> bool {
     let (work, ownership) = (&batch.items[0].work, proposals.shard().span());
     let is_own = |key: &[u8]| ownership.start[..] <= *key && *key < ownership.end[..];
     work.runs_script() && work.commands().iter().all(|command| command.data_keys().all(|key| is_own(&key)))

@@ -201,7 +201,7 @@ impl Leader {
         let waits = indexing.job.is_some()
             || context.now.mono < indexing.polls_at
             || state.applied().position.index < indexing.logged;
-        if waits || !serves || !has_documents(context.replica) || !context.executor.has_sections() {
+        if waits || !serves || !has_documents(context.replica) || !context.executor.supports_index_sections() {
             return;
         }
         // A new leader must not discard the index data that was built for a split whose plan it has not seen yet.

@@ -35,11 +35,12 @@ use super::{waking, watch};
 use crate::blocking::{Found, timeout_reply};
 use crate::concurrency::{ConcurrencyManager, LockHolder, LockStatus, Validation};
 use crate::context::Context;
-use crate::eval::refusals::{EXPIRES_TOO_FAST, nothing_done};
+use crate::eval::refusals::{EXPIRES_TOO_FAST, rejection_reply};
 use crate::eval::staged::Staged;
 use crate::eval::view::{IoMode, OverlayView};
 use crate::eval::{
-    CancelOnDrop, Evaluator, LongWork, conclude_calls, done_of, encoded_for, freeze_for, unmetered, why_too_long,
+    BackgroundEvaluation, CancelOnDrop, Evaluator, encoded_for, finalize_script_calls, limit_error, snapshot_for,
+    to_item_result, unmetered,
 };
 use crate::executor::Executor;
 use crate::job::{Read, Token, Written};
@@ -196,7 +197,7 @@ impl LongWrites {
         context: &mut Context<'_, impl Engine>,
     ) -> Result<Step, ViewError> {
         let work = &self.queue[0].batch.items[0].work;
-        if let Some(refusal) = context.executor.settings().has_no_room(work) {
+        if let Some(refusal) = context.executor.settings().oom_error(work) {
             return Ok(Step::Refuse(refusal));
         }
         if let Work::Block { watched, .. } = work {
@@ -232,7 +233,7 @@ impl LongWrites {
         #[cfg(feature = "planted")]
         super::planted::report_kill(context.replica.planted, &write.batch.items[0].work, &mut written.outcome);
         let Some(Outcome { versions_used, .. }) = written.outcome else {
-            return Ok(refusal(why_too_long(&write.batch.items[0].work)));
+            return Ok(refusal(limit_error(&write.batch.items[0].work)));
         };
         // The write gets a log entry of its own, with the full size available and a later timestamp than the current log entry.
         proposals.seal(context.replica);
@@ -281,15 +282,15 @@ impl LongWrites {
         proposals.set_writer(Some(Author::Client(task.origin())));
         let has_changed = proposals.append_evaluated(context.now, &mut outcome, stamp, concurrency, context.replica)?;
         proposals.set_writer(None);
-        for op in staged.adoptions().filter(|_| has_changed) {
+        for op in staged.cancel_cleanup_ops().filter(|_| has_changed) {
             proposals.put(context.now, op, context.replica);
         }
-        let mut done = done_of(&task.batch().items[0].work, outcome.reply);
-        task.script_calls = script_calls.map(|calls| conclude_calls(calls, &mut done));
+        let mut done = to_item_result(&task.batch().items[0].work, outcome.reply);
+        task.script_calls = script_calls.map(|calls| finalize_script_calls(calls, &mut done));
         if Found::of(&task.batch().items[0].work, &done, false).is_some() {
             waking::block(task, timeout_reply(&done), proposals, concurrency, context);
         } else {
-            proposals.sign_messages(&task, 0);
+            proposals.tag_messages_with_cause(&task, 0);
             proposals.answer_one(task, (done, has_changed), context);
         }
         Ok(())
@@ -304,11 +305,13 @@ impl LongWrite {
         let (batch, work, handle) = (self.batch.clone(), &self.batch.items[0].work, CancelOnDrop::default());
         #[cfg(feature = "planted")]
         let batch = super::planted::hide_kill(replica.planted, batch);
-        let (long, pool) =
-            (LongWork::new(work, self.claim.clone(), &handle).within_write_limit(), executor.pool().clone());
+        let (long, pool) = (
+            BackgroundEvaluation::new(work, self.claim.clone(), &handle).within_write_limit(),
+            executor.pool().clone(),
+        );
         let (range, settings, now_ms) = (replica.id(), executor.settings().clone(), replica.date_ms(*now));
         let stamp = Stamp::next(replica.state().applied().stamp.as_u64(), now_ms);
-        let (data, ownership) = (freeze_for(work, replica.state().engine()), replica.state().ownership().cloned());
+        let (data, ownership) = (snapshot_for(work, replica.state().engine()), replica.state().ownership().cloned());
         let mut cursors = executor.cursors().branch(&work.cursors());
         scheduler.spawn(range, self.token, move || {
             let (limits, item, claim) = (&settings.limits, &batch.items[0], long.claim());
@@ -413,5 +416,5 @@ fn bytes_of(outcome: &Outcome) -> usize {
 }
 
 fn refusal(why: &str) -> Step {
-    Step::Refuse(Done::Reply(nothing_done(why)))
+    Step::Refuse(Done::Reply(rejection_reply(why)))
 }

@@ -46,7 +46,7 @@ fn orphans(range: RangeId, assumptions: &Assumptions) -> Orphans {
 
 /// The operations that cancel the garbage collection of the large values which `changes` refer to. They must be logged
 /// with these changes.
-pub(super) fn adoptions(range: RangeId, part: &Part, changes: &[WireChange]) -> Vec<WriteOp> {
+pub(super) fn cancel_cleanup_ops(range: RangeId, part: &Part, changes: &[WireChange]) -> Vec<WriteOp> {
     let changes = if part.portions > 0 { changes } else { &[] };
     let names = changes
         .iter()
@@ -100,7 +100,8 @@ pub(super) fn effect_bytes(
     else {
         return Ok(None);
     };
-    let (view, mut effects) = (proposals.view(IoMode::Blocking, replica), adoptions(replica.id(), part, &part.changes));
+    let (view, mut effects) =
+        (proposals.view(IoMode::Blocking, replica), cancel_cleanup_ops(replica.id(), part, &part.changes));
     // Leave room for the size records, and for key counts: a count that would be deleted now may need a write by the
     // time of the commit.
     let spare = 256 * size_of::<u64>() + SIZES_BYTES_MAX;
@@ -212,7 +213,7 @@ pub(super) fn write_changes(
             (Some(_), false) if portion.len() == 1 => return Ok(false),
             (Some(_), false) => count_max = portion.len() / 2,
             (Some(_), true) => {
-                for op in adoptions(replica.id(), part, portion) {
+                for op in cancel_cleanup_ops(replica.id(), part, portion) {
                     if proposals.open_bytes() + entry::encoded_len(&op) > bytes_max {
                         proposals.seal(replica);
                     }

@@ -328,7 +328,7 @@ impl Proposals {
     /// Tags the last outcome's Pub/Sub messages with item `at` of a task as their cause. Call it only if that outcome is the item's
     /// result: a client gets its own messages after the reply, and a blocking command may have no reply for a long time.
     #[inline]
-    pub(super) fn sign_messages(&mut self, task: &Task, at: usize) {
+    pub(super) fn tag_messages_with_cause(&mut self, task: &Task, at: usize) {
         if let Some(open) = self.open.as_mut().filter(|open| open.untagged > 0) {
             let first = open.messages.len() - std::mem::take(&mut open.untagged);
             task.request.sign(at, &mut open.messages[first..]);

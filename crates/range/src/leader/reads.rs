@@ -21,8 +21,8 @@ use super::proposals::Proposals;
 use super::steps::Response;
 use crate::concurrency::{ChangedKeys, ConcurrencyManager};
 use crate::context::Context;
-use crate::eval::Tried;
-use crate::eval::ownership::{Barrier, Guarded};
+use crate::eval::Attempt;
+use crate::eval::ownership::{Barrier, LockCheckedView};
 use crate::eval::view::IoMode;
 
 /// The approximate size limit for the replies to one message. The coordinator resends the commands beyond it. A command with a larger
@@ -77,8 +77,8 @@ impl Barrier for ConflictingKeys<'_> {
         self.note(self.locked.has(data_key), |changed| changed.has(data_key))
     }
 
-    fn meets_span(&self, start: &[u8], end: &[u8]) -> bool {
-        self.note(self.locked.meets_span(start, end), |changed| changed.meets_span(start, end))
+    fn overlaps_span(&self, start: &[u8], end: &[u8]) -> bool {
+        self.note(self.locked.overlaps_span(start, end), |changed| changed.overlaps_span(start, end))
     }
 }
 
@@ -138,16 +138,16 @@ pub(super) fn read(
             executor.read_over(
                 now,
                 &item.work,
-                (&Guarded { below, ownership, barrier: &conflicting }, meter),
+                (&LockCheckedView { below, ownership, barrier: &conflicting }, meter),
                 None,
                 replica,
             )
         })?;
         let (has_events, is_outdated) = (executor.take_read_events().is_some(), conflicting.is_outdated.take());
         let pieces = match &tried {
-            Tried::Done(done, _) if has_events || done.bytes() > BYTES_MAX => &[],
-            Tried::Done(Done::Reply(Reply::Array(elements)), _) if wants_elements => &elements[..],
-            Tried::Done(Done::Reply(reply), _) if !wants_elements => std::slice::from_ref(reply),
+            Attempt::Done(done, _) if has_events || done.bytes() > BYTES_MAX => &[],
+            Attempt::Done(Done::Reply(Reply::Array(elements)), _) if wants_elements => &elements[..],
+            Attempt::Done(Done::Reply(reply), _) if !wants_elements => std::slice::from_ref(reply),
             _ => &[],
         };
         for piece in pieces {

@@ -11,7 +11,7 @@ use super::{Leader, locking};
 use crate::blocking::{Found, is_move};
 use crate::concurrency::{ConcurrencyManager, WakeOutcome};
 use crate::context::Context;
-use crate::eval::Tried;
+use crate::eval::Attempt;
 use crate::eval::view::IoMode;
 use crate::executor::{Executor, prefetch};
 use crate::job::Token;
@@ -78,19 +78,19 @@ impl Leader {
         let before = context.executor.pool().turn.read_bytes();
         let tried = self.try_work(&item.work, &task, io, context)?;
         context.executor.pool().turn.spend_on_waking(before);
-        if !matches!(tried, Tried::NotInMemory) {
+        if !matches!(tried, Attempt::NotInMemory) {
             self.concurrency.blocked_mut().prefetches().succeeded();
         }
         Ok(match tried {
-            Tried::Done(done, _)
+            Attempt::Done(done, _)
                 if let Some(found) = Found::of(&item.work, &done, true)
                     && (found != Found::WrongType || !self.has_wrong_destination(&task, context)?) =>
             {
                 WakeOutcome::Found(found)
             }
-            Tried::Done(done, has_changed) => {
+            Attempt::Done(done, has_changed) => {
                 mark!(ClientServedInLine);
-                self.proposals.sign_messages(&task, 0);
+                self.proposals.tag_messages_with_cause(&task, 0);
                 if !planted!(context.replica, ServeAgain) {
                     self.concurrency.blocked_mut().take(token, context.scheduler);
                 }
@@ -98,24 +98,24 @@ impl Leader {
                 WakeOutcome::Done
             }
             // Too much work for the event loop: rerun the command as a long write. If that finds no data, the client blocks again.
-            Tried::TooMuch => {
+            Attempt::TooMuch => {
                 self.concurrency.blocked_mut().take(token, context.scheduler);
                 self.park(task, Reason::LongWrite, context);
                 WakeOutcome::Done
             }
-            Tried::NotInMemory => {
+            Attempt::NotInMemory => {
                 mark!(ColdLine);
                 let read = prefetch::of_batch(context.now, &task, context.replica, context.executor);
                 self.concurrency.blocked_mut().prefetches().start(context.replica, context.scheduler, read);
                 WakeOutcome::NotYet
             }
-            Tried::NotHere => {
+            Attempt::NotHere => {
                 self.concurrency.blocked_mut().take(token, context.scheduler);
                 context.scheduler.refuse(task, Refused::WrongRange);
                 WakeOutcome::Done
             }
-            Tried::Locked => WakeOutcome::Locked,
-            Tried::EntryFull | Tried::NeedsTime => WakeOutcome::NotYet,
+            Attempt::Locked => WakeOutcome::Locked,
+            Attempt::EntryFull | Attempt::NeedsTime => WakeOutcome::NotYet,
         })
     }
 
@@ -132,7 +132,7 @@ impl Leader {
         let len = Work::One(Command::new(CommandSpec::of(CommandId::LLen), args, *db));
         // The command has just read this key, so it is in memory.
         let tried = self.try_work(&len, task, IoMode::Blocking, context)?;
-        Ok(matches!(tried, Tried::Done(Done::Reply(Reply::Integer(_)), _)))
+        Ok(matches!(tried, Attempt::Done(Done::Reply(Reply::Integer(_)), _)))
     }
 }
 

@@ -10,7 +10,7 @@
 //! Changes are counted when they are logged, but WATCH may see the older applied state. A key with an unapplied creation or deletion
 //! gets the count from before the unapplied entries, which is its version in no later state.
 //!
-//! If the key space is split, keys change their leader too often for a per-leader count, so [`Creations`] is used instead.
+//! If the key space is split, keys change their leader too often for a per-leader count, so [`CreationTimes`] is used instead.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use dstore_storage::layout::Stamp;
 use dstore_storage::layout::head::Head;
 
 use super::KeyTable;
-use crate::pool::creations::Creations;
+use crate::pool::creations::CreationTimes;
 
 /// The bit that marks the version of an absent key. The versions of existing keys are timestamps, which never reach this bit.
 const ABSENT: u64 = 1 << 63;
@@ -44,7 +44,7 @@ pub(crate) struct KeyChurn {
     last: KeyTable,
 }
 
-/// Assigns versions to absent keys for WATCH during one leader's term, from the node's [`KeyChurn`] or the range's `Creations`.
+/// Assigns versions to absent keys for WATCH during one leader's term, from the node's [`KeyChurn`] or the range's `CreationTimes`.
 #[derive(Debug)]
 pub(crate) struct AbsentKeys {
     turnover: Arc<KeyChurn>,
@@ -53,7 +53,7 @@ pub(crate) struct AbsentKeys {
     base: u64,
     /// The entries that may not be applied yet, each with the count of key creations and deletions before it.
     logged: VecDeque<(Stamp, u64)>,
-    creations: Option<Arc<Creations>>,
+    creations: Option<Arc<CreationTimes>>,
 }
 
 impl AbsentKeys {
@@ -63,7 +63,7 @@ impl AbsentKeys {
 
     /// Derives versions from key creation times instead of the per-leader count. A range has these times if the key
     /// space is split.
-    pub(crate) fn with(self, creations: Option<Arc<Creations>>) -> AbsentKeys {
+    pub(crate) fn with(self, creations: Option<Arc<CreationTimes>>) -> AbsentKeys {
         AbsentKeys { creations, ..self }
     }
 
@@ -108,7 +108,7 @@ impl AbsentKeys {
     }
 
     /// Whether a key that is absent now has certainly stayed absent since WATCH saw `version`. Always false if the key space is not split.
-    pub(crate) fn has_stayed(&self, data_key: &[u8], version: u64) -> bool {
+    pub(crate) fn has_stayed_absent(&self, data_key: &[u8], version: u64) -> bool {
         is_absent(version)
             && self.creations.as_ref().is_some_and(|all| all.is_not_created_after(data_key, version & !ABSENT))
     }

@@ -1,4 +1,4 @@
-//! [`Creations`]: when keys were last created, so that WATCH of an absent key outlives changes of leader, splits and merges.
+//! [`CreationTimes`]: when keys were last created, so that WATCH of an absent key outlives changes of leader, splits and merges.
 //!
 //! If the key space is split, the version of an absent key is the timestamp at which WATCH saw it. The key is unchanged
 //! if it is still absent and was not created since. A leader records the keys that it creates. Followers cannot tell
@@ -15,24 +15,24 @@ const SLOTS: usize = 1 << 13;
 
 /// An upper bound on each key's last creation time, by key hash. Only the event loop writes the table.
 #[derive(Debug)]
-pub(crate) struct Creations {
+pub(crate) struct CreationTimes {
     /// By key hash: no key of the slot was created after this timestamp.
     slots: Box<[AtomicU64]>,
 }
 
-impl Creations {
+impl CreationTimes {
     /// Creates a table that assumes that any key may have been created as late as `applied`.
-    pub(crate) fn new(applied: Stamp) -> Creations {
-        Creations { slots: (0..SLOTS).map(|_| AtomicU64::new(applied.as_u64())).collect() }
+    pub(crate) fn new(applied: Stamp) -> CreationTimes {
+        CreationTimes { slots: (0..SLOTS).map(|_| AtomicU64::new(applied.as_u64())).collect() }
     }
 
     /// Overwrites the table with the parent range's, after a split.
-    pub(crate) fn copy(&self, parent: &Creations) {
+    pub(crate) fn copy(&self, parent: &CreationTimes) {
         self.slots.iter().zip(&parent.slots).for_each(|(slot, known)| slot.store(known.load(Relaxed), Relaxed));
     }
 
     /// Merges in the table of an absorbed range.
-    pub(crate) fn join(&self, other: &Creations) {
+    pub(crate) fn join(&self, other: &CreationTimes) {
         self.slots.iter().zip(&other.slots).for_each(|(slot, known)| _ = slot.fetch_max(known.load(Relaxed), Relaxed));
     }
 

@@ -179,7 +179,7 @@ impl<E: Engine> Range<E> {
             C::RecordWriters(entry, writers) => {
                 self.replica.state_mut().tracking().record_reported_writers(entry, writers.into_iter().collect())
             }
-            C::MergeAccessStats(uses) => self.executor.hear_uses(now, &uses, &self.replica),
+            C::MergeAccessStats(uses) => self.executor.merge_access_stats(now, &uses, &self.replica),
             C::PublishLease(leases) => self.publish_to(&leases),
             C::ResetCounts => *self.replica.counts_mut() = RangeCounts::default(),
         }

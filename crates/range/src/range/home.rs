@@ -13,7 +13,7 @@ use dstore_wire::{Hint, Now, Refused};
 
 use super::{Range, serving};
 use crate::error::NodeError;
-use crate::eval::decided::Decided;
+use crate::eval::decided::DecidedTransactions;
 
 use crate::eval::Settings;
 use crate::eval::ownership::Ownership;
@@ -34,7 +34,7 @@ pub struct AppliedView<'a, E> {
     /// The metadata version that `settings` come from.
     pub metadata_version: u64,
     /// For the metadata range: the changes of `metadata_version`, while they are committed but only prepared on this replica.
-    pub unfinished_metadata: Option<Decided>,
+    pub unfinished_metadata: Option<DecidedTransactions>,
     /// The wall-clock time, corrected for clock skew.
     pub date_ms: u64,
     /// The bug that the simulator has injected.
@@ -54,7 +54,8 @@ impl<E: Engine> Range<E> {
             applied: state.applied(),
             settings: self.executor.settings(),
             metadata_version: self.executor.metadata_version(),
-            unfinished_metadata: is_ahead.then(|| Decided::of_metadata(&self.executor.pool().unfinished_metadata())),
+            unfinished_metadata: is_ahead
+                .then(|| DecidedTransactions::of_metadata(&self.executor.pool().unfinished_metadata())),
             date_ms: self.replica.date_ms(now),
             #[cfg(feature = "planted")]
             planted: self.replica.planted,
@@ -64,7 +65,7 @@ impl<E: Engine> Range<E> {
     /// Whether clients are blocked on keys of this range. None unless this node is its serving leader, and the cluster
     /// supports forwarding of contended requests.
     pub fn has_blocked_clients(&self) -> Option<bool> {
-        Some(self.serving_leader().filter(|_| self.executor.has_homes())?.has_blocked_clients())
+        Some(self.serving_leader().filter(|_| self.executor.supports_forwarding())?.has_blocked_clients())
     }
 
     /// The clients that are blocked on a key of this range. `forwarded` finds a client that waits at a coordinator.
@@ -73,9 +74,13 @@ impl<E: Engine> Range<E> {
     }
 
     /// The prepared transactions whose outcome is known, from `known` or from the range's leader if it is on this node.
-    pub fn decided(&self, known: impl Fn(Id) -> Option<bool>) -> Decided {
+    pub fn decided(&self, known: impl Fn(Id) -> Option<bool>) -> DecidedTransactions {
         let outcome = |id| known(id).or_else(|| self.leader.as_ref()?.outcome(id, &self.replica));
-        self.replica.state().ownership().map(|ownership| Decided::of(ownership, outcome)).unwrap_or_default()
+        self.replica
+            .state()
+            .ownership()
+            .map(|ownership| DecidedTransactions::of(ownership, outcome))
+            .unwrap_or_default()
     }
 
     /// Renews the commit permission of a forwarded request that waits for data. False if the permission has ended.

@@ -14,7 +14,7 @@ use dstore_wire::placement::Policy;
 use super::Range;
 use super::split_key::{self, SplitKeyChooser};
 use crate::eval::view::OverlayView;
-use crate::executor::period_of;
+use crate::executor::load_epoch;
 use crate::format::feeds::{LocalFeeds, span_of};
 use crate::job::{Read, Token};
 
@@ -34,7 +34,7 @@ impl<E: Engine> Range<E> {
     /// The reads and writes a second that this replica has served in the last seconds. Both begin at zero after a split, a merge
     /// or an election.
     pub fn request_rates(&self, now: Now) -> (u64, u64) {
-        self.executor.load().rates(now.mono, period_of(&self.replica))
+        self.executor.load().rates(now.mono, load_epoch(&self.replica))
     }
 
     /// On the leader: begins to search a split key that halves the bytes or the requests, unless a search runs or has a fresh result.

@@ -164,7 +164,7 @@ impl<E: Engine> Range<E> {
             has_more |= leader.end_turn(&mut Context { now, replica, executor, scheduler })?;
         }
         replica.note_released();
-        executor.tell_uses(now, replica, scheduler);
+        executor.maybe_send_access_stats(now, replica, scheduler);
         report_applied(replica, scheduler);
         self.unresolved.note_waits(now.mono);
         self.unresolved.resolve(replica, scheduler);
@@ -276,7 +276,7 @@ impl<E: Engine> Range<E> {
                 self.leaked = Some(leader.proposals_mut().leak_overlay());
             }
             leader.step_down(&mut self.unresolved, &mut self.scheduler);
-            self.long_reads.cancel_those_needing_time(&mut self.scheduler);
+            self.long_reads.cancel_timestamp_waits(&mut self.scheduler);
             self.replica.state_mut().drop_uncommitted();
             self.replica.tell(Event::Lost);
         }

@@ -21,8 +21,8 @@ use dstore_wire::{Batch, Done, Item, LaneId, Now, Origin, Refused, Request, Rout
 use super::{Range, serving};
 use crate::context::Context;
 use crate::error::NodeError;
-use crate::eval::Tried;
-use crate::eval::decided::Decided;
+use crate::eval::Attempt;
+use crate::eval::decided::DecidedTransactions;
 use crate::executor::{Executor, prefetch, searches};
 use crate::job::{Prefetched, Read, ReadDone, Token};
 use crate::leader::Leader;
@@ -159,7 +159,7 @@ impl<E: Engine> Range<E> {
         }
         let Range { replica, executor, scheduler, .. } = self;
         let is_one_search = matches!(&task.batch().items[..], [item] if searches::is_search(&item.work));
-        if is_one_search && self.long_reads.wants_search(&task.batch().items[0].work, executor, replica) {
+        if is_one_search && self.long_reads.should_offload_search(&task.batch().items[0].work, executor, replica) {
             executor.maybe_sample(now, &task.batch().items[0].work, replica);
             self.long_reads.push(now.mono, task, executor, scheduler);
             return Ok(());
@@ -188,11 +188,11 @@ impl<E: Engine> Range<E> {
                 _ => executor.read(now, work, task.io(), leader.as_deref().map(Leader::absent), replica),
             };
             let tried = match (tried?, &leader) {
-                (Tried::Locked, Some(leader)) => read_decided(now, work, &task, leader, replica, executor)?,
+                (Attempt::Locked, Some(leader)) => read_decided(now, work, &task, leader, replica, executor)?,
                 (tried, _) => tried,
             };
             match tried {
-                Tried::Done(result, _) => {
+                Attempt::Done(result, _) => {
                     if is_one_search {
                         self.long_reads.search_costs.note(work, executor.pool().turn.read_bytes() - spent_before);
                     }
@@ -201,27 +201,27 @@ impl<E: Engine> Range<E> {
                     }
                     done.push(result);
                 }
-                Tried::NotInMemory => {
+                Attempt::NotInMemory => {
                     mark!(ColdRead);
                     prefetch::park(now, task, Resume::Read, replica, executor, scheduler);
                     return Ok(());
                 }
-                Tried::TooMuch if done.is_empty() => {
+                Attempt::TooMuch if done.is_empty() => {
                     self.long_reads.push(now.mono, task, executor, scheduler);
                     return Ok(());
                 }
-                Tried::NotHere if done.is_empty() => {
+                Attempt::NotHere if done.is_empty() => {
                     scheduler.refuse(task, Refused::WrongRange);
                     return Ok(());
                 }
-                Tried::Locked if done.is_empty() => {
+                Attempt::Locked if done.is_empty() => {
                     mark!(ReadWaitsForLock);
                     scheduler.park(now.mono, task, Reason::Lock, Resume::Read);
                     return Ok(());
                 }
-                Tried::TooMuch | Tried::NotHere | Tried::Locked => break,
+                Attempt::TooMuch | Attempt::NotHere | Attempt::Locked => break,
                 // By the clock a key has expired, but the log has not reached that time. Log the time and run everything in log order.
-                Tried::NeedsTime | Tried::EntryFull => {
+                Attempt::NeedsTime | Attempt::EntryFull => {
                     mark!(ReadNeedsTime);
                     return self.write(now, task, waited);
                 }
@@ -499,13 +499,13 @@ fn read_decided(
     leader: &Leader,
     replica: &mut Replica<impl Engine>,
     executor: &mut Executor,
-) -> Result<Tried, ViewError> {
+) -> Result<Attempt, ViewError> {
     let ownership = replica.state().ownership().filter(|_| !matches!(work, Work::Watch { .. }));
-    let decided = ownership.map(|ownership| Decided::of(ownership, |id| leader.outcome(id, replica)));
-    let Some(decided) = decided.filter(|decided| !decided.is_empty()) else { return Ok(Tried::Locked) };
+    let decided = ownership.map(|ownership| DecidedTransactions::of(ownership, |id| leader.outcome(id, replica)));
+    let Some(decided) = decided.filter(|decided| !decided.is_empty()) else { return Ok(Attempt::Locked) };
     let tried = executor.read_decided(now, work, task.io(), &decided, replica)?;
-    if !matches!(tried, Tried::Done(..)) {
-        return Ok(Tried::Locked);
+    if !matches!(tried, Attempt::Done(..)) {
+        return Ok(Attempt::Locked);
     }
     mark!(ReadAfterBatch);
     Ok(tried)

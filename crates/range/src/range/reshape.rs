@@ -54,9 +54,9 @@ impl<E: Engine> Range<E> {
     /// The engine failed: the node must stop.
     pub fn apply_boundary_change(&mut self) -> Result<bool, NodeError> {
         let before = self.applied().position.index;
-        self.replica.state_mut().open_boundary(true);
+        self.replica.state_mut().allow_boundary_change(true);
         self.apply()?;
-        self.replica.state_mut().open_boundary(false);
+        self.replica.state_mut().allow_boundary_change(false);
         Ok(self.applied().position.index > before)
     }
 

@@ -284,7 +284,7 @@ impl<E: Engine> Replica<E> {
     /// Drops the lease if the wall clock has stepped, which may indicate a pause. Must be called before each use of the lease.
     fn check_clock_step(&mut self, now: Now) {
         // With ReadIndex the wall clock may drift freely. Drift would end every lease at once, and the node could never confirm its ACL users.
-        if self.pauses.look(now) && self.lease_reads {
+        if self.pauses.detect_step(now) && self.lease_reads {
             self.drop_lease();
         }
     }
@@ -342,7 +342,7 @@ impl<E: Engine> Replica<E> {
     pub(crate) fn adopt_own_entry(&mut self) -> Option<LogIndex> {
         let index = Some(self.state.last().next()).filter(|index| *index <= self.raft.last_index())?;
         let (term, members) = (self.raft.term_at(index)?, self.raft.configuration_at(index)?.encode());
-        self.state.append_own(Position { index, term }, Some(members));
+        self.state.append_raft_entry(Position { index, term }, Some(members));
         Some(index)
     }
 
@@ -408,8 +408,8 @@ impl<E: Engine> Replica<E> {
         if at.index > self.state.last() {
             match entry.kind {
                 EntryKind::Normal => self.state.append_encoded(at, &entry.data)?,
-                EntryKind::Blank => self.state.append_own(at, None),
-                EntryKind::Config => self.state.append_own(at, Some(entry.data.clone())),
+                EntryKind::Blank => self.state.append_raft_entry(at, None),
+                EntryKind::Config => self.state.append_raft_entry(at, Some(entry.data.clone())),
             }
         }
         self.state.commit(at);
@@ -476,7 +476,7 @@ impl<E: Engine> Replica<E> {
     /// Starts the checksum of the latest consistency check's engine snapshot, once the previous checksum has finished.
     fn begin_checksum(&mut self) {
         if self.checksumming.is_none()
-            && let Some((check, position, checksum)) = self.state.take_frozen()
+            && let Some((check, position, checksum)) = self.state.take_pending_checksum()
         {
             self.checksumming = Some((check, position));
             self.outputs.push_back(Output::Checksum(checksum));

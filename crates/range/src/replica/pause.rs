@@ -22,7 +22,7 @@ impl PauseDetector {
     }
 
     /// Whether the wall clock has stepped since the last check.
-    pub(crate) fn look(&mut self, now: Now) -> bool {
+    pub(crate) fn detect_step(&mut self, now: Now) -> bool {
         let before = std::mem::replace(self, PauseDetector::new(now));
         self.offset_us.abs_diff(before.offset_us) > CLOCK_STEP_US_MIN
     }

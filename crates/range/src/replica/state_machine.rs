@@ -5,7 +5,7 @@
 //!
 //! Invariants: `applied <= committed <= last`. `unapplied` holds the entries from `applied + 1` to `last`, in order
 //! without gaps. Timestamps never decrease along the log. An entry with a new range descriptor (`Shape`) is applied
-//! alone. If it changes the key span, it waits until the node allows it with `open_boundary`.
+//! alone. If it changes the key span, it waits until the node allows it with `allow_boundary_change`.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -21,7 +21,7 @@ use dstore_storage::{Engine, EngineError, LogIndex, Position, RangeId, WriteOp};
 use super::applied::Applied;
 use super::boundary;
 use super::tracking::Tracking;
-use crate::division::Division;
+use crate::division::SplitTracker;
 use crate::error::NodeError;
 use crate::eval::overlay::Overlay;
 use crate::eval::ownership::Ownership;
@@ -30,7 +30,7 @@ use crate::format::entry::Entry;
 use crate::format::shape::Shape;
 use crate::format::spans::spans_of;
 use crate::format::stored_size::StoredSize;
-use crate::pool::creations::Creations;
+use crate::pool::creations::CreationTimes;
 
 /// Maximum operations in one apply batch, unless a single entry has more. Bounds how long the batch occupies the event
 /// loop.
@@ -50,9 +50,9 @@ pub(crate) struct StateMachine<E> {
     /// The applied size of each database; zero if the key space is not split.
     stored_size: StoredSize,
     /// Key creation times for WATCH; none if the key space is not split.
-    creations: Option<Arc<Creations>>,
+    creations: Option<Arc<CreationTimes>>,
     /// The split that this replica is preparing as leader, if any.
-    pending_split: Option<Box<Division>>,
+    pending_split: Option<Box<SplitTracker>>,
     /// The new range descriptor, while the next entry is a split or merge that waits for the node to set
     /// `may_change_span`.
     pending_descriptor: Option<Box<Shape>>,
@@ -135,7 +135,7 @@ impl<E: Engine> StateMachine<E> {
     fn read_ownership(&mut self) -> Result<(), NodeError> {
         let Some(ownership) = Ownership::read(self.range(), &self.engine)? else { return Ok(()) };
         self.stored_size = StoredSize::read(self.range(), &OverlayView::frozen(self.range(), &self.engine))?;
-        self.creations = Some(Arc::new(Creations::new(self.applied.stamp)));
+        self.creations = Some(Arc::new(CreationTimes::new(self.applied.stamp)));
         (self.owner.span, self.has_new_ownership) = (ownership.span().clone(), true);
         self.ownership = Some(Arc::new(ownership));
         Ok(())
@@ -172,19 +172,19 @@ impl<E: Engine> StateMachine<E> {
         self.ownership.as_deref().map(Ownership::shape)
     }
 
-    pub(crate) fn creations(&self) -> Option<&Arc<Creations>> {
+    pub(crate) fn creations(&self) -> Option<&Arc<CreationTimes>> {
         self.creations.as_ref()
     }
 
-    pub(crate) fn begin_division(&mut self, division: Division) {
+    pub(crate) fn begin_split_tracking(&mut self, division: SplitTracker) {
         self.pending_split = Some(Box::new(division));
     }
 
-    pub(crate) fn division(&mut self) -> Option<&mut Division> {
+    pub(crate) fn division(&mut self) -> Option<&mut SplitTracker> {
         self.pending_split.as_deref_mut()
     }
 
-    pub(crate) fn end_division(&mut self) {
+    pub(crate) fn end_split_tracking(&mut self) {
         self.pending_split = None;
     }
 
@@ -195,7 +195,7 @@ impl<E: Engine> StateMachine<E> {
     }
 
     /// Allows or forbids applying the next entry that changes the range's key span. The permission covers one entry.
-    pub(crate) fn open_boundary(&mut self, is_open: bool) {
+    pub(crate) fn allow_boundary_change(&mut self, is_open: bool) {
         self.may_change_span = is_open;
     }
 
@@ -260,7 +260,7 @@ impl<E: Engine> StateMachine<E> {
         std::mem::take(&mut self.has_new_settings)
     }
 
-    pub(super) fn take_frozen(&mut self) -> Option<PendingChecksum> {
+    pub(super) fn take_pending_checksum(&mut self) -> Option<PendingChecksum> {
         self.pending_checksum.take()
     }
 
@@ -283,7 +283,7 @@ impl<E: Engine> StateMachine<E> {
     }
 
     /// Appends an entry that Raft itself has created: a no-op, or a configuration with new `members`.
-    pub(super) fn append_own(&mut self, position: Position, members: Option<Bytes>) {
+    pub(super) fn append_raft_entry(&mut self, position: Position, members: Option<Bytes>) {
         let op = members.map(|value| WriteOp::Put { key: local::members_key(self.range()), value });
         self.append(position, Vec::from_iter(op), self.last_stamp, 0);
     }

@@ -122,7 +122,9 @@ impl Tracking {
                         .push((key.clone(), writer.or_else(|| self.heard.get(&(index, term))?.get(key).copied())));
                 }
                 WriteOp::Put { key, value } => {
-                    if let Some((part, changes)) = ownership.and_then(|it| take_part(key, value, it, &mut touched)) {
+                    if let Some((part, changes)) =
+                        ownership.and_then(|it| take_committed_changes(key, value, it, &mut touched))
+                    {
                         entry.finished.push(part);
                         entry.touched.append(changes);
                     }
@@ -178,7 +180,7 @@ impl Tracking {
 }
 
 /// If `record` marks a transaction as committed, moves that transaction's changes out of `before`, the entry's changes so far.
-fn take_part(
+fn take_committed_changes(
     key: &[u8],
     record: &Bytes,
     ownership: &Ownership,

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 /// The corpus statistics that scoring needs.
 #[derive(Clone, PartialEq, prost::Message)]
-pub struct Counts {
+pub struct CorpusStatistics {
     #[prost(uint64, tag = 1)]
     pub(crate) documents: u64,
     /// The sum of the documents' lengths.
@@ -31,7 +31,7 @@ pub(crate) struct TermCount {
 pub struct PartialResult {
     /// The scoring statistics. Empty unless the command needs scores.
     #[prost(message, required, tag = 1)]
-    pub counts: Counts,
+    pub counts: CorpusStatistics,
     /// For a query, its *shortlist*: the sorted keys of the matches that the reply may depend on. For other commands: tags, keys, or encoded FT.INFO
     /// statistics.
     #[prost(bytes = "bytes", repeated, tag = 2)]
@@ -96,9 +96,9 @@ impl VectorWork {
     }
 }
 
-impl Counts {
+impl CorpusStatistics {
     /// Adds the statistics of a disjoint set of documents, such as another shard's.
-    pub fn add(&mut self, other: Counts) {
+    pub fn add(&mut self, other: CorpusStatistics) {
         self.documents = self.documents.saturating_add(other.documents);
         self.length = self.length.saturating_add(other.length);
         self.terms.extend(other.terms);

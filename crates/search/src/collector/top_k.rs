@@ -25,7 +25,7 @@ impl<R: Ord, T> TopK<R, T> {
     }
 
     /// The top-k threshold: a new row must rank below it to be kept. `None` until the heap is full.
-    pub(crate) fn bar(&self) -> Option<&R> {
+    pub(crate) fn threshold(&self) -> Option<&R> {
         self.heap.peek().filter(|_| self.heap.len() == self.rows_max).map(|worst| &worst.rank)
     }
 
@@ -74,7 +74,7 @@ impl<R: Ord, T> Eq for Ranked<R, T> {}
 
 /// Maps a float to a `u64` with the same sort order. -0.0 equals 0.0, and NaN sorts last.
 #[inline]
-pub(crate) fn rank_of(number: f64) -> u64 {
+pub(crate) fn sortable_bits(number: f64) -> u64 {
     match number {
         0.0.. => number.to_bits() | 1 << 63,
         ..0.0 => !number.to_bits(),

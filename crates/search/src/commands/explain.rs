@@ -9,8 +9,8 @@ use crate::documents::Documents;
 use crate::error::{Error, excerpt};
 use crate::geo::{Circle, Point};
 use crate::index::IndexDefinition;
-use crate::numbers::general;
-use crate::query::{Condition, Interval, Node, Probe, Proximity, Query, VectorClause};
+use crate::numbers::format_significant;
+use crate::query::{Condition, Interval, Node, Proximity, Query, TermSetQuery, VectorClause};
 use crate::schema::FieldMask;
 use crate::tokenizer::{Pattern, PatternKind};
 
@@ -86,8 +86,8 @@ impl Printer<'_> {
             self.node(child, depth + 1)?;
         }
         let mut is_block = !node.children().is_empty();
-        if let Condition::Probe(probe) = node.condition
-            && let Probe { tag_field, patterns, .. } = &self.query.probes[probe]
+        if let Condition::TermSet(probe) = node.condition
+            && let TermSetQuery { tag_field, patterns, .. } = &self.query.probes[probe]
             && (tag_field.is_some() || patterns.len() > 1)
         {
             is_block = true;
@@ -117,10 +117,10 @@ impl Printer<'_> {
             Condition::Not(_) => "NOT{",
             Condition::Optional(_) => "OPTIONAL{",
             Condition::Missing { field } => &format!("ISMISSING{{{}}}", name(field)),
-            Condition::Probe(probe) => match &self.query.probes[*probe] {
-                Probe { tag_field: Some(field), .. } => &format!("TAG:@{} {{", name(field)),
-                Probe { patterns, .. } if patterns.len() == 1 => &show_pattern(&patterns[0]),
-                Probe { .. } => "UNION {",
+            Condition::TermSet(probe) => match &self.query.probes[*probe] {
+                TermSetQuery { tag_field: Some(field), .. } => &format!("TAG:@{} {{", name(field)),
+                TermSetQuery { patterns, .. } if patterns.len() == 1 => &show_pattern(&patterns[0]),
+                TermSetQuery { .. } => "UNION {",
             },
             Condition::Numeric { field, interval: Interval { low, high } } => {
                 let [after, before] = [low, high].map(|bound| if bound.inclusive { "<=" } else { "<" });
@@ -135,7 +135,7 @@ impl Printer<'_> {
             }
             Condition::Near { clause, radius } => &format!(
                 "VECTOR {{Vectors that are within {} distance radius from {}}}",
-                general(*radius, 6),
+                format_significant(*radius, 6),
                 self.vector(clause)
             ),
         };
@@ -177,7 +177,7 @@ fn attributes(node: &Node) -> String {
         if let Condition::And(_, proximity) = node.condition { proximity } else { Proximity::default() };
     let in_order = in_order == Some(true);
     let parts = [
-        (node.weight != 1.0).then(|| format!(" $weight: {};", general(node.weight, 6))),
+        (node.weight != 1.0).then(|| format!(" $weight: {};", format_significant(node.weight, 6))),
         slop.map(|slop| format!(" $slop: {slop};")),
         (in_order || slop.is_some()).then(|| format!(" $inorder: {in_order};")),
     ];

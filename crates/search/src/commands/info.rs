@@ -10,10 +10,10 @@ use prost::Message as _;
 
 use crate::budget::{Budget, Scope};
 use crate::builder::is_oversized;
-use crate::documents::{Backlog, Document, Documents, listed_elsewhere};
+use crate::documents::{Backlog, Document, Documents, remote_listing};
 use crate::error::{Error, damaged, refuse};
 use crate::index::IndexDefinition;
-use crate::index::field_values::{Admission, FieldValues};
+use crate::index::field_values::{FieldValues, IndexingOutcome};
 use crate::schema::{Field, Kind, Source};
 use crate::segment::format::{ALL_FIELDS, KEYS, TermKind};
 use crate::tokenizer::{Language, StopWords};
@@ -96,7 +96,7 @@ impl IndexStats {
             ..IndexStats::default()
         };
         for segment in documents.segments()? {
-            let (listed, stored) = (segment.listed(documents)?.len(), segment.stored());
+            let (listed, stored) = (segment.searchable_rows(documents)?.len(), segment.stored());
             stats.count += listed as i64;
             stats.bytes += stored.tables.bytes * listed / u64::from(stored.rows.max(1));
             let exceeding = segment.marked(TermKind::Failed, ALL_FIELDS, documents)?;
@@ -116,7 +116,7 @@ impl IndexStats {
         let Backlog { changed, unscanned } = documents.backlog();
         stats.changed = changed as u64;
         stats.unscanned = unscanned as u64;
-        for other in listed_elsewhere(documents)? {
+        for other in remote_listing(documents)? {
             stats.merge(IndexStats::decode(other).map_err(|_| damaged())?);
         }
         Ok(stats)
@@ -124,11 +124,11 @@ impl IndexStats {
 
     /// Adds the statistics of another range. Its figures are capped, so that no sum overflows.
     fn merge(&mut self, other: IndexStats) {
-        const FIGURE_MAX: u64 = 1 << 44;
-        self.count += other.count.clamp(0, FIGURE_MAX as i64);
-        self.bytes += other.bytes.min(FIGURE_MAX);
-        self.changed += other.changed.min(FIGURE_MAX);
-        self.unscanned += other.unscanned.min(FIGURE_MAX);
+        const STATISTIC_MAX: u64 = 1 << 44;
+        self.count += other.count.clamp(0, STATISTIC_MAX as i64);
+        self.bytes += other.bytes.min(STATISTIC_MAX);
+        self.changed += other.changed.min(STATISTIC_MAX);
+        self.unscanned += other.unscanned.min(STATISTIC_MAX);
         self.failures.add(other.failures);
         self.oversized.add(other.oversized);
         for (own, other) in self.field_failures.iter_mut().zip(other.field_failures) {
@@ -145,15 +145,15 @@ impl IndexStats {
         budget: &dyn Budget,
     ) -> Result<(), Error> {
         match FieldValues::of(index, document, &Scope::new(budget))? {
-            Admission::Indexed(field_values) => {
+            IndexingOutcome::Indexed(field_values) => {
                 self.count += count;
                 if is_oversized(index, &field_values) {
                     self.oversized.add(Failures::new(count, document.key, ""));
                 }
             }
-            Admission::ExceedsLimits => self.failures.add(Failures::new(count, document.key, EXCEEDS_LIMITS)),
-            Admission::Filtered => {}
-            Admission::Failed { field, reason } => {
+            IndexingOutcome::ExceedsLimits => self.failures.add(Failures::new(count, document.key, EXCEEDS_LIMITS)),
+            IndexingOutcome::Filtered => {}
+            IndexingOutcome::Failed { field, reason } => {
                 let failures = Failures::new(count, document.key, reason);
                 self.failures.add(failures.clone());
                 self.field_failures[field].add(failures);
@@ -315,7 +315,7 @@ pub(crate) fn tags(
     if !matches!(index.schema.fields[field].kind, Kind::Tag(_)) {
         return refuse("Not a tag field");
     }
-    let mut tags = BTreeSet::from_iter(listed_elsewhere(documents)?);
+    let mut tags = BTreeSet::from_iter(remote_listing(documents)?);
     let mut add = |tag: &[u8]| {
         documents.spend(200)?;
         if !tags.contains(tag) {
@@ -329,7 +329,7 @@ pub(crate) fn tags(
     }
     documents.visit(&mut |document| {
         let scope = Scope::new(documents);
-        let Admission::Indexed(field_values) = FieldValues::of(index, document, &scope)? else { return Ok(()) };
+        let IndexingOutcome::Indexed(field_values) = FieldValues::of(index, document, &scope)? else { return Ok(()) };
         field_values.for_each_tag(index, field, documents, &mut add)
     })?;
     Ok(tags)

@@ -9,14 +9,14 @@ use crate::documents::fields::Fields;
 use crate::documents::{Content, Documents};
 use crate::error::{Error, excerpt, refuse};
 use crate::index::IndexDefinition;
-use crate::index::field_values::{Admission, FieldValues};
+use crate::index::field_values::{FieldValues, IndexingOutcome};
 use crate::numbers::parse_float;
 use crate::schema::{Locator, Source};
 use crate::tokenizer::Language;
 
 /// The parsed arguments of FT.ADD.
 #[derive(Debug, Default)]
-pub struct Addition {
+pub struct AddArguments {
     /// REPLACE: an existing document may be overwritten.
     pub replaces: bool,
     /// PARTIAL: the hash keeps its other fields.
@@ -27,17 +27,17 @@ pub struct Addition {
     pub fields: Vec<[Bytes; 2]>,
 }
 
-impl Addition {
+impl AddArguments {
     /// Parses the arguments of FT.ADD that follow the document's key.
     ///
     /// # Errors
     ///
     /// If an argument is invalid, or if the index has no field to store the given score, language or payload.
-    pub fn parse(index: &IndexDefinition, args: &[Bytes]) -> Result<Addition, Error> {
+    pub fn parse(index: &IndexDefinition, args: &[Bytes]) -> Result<AddArguments, Error> {
         if index.source() != Source::Hash {
             return refuse("FT.ADD needs an index of hashes");
         }
-        let (mut args, mut addition, options) = (Arguments::new(args), Addition::default(), &index.options);
+        let (mut args, mut addition, options) = (Arguments::new(args), AddArguments::default(), &index.options);
         let score = args.value().map_err(|bad| bad.of("FT.ADD"))?;
         match parse_float(score) {
             Some(number) if number as f32 == options.score && options.score_field.is_none() => {}
@@ -88,7 +88,7 @@ impl Addition {
 pub fn indexed_fields(index: &IndexDefinition, key: &[u8], documents: &dyn Documents) -> Result<Reply, Error> {
     let (mut reply, mut is_indexed) = (Reply::Null, false);
     documents.load(key, &mut |document| {
-        is_indexed = matches!(FieldValues::of(index, document, &Scope::new(documents))?, Admission::Indexed(_));
+        is_indexed = matches!(FieldValues::of(index, document, &Scope::new(documents))?, IndexingOutcome::Indexed(_));
         Ok(())
     })?;
     if !is_indexed {

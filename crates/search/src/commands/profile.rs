@@ -7,7 +7,7 @@ use dstore_resp::{CommandId, ProtocolVersion, Reply};
 
 use crate::arguments::Arguments;
 use crate::budget::Budget;
-use crate::collector::partial_result::{Counts, PartialResult, VectorWork};
+use crate::collector::partial_result::{CorpusStatistics, PartialResult, VectorWork};
 use crate::commands::{aggregate, hybrid};
 use crate::documents::fields::Fields;
 use crate::documents::{Documents, Visitor};
@@ -147,7 +147,7 @@ impl Documents for ProfiledDocuments<'_> {
         self.documents.load_fields(key, fields, each)
     }
 
-    fn exchange(&self, own: &dyn Fn() -> Counts) -> Result<Option<PartialResult>, Error> {
+    fn exchange(&self, own: &dyn Fn() -> CorpusStatistics) -> Result<Option<PartialResult>, Error> {
         Ok(self.documents.exchange(own)?.inspect(|partial_result| {
             self.other_segments.set(partial_result.segments.into());
             self.other_vectors.set(partial_result.vectors);

@@ -13,7 +13,7 @@ use crate::error::{Error, excerpt, refuse};
 use crate::execute::count_terms;
 use crate::index::IndexDefinition;
 use crate::query::{Query, QueryOptions};
-use crate::tokenizer::{PATTERN_BYTES_MAX, PatternKind, SOUND_MARK, STEM_MARK, SYNONYM_MARK};
+use crate::tokenizer::{PATTERN_BYTES_MAX, PHONETIC_MARK, PatternKind, STEM_MARK, SYNONYM_MARK};
 
 /// FT.SPELLCHECK. The score of a suggestion is the fraction of documents that contain it.
 ///
@@ -31,7 +31,7 @@ pub fn spell_check(
     let (query, checked) = fuzzy_query(index, args, |args| custom.accept(args), documents)?;
     let (terms, total) = count_terms(index, &query, documents)?;
     let mut similar = vec![Vec::new(); query.probes.len()];
-    let is_word = |text: &[u8]| !matches!(text, [] | [STEM_MARK | SOUND_MARK | SYNONYM_MARK, ..]);
+    let is_word = |text: &[u8]| !matches!(text, [] | [STEM_MARK | PHONETIC_MARK | SYNONYM_MARK, ..]);
     for term in terms.all().iter().filter(|term| term.documents > 0 && is_word(&term.text)) {
         documents.hold(term.probes.len() * (4 * size_of::<Reply>() + term.text.len()))?;
         for &probe in &term.probes {

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use dstore_json::Value;
 
-use crate::collector::partial_result::{Counts, PartialResult, VectorWork};
+use crate::collector::partial_result::{CorpusStatistics, PartialResult, VectorWork};
 use crate::documents::fields::Fields;
 use crate::error::Error;
 use crate::segment::{Pages, Segment};
@@ -80,7 +80,7 @@ pub trait Documents: Pages {
     /// the [shard requests](crate::execute_shard_request()), with the statistics of the whole index. The returned keys
     /// can then be loaded. `None` if the whole index is local. Shards are asked once per command: a second call gets
     /// the same results.
-    fn exchange(&self, _own: &dyn Fn() -> Counts) -> Result<Option<PartialResult>, Error> {
+    fn exchange(&self, _own: &dyn Fn() -> CorpusStatistics) -> Result<Option<PartialResult>, Error> {
         Ok(None)
     }
     /// Records vector search counters for FT.PROFILE.
@@ -92,8 +92,8 @@ pub trait Documents: Pages {
 }
 
 /// The tags, keys or FT.INFO statistics that remote shards return for a command without a query, such as FT.TAGVALS.
-pub(crate) fn listed_elsewhere(documents: &dyn Documents) -> Result<Vec<Bytes>, Error> {
-    Ok(documents.exchange(&Counts::default)?.unwrap_or_default().items)
+pub(crate) fn remote_listing(documents: &dyn Documents) -> Result<Vec<Bytes>, Error> {
+    Ok(documents.exchange(&CorpusStatistics::default)?.unwrap_or_default().items)
 }
 
 /// Counts of the documents that are not yet in segments.

@@ -105,7 +105,7 @@ impl CandidateFinder<'_> {
             _ if among.is_empty() => Candidates::exact(RoaringBitmap::new()),
             Condition::Nothing => Candidates::exact(RoaringBitmap::new()),
             Condition::Everything | Condition::Optional(_) => Candidates::exact(among.clone()),
-            &Condition::Probe(probe) => {
+            &Condition::TermSet(probe) => {
                 let has_all_fields = || self.index.schema.text_fields(|_, _| true) & !node.fields == 0;
                 let terms = self.probes[probe].iter();
                 self.pages.spend(terms.clone().map(|term| 50 + term.rows.serialized_size() / 4).sum())?;
@@ -158,7 +158,7 @@ impl CandidateFinder<'_> {
     fn intersection(&self, children: &[Node], among: &RoaringBitmap) -> Result<Candidates, Error> {
         let mut children = Vec::from_iter(children);
         children.sort_by_key(|child| match child.condition {
-            Condition::Probe(_) => 0,
+            Condition::TermSet(_) => 0,
             Condition::And(..) | Condition::Or(_) => 1,
             Condition::Numeric { .. } | Condition::Geo { .. } => 2,
             _ => 3,
@@ -196,7 +196,7 @@ impl CandidateFinder<'_> {
     ) -> Result<Candidates, Error> {
         let mut cursors = Vec::new();
         for child in children {
-            if let Condition::Probe(probe) = child.condition
+            if let Condition::TermSet(probe) = child.condition
                 && let ([term], None, ..=PHRASE_WORDS_MAX) =
                     (&self.probes[probe][..], self.query.probes[probe].tag_field, children.len())
             {

@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 
 use super::candidates::{StoredTerm, find_terms};
 use crate::budget::{Budget, Scope};
-use crate::collector::partial_result::{Counts, PartialResult};
+use crate::collector::partial_result::{CorpusStatistics, PartialResult};
 use crate::documents::fields::Fields;
 use crate::documents::{Document, Documents};
 use crate::error::Error;
-use crate::execute::matcher::{Detail, Distances, Hit, Matcher};
+use crate::execute::matcher::{Distances, Hit, Matcher, TermDetail};
 use crate::execute::score::{self, CorpusTotals, Scoring, ScoringInputs};
 use crate::index::IndexDefinition;
-use crate::index::field_values::{Admission, FieldValues, fields_to_read};
+use crate::index::field_values::{FieldValues, IndexingOutcome, fields_to_read};
 use crate::query::{Condition, Query};
 use crate::schema::Kind;
 use crate::segment::Segment;
@@ -40,7 +40,7 @@ pub(super) struct DocumentMatcher<'a> {
     pub(super) index: &'a IndexDefinition,
     pub(super) query: &'a Query,
     pub(super) documents: &'a dyn Documents,
-    pub(super) detail: Detail,
+    pub(super) detail: TermDetail,
     pub(super) matcher: Matcher<'a>,
     pub(super) totals: CorpusTotals,
     /// The result of [`fields_for_matching`], computed on first use.
@@ -52,7 +52,7 @@ impl<'a> DocumentMatcher<'a> {
     pub(super) fn new(
         index: &'a IndexDefinition,
         query: &'a Query,
-        detail: Detail,
+        detail: TermDetail,
         documents: &'a dyn Documents,
         scope: &'a dyn Budget,
     ) -> Result<DocumentMatcher<'a>, Error> {
@@ -67,8 +67,8 @@ impl<'a> DocumentMatcher<'a> {
         scope: &dyn Budget,
     ) -> Result<Vec<StoredTerm>, Error> {
         let found = find_terms(segment, self.query, &mut self.matcher.terms, self.documents, scope)?;
-        if self.detail > Detail::Verdict {
-            let listed = segment.listed(self.documents)?;
+        if self.detail > TermDetail::Verdict {
+            let listed = segment.searchable_rows(self.documents)?;
             self.totals.documents += listed.len();
             self.totals.length = self.totals.length.saturating_add(segment.length());
             for term in &found {
@@ -83,11 +83,11 @@ impl<'a> DocumentMatcher<'a> {
     pub(super) fn exchange(&mut self) -> Result<PartialResult, Error> {
         let CorpusTotals { documents, length } = self.totals;
         let own = || match self.detail {
-            Detail::Verdict => Counts::default(),
-            _ => Counts { documents, length, terms: self.matcher.terms.counts() },
+            TermDetail::Verdict => CorpusStatistics::default(),
+            _ => CorpusStatistics { documents, length, terms: self.matcher.terms.counts() },
         };
         let Some(partial_result) = self.documents.exchange(&own)? else { return Ok(PartialResult::default()) };
-        if self.detail > Detail::Verdict {
+        if self.detail > TermDetail::Verdict {
             self.totals =
                 CorpusTotals { documents: partial_result.counts.documents, length: partial_result.counts.length };
             partial_result.counts.terms.iter().try_for_each(|count| self.matcher.terms.set_doc_frequency(count))?;
@@ -98,7 +98,7 @@ impl<'a> DocumentMatcher<'a> {
     /// Whether matching or scoring a document requires tokenizing its TEXT fields.
     pub(super) fn needs_tokenizing(&self) -> bool {
         self.index.schema.text_fields(|_, _| true) != 0
-            && (self.detail > Detail::Verdict || self.query.probes.iter().any(|probe| probe.tag_field.is_none()))
+            && (self.detail > TermDetail::Verdict || self.query.probes.iter().any(|probe| probe.tag_field.is_none()))
     }
 
     pub(super) fn scoring(&self) -> Scoring<'_> {
@@ -108,7 +108,9 @@ impl<'a> DocumentMatcher<'a> {
     /// Matches a document against the query. If `is_new`, also adds it to the scoring statistics.
     pub(super) fn test(&mut self, document: Document<'_>, is_new: bool) -> Result<Option<UnscoredMatch>, Error> {
         let scope = Scope::new(self.documents);
-        let Admission::Indexed(field_values) = FieldValues::of(self.index, document, &scope)? else { return Ok(None) };
+        let IndexingOutcome::Indexed(field_values) = FieldValues::of(self.index, document, &scope)? else {
+            return Ok(None);
+        };
         let length = self.matcher.read(&field_values)?;
         if is_new {
             self.totals.documents += 1;
@@ -145,7 +147,7 @@ impl<'a> DocumentMatcher<'a> {
     ) -> Result<UnscoredMatch, Error> {
         let Norms { length, frequency_max, score } = norms;
         let proximity_penalty =
-            if self.detail >= Detail::Positions { self.matcher.proximity_penalty(&hit)? } else { 1 };
+            if self.detail >= TermDetail::Positions { self.matcher.proximity_penalty(&hit)? } else { 1 };
         let static_score = score::static_score(&self.query.options, score, payload);
         Ok(UnscoredMatch {
             scoring_inputs: ScoringInputs { hit, static_score, length, frequency_max, proximity_penalty },
@@ -167,7 +169,7 @@ fn fields_for_matching(index: &IndexDefinition, query: &Query, needs_tokenizing:
             Condition::Near { clause, .. } => Some(clause.field),
             Condition::Nothing
             | Condition::Everything
-            | Condition::Probe(_)
+            | Condition::TermSet(_)
             | Condition::And(..)
             | Condition::Or(_)
             | Condition::Not(_)

@@ -119,7 +119,9 @@ fn scan(
         let (_, list) = following.filter(|(id, _)| *id == next).map_or_else(|| read(next), Ok)?;
         following = scan.peek_list().map(read).transpose()?;
         let rows = &segments[groups[next.source as usize].0].1;
-        scan.read_before(&list, following.as_ref().map_or(&[], |(_, chunk)| chunk), &mut |row| rows.contains(row));
+        scan.read_and_prefetch(&list, following.as_ref().map_or(&[], |(_, chunk)| chunk), &mut |row| {
+            rows.contains(row)
+        });
         let (cost, grown) = (slowness * Scan::work(list.len()), scan.bytes_len() - held_bytes);
         documents.spend(cost.saturating_sub(prepaid) + grown)?;
         scope.hold(grown)?;

@@ -27,16 +27,16 @@ use std::collections::binary_heap::PeekMut;
 use bytes::Bytes;
 
 use self::document_matcher::{DocumentMatcher, UnscoredMatch};
-use self::matcher::{Detail, Hit, Terms};
+use self::matcher::{Hit, TermDetail, Terms};
 use self::nearest::KnnCollector;
 use self::rows::{RowMatcher, SegmentCandidates};
 use crate::budget::{Budget, Scope};
 use crate::collector::partial_result::PartialResult;
 use crate::documents::fields::Fields;
-use crate::documents::{Document, Documents, Visitor, listed_elsewhere};
+use crate::documents::{Document, Documents, Visitor, remote_listing};
 use crate::error::Error;
 use crate::index::IndexDefinition;
-use crate::index::field_values::{Admission, FieldValues, covered_fields};
+use crate::index::field_values::{FieldValues, IndexingOutcome, covered_fields};
 use crate::query::{Query, Scorer};
 use crate::segment::Column;
 use crate::segment::format::{KEYS, SortValue, sort_table};
@@ -69,7 +69,7 @@ pub(crate) struct MatchedKey<'a> {
     pub(crate) key: &'a [u8],
     pub(crate) score: f64,
     pub(crate) distances: &'a [Option<f64>],
-    /// The value of [`Wanted::sort_field`], if a segment has it.
+    /// The value of [`CollectOptions::sort_field`], if a segment has it.
     pub(crate) sort_value: SortValue<'a>,
     /// The document with its indexed fields, if it is already loaded.
     document: Option<Document<'a>>,
@@ -102,7 +102,7 @@ pub(crate) fn for_each_match(
     documents: &dyn Documents,
     each: &mut dyn FnMut(Match<'_>) -> Result<(), Error>,
 ) -> Result<(), Error> {
-    let wanted = Wanted { scores: with_scores, in_order: true, ..Wanted::default() };
+    let wanted = CollectOptions { scores: with_scores, in_order: true, ..CollectOptions::default() };
     let are_covered = fields.is_subset_of(&covered_fields(index));
     for_each_key(index, query, wanted, documents, &mut |matched| {
         let MatchedKey { key, score, distances, hit, terms, .. } = matched;
@@ -118,7 +118,7 @@ pub(crate) fn for_each_match(
 
 /// Options that say what to collect for each match, and in which order.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Wanted {
+pub(crate) struct CollectOptions {
     pub(crate) scores: bool,
     /// Whether matches must arrive in key order, and with their matched terms.
     pub(crate) in_order: bool,
@@ -133,12 +133,12 @@ type MatchCallback<'r> = dyn FnMut(MatchedKey<'_>) -> Result<(), Error> + 'r;
 pub(crate) fn for_each_key(
     index: &IndexDefinition,
     query: &Query,
-    wanted: Wanted,
+    wanted: CollectOptions,
     documents: &dyn Documents,
     each: &mut MatchCallback<'_>,
 ) -> Result<u64, Error> {
     let scope = Scope::new(documents);
-    let detail = if wanted.scores { score::detail(query) } else { Detail::Verdict };
+    let detail = if wanted.scores { score::detail(query) } else { TermDetail::Verdict };
     let mut searcher = Searcher::new(DocumentMatcher::new(index, query, detail, documents, &scope)?, &scope)?;
     let mut skipped = searcher.remote.unlisted;
     if let Some(count) = wanted.best {
@@ -147,7 +147,7 @@ pub(crate) fn for_each_key(
         }
     }
     let mut highest: f64 = 0.0;
-    if detail > Detail::Verdict && query.options.scorer == Scorer::Bm25StdNorm {
+    if detail > TermDetail::Verdict && query.options.scorer == Scorer::Bm25StdNorm {
         searcher.emit_matches(wanted, &mut |matched| {
             highest = highest.max(matched.score);
             Ok(())
@@ -169,9 +169,9 @@ pub(crate) fn list_matches(
     documents: &dyn Documents,
 ) -> Result<PartialResult, Error> {
     let (scope, mut keys) = (Scope::new(documents), Vec::new());
-    let detail = if with_scores { score::detail(query) } else { Detail::Verdict };
+    let detail = if with_scores { score::detail(query) } else { TermDetail::Verdict };
     let mut searcher = Searcher::new(DocumentMatcher::new(index, query, detail, documents, &scope)?, &scope)?;
-    searcher.emit_matches(Wanted::default(), &mut |MatchedKey { key, .. }| {
+    searcher.emit_matches(CollectOptions::default(), &mut |MatchedKey { key, .. }| {
         documents.hold(key.len() + size_of::<Bytes>()).map(|()| keys.push(Bytes::copy_from_slice(key)))
     })?;
     keys.sort();
@@ -181,12 +181,13 @@ pub(crate) fn list_matches(
 /// The number of matches.
 pub(crate) fn count_matches(index: &IndexDefinition, query: &Query, documents: &dyn Documents) -> Result<u64, Error> {
     let (scope, mut count) = (Scope::new(documents), 0);
-    let mut searcher = Searcher::new(DocumentMatcher::new(index, query, Detail::Verdict, documents, &scope)?, &scope)?;
+    let mut searcher =
+        Searcher::new(DocumentMatcher::new(index, query, TermDetail::Verdict, documents, &scope)?, &scope)?;
     for mut selection in searcher.selections.drain(..) {
         selection.verify_candidates(&mut searcher.document_matcher)?;
         count += selection.candidates.rows.len();
     }
-    searcher.emit_matches(Wanted::default(), &mut |_| {
+    searcher.emit_matches(CollectOptions::default(), &mut |_| {
         count += 1;
         Ok(())
     })?;
@@ -199,7 +200,7 @@ pub(crate) fn count_terms<'a>(
     query: &'a Query,
     documents: &'a dyn Documents,
 ) -> Result<(Terms<'a>, u64), Error> {
-    let mut document_matcher = DocumentMatcher::new(index, query, Detail::Frequencies, documents, documents)?;
+    let mut document_matcher = DocumentMatcher::new(index, query, TermDetail::Frequencies, documents, documents)?;
     for segment in documents.segments()? {
         document_matcher.add_segment_statistics(segment, &Scope::new(documents))?;
     }
@@ -214,16 +215,16 @@ pub(crate) fn count_terms<'a>(
 ///
 /// If the budget runs out.
 pub fn indexed_keys(index: &IndexDefinition, documents: &dyn Documents) -> Result<Vec<Bytes>, Error> {
-    let mut keys = listed_elsewhere(documents)?;
+    let mut keys = remote_listing(documents)?;
     let mut keep = |key: &[u8]| {
         documents.hold(key.len() + 2 * size_of::<Bytes>()).map(|()| keys.push(Bytes::copy_from_slice(key)))
     };
     for segment in documents.segments()? {
         let mut column = segment.column(KEYS, documents)?;
-        segment.listed(documents)?.iter().try_for_each(|row| keep(column.get(row)?))?;
+        segment.searchable_rows(documents)?.iter().try_for_each(|row| keep(column.get(row)?))?;
     }
     documents.visit(&mut |document| {
-        if let Admission::Indexed(_) = FieldValues::of(index, document, &Scope::new(documents))? {
+        if let IndexingOutcome::Indexed(_) = FieldValues::of(index, document, &Scope::new(documents))? {
             keep(document.key)?;
         }
         Ok(())
@@ -266,7 +267,7 @@ impl<'a> Searcher<'a> {
                 }
                 (Some(neighbours.into_sorted()), PartialResult::default())
             }
-            None if document_matcher.detail > Detail::Verdict => {
+            None if document_matcher.detail > TermDetail::Verdict => {
                 (buffer_unindexed_matches(&mut document_matcher, scope)?, exchange(&mut document_matcher)?)
             }
             None => (None, exchange(&mut document_matcher)?),
@@ -274,7 +275,7 @@ impl<'a> Searcher<'a> {
         Ok(Searcher { document_matcher, selections, kept, remote })
     }
 
-    fn emit_matches(&mut self, wanted: Wanted, each: &mut MatchCallback<'_>) -> Result<(), Error> {
+    fn emit_matches(&mut self, wanted: CollectOptions, each: &mut MatchCallback<'_>) -> Result<(), Error> {
         let Searcher { document_matcher, selections, kept, remote } = self;
         let mut delivery =
             MatchEmitter { wanted, each, listed: &remote.items, streams: Vec::new(), heap: BinaryHeap::new() };
@@ -300,7 +301,7 @@ impl<'a> Searcher<'a> {
 /// The keys of the INKEYS option, if loading only these can answer the query. `None` if scoring needs statistics over
 /// all documents.
 fn direct_lookup_keys<'a>(document_matcher: &DocumentMatcher<'a>) -> Option<&'a std::collections::BTreeSet<Bytes>> {
-    document_matcher.query.options.in_keys.as_ref().filter(|_| document_matcher.detail == Detail::Verdict)
+    document_matcher.query.options.in_keys.as_ref().filter(|_| document_matcher.detail == TermDetail::Verdict)
 }
 
 /// Fetches the remote shards' results with [`DocumentMatcher::exchange`]. Skips that if the keys of INKEYS are loaded
@@ -354,7 +355,7 @@ fn buffer_unindexed_matches(
 
 /// Emits matches to the callback. If key order is required, it merges the rows of all segments with the unindexed and remote documents.
 struct MatchEmitter<'a, 'r> {
-    wanted: Wanted,
+    wanted: CollectOptions,
     each: &'a mut MatchCallback<'r>,
     /// The keys from remote ranges that are still to be emitted.
     listed: &'a [Bytes],
@@ -370,7 +371,7 @@ impl<'a> MatchEmitter<'a, '_> {
         selection: &'a SegmentCandidates<'a>,
         document_matcher: &mut DocumentMatcher<'_>,
     ) -> Result<(), Error> {
-        let Wanted { scores, in_order, sort_field, .. } = self.wanted;
+        let CollectOptions { scores, in_order, sort_field, .. } = self.wanted;
         let column = |table| selection.segment.column(table, selection.documents);
         let (mut keys, mut sort_values) = (column(KEYS)?, sort_field.map(sort_table).map(column).transpose()?);
         let (mut reader, mut rows) =

@@ -8,7 +8,7 @@ use super::lists::take_ivf_candidates;
 use super::rows::SegmentCandidates;
 use crate::budget::{Budget, Scope};
 use crate::collector::partial_result::{VectorSearch, VectorWork};
-use crate::collector::top_k::{TopK, rank_of};
+use crate::collector::top_k::{TopK, sortable_bits};
 use crate::error::Error;
 use crate::query::{Condition, KnnClause};
 use crate::schema::Source;
@@ -30,7 +30,7 @@ impl<'a> KnnCollector<'a> {
     }
 
     pub(super) fn offer(&mut self, key: &[u8], found: UnscoredMatch) -> Result<(), Error> {
-        let distance = self.nearest.clause.yields.and_then(|name| found.distances[name]).map_or(0, rank_of);
+        let distance = self.nearest.clause.yields.and_then(|name| found.distances[name]).map_or(0, sortable_bits);
         let bytes = key.len() + found.bytes_len();
         let length = if self.prefers_short_keys { key.len() } else { 0 };
         self.best.offer((distance, (length, key.to_vec())), found, bytes, self.budget)
@@ -55,12 +55,12 @@ impl<'a> KnnCollector<'a> {
             find_knn_candidates((self.nearest, &estimator), &mut selections, document_matcher, &scope)?
         {
             let column = |table| selections[at].segment.column(table, documents);
-            if let Some(&(bar, _)) = self.best.bar() {
+            if let Some(&(bar, _)) = self.best.threshold() {
                 if bar < low {
                     break;
                 }
                 let is_beyond =
-                    |items: &[u8]| bounds_of(items, &estimator).is_none_or(|bounds| bar < rank_of(bounds.low));
+                    |items: &[u8]| bounds_of(items, &estimator).is_none_or(|bounds| bar < sortable_bits(bounds.low));
                 if is_from_list && tries_codes && is_beyond(column(value_table(clause.field))?.get(row)?) {
                     continue;
                 }
@@ -81,7 +81,7 @@ impl<'a> KnnCollector<'a> {
 /// A KNN candidate whose exact distance has not been computed yet.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct KnnCandidate {
-    /// The lower bound on the row's distance, as a sortable integer (`rank_of`).
+    /// The lower bound on the row's distance, as a sortable integer (`sortable_bits`).
     low: u64,
     /// The row's segment, as an index into the search's list of `SegmentCandidates`.
     at: usize,
@@ -106,7 +106,7 @@ fn find_knn_candidates(
     let listed = take_ivf_candidates(&mut segments, (clause, estimator), goal, documents, scope)?;
     scope.hold(2 * size_of::<KnnCandidate>() * listed.len())?;
     let mut knn_candidates = Vec::from_iter(listed.iter().map(|it| KnnCandidate {
-        low: rank_of(it.low.into()),
+        low: sortable_bits(it.low.into()),
         at: it.source as usize,
         row: it.id,
         is_from_list: true,
@@ -118,9 +118,9 @@ fn find_knn_candidates(
         let mut items = segment.column(value_table(clause.field), documents)?;
         for row in &**rows {
             let Some(bounds) = bounds_of(items.get(row)?, estimator) else { continue };
-            let low = rank_of(bounds.low);
-            if highs.bar().is_none_or(|high| low <= *high) {
-                highs.offer(rank_of(bounds.high), (), 0, scope)?;
+            let low = sortable_bits(bounds.low);
+            if highs.threshold().is_none_or(|high| low <= *high) {
+                highs.offer(sortable_bits(bounds.high), (), 0, scope)?;
                 scope.hold(2 * size_of::<KnnCandidate>())?;
                 knn_candidates.push(KnnCandidate { low, at, row, is_from_list: false });
             }

@@ -43,7 +43,7 @@ impl<'a> SegmentCandidates<'a> {
                 probes[probe].push(term);
             }
         }
-        let mut among = segment.listed(documents)?;
+        let mut among = segment.searchable_rows(documents)?;
         if let Some(keys) = &query.options.in_keys {
             *among.to_mut() &= segment.rows_of(keys.iter().map(|key| &key[..]), documents)?;
         }

@@ -1,6 +1,6 @@
 //! The scorers. Their formulas are those that Redis prints for EXPLAINSCORE.
 
-use crate::execute::matcher::{Detail, GroupKind, Hit, TermId, Terms};
+use crate::execute::matcher::{GroupKind, Hit, TermDetail, TermId, Terms};
 use crate::query::{Condition, Node, Query, QueryOptions, Scorer};
 
 /// BM25's term frequency saturation, k1. It is an `f32` as in Redis, since the rounding shows in the scores.
@@ -27,21 +27,21 @@ pub(crate) struct ScoringInputs {
 }
 
 /// The level of term detail that the matcher must collect for the query's scorer.
-pub(crate) fn detail(query: &Query) -> Detail {
+pub(crate) fn detail(query: &Query) -> TermDetail {
     fn has_terms(node: &Node) -> bool {
         match node.condition {
-            Condition::Probe(_) | Condition::Everything => true,
+            Condition::TermSet(_) | Condition::Everything => true,
             Condition::Not(_) => false,
             _ => node.children().iter().any(has_terms),
         }
     }
     match query.options.scorer {
-        _ if query.nearest.is_some() && matches!(query.root.condition, Condition::Everything) => Detail::Verdict,
-        Scorer::DocScore | Scorer::Hamming => Detail::Verdict,
-        Scorer::Bm25Std | Scorer::Bm25StdNorm | Scorer::Bm25StdTanh if !has_terms(&query.root) => Detail::Verdict,
-        Scorer::Bm25Std | Scorer::Bm25StdNorm | Scorer::Bm25StdTanh | Scorer::DisMax => Detail::Frequencies,
-        Scorer::Bm25 | Scorer::TfIdfDocNorm => Detail::Positions,
-        Scorer::TfIdf => Detail::AllTerms,
+        _ if query.nearest.is_some() && matches!(query.root.condition, Condition::Everything) => TermDetail::Verdict,
+        Scorer::DocScore | Scorer::Hamming => TermDetail::Verdict,
+        Scorer::Bm25Std | Scorer::Bm25StdNorm | Scorer::Bm25StdTanh if !has_terms(&query.root) => TermDetail::Verdict,
+        Scorer::Bm25Std | Scorer::Bm25StdNorm | Scorer::Bm25StdTanh | Scorer::DisMax => TermDetail::Frequencies,
+        Scorer::Bm25 | Scorer::TfIdfDocNorm => TermDetail::Positions,
+        Scorer::TfIdf => TermDetail::AllTerms,
     }
 }
 

@@ -8,7 +8,7 @@ use super::candidates::POSTING_COST;
 use super::document_matcher::DocumentMatcher;
 use super::rows::{RowMatcher, SegmentCandidates};
 use crate::budget::{Budget, Scope};
-use crate::collector::top_k::{TopK, rank_of};
+use crate::collector::top_k::{TopK, sortable_bits};
 use crate::error::Error;
 use crate::execute::score::bm25;
 use crate::query::{Condition, Node, Scorer};
@@ -33,7 +33,7 @@ impl Weights {
         let weight = above * node.weight.abs();
         self.are_uneven |= node.weight != 1.0;
         match node.condition {
-            Condition::Probe(probe) => self.probes[probe] += weight,
+            Condition::TermSet(probe) => self.probes[probe] += weight,
             Condition::Everything => self.everything += above,
             Condition::Not(_) => {}
             _ => node.children().iter().for_each(|child| self.add(child, weight)),
@@ -74,16 +74,16 @@ pub(super) fn prune_to_top_k(
     // Ties in score and key length go to the lowest key, which is the lowest row.
     for ScoreBound { row, static_score, sum, .. } in score_bounds {
         let bound = f64::from(static_score.abs()) * sum * margin;
-        let highest = if bound.is_nan() { 0 } else { rank_of(-bound) };
-        if best.bar().is_some_and(|((bar, _), _)| *bar < highest) {
+        let highest = if bound.is_nan() { 0 } else { sortable_bits(-bound) };
+        if best.threshold().is_some_and(|((bar, _), _)| *bar < highest) {
             continue;
         }
         let length = keys.as_mut().map_or(Ok(0), |keys| keys.get(row).map(<[u8]>::len))?;
-        if best.bar().is_none_or(|(bar, _)| (highest, length) < *bar)
+        if best.threshold().is_none_or(|(bar, _)| (highest, length) < *bar)
             && let Some(found) = reader.test(row, document_matcher)?
         {
             best.offer(
-                ((rank_of(-document_matcher.scoring().score(&found.scoring_inputs)), length), row),
+                ((sortable_bits(-document_matcher.scoring().score(&found.scoring_inputs)), length), row),
                 (),
                 0,
                 &scope,

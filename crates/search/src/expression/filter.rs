@@ -20,7 +20,7 @@ impl Filter {
         for name in self.0.properties.iter().filter(|name| *name != KEY) {
             match schema.field(name) {
                 Some(field) => field.locator.add_to(fields),
-                None => Locator::new(Source::Hash, name).add_shown_to(fields),
+                None => Locator::new(Source::Hash, name).add_unparsed_to(fields),
             }
         }
     }

@@ -111,7 +111,7 @@ proptest! {
 
     #[test]
     fn arithmetic_agrees_with_rust((text, value) in arithmetic()) {
-        prop_assert_eq!(result(&text), crate::numbers::shown(value));
+        prop_assert_eq!(result(&text), crate::numbers::format_number(value));
     }
 
     #[test]

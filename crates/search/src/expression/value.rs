@@ -6,10 +6,10 @@ use bytes::Bytes;
 use dstore_json::Value as Json;
 
 use crate::budget::Budget;
-use crate::collector::top_k::rank_of;
+use crate::collector::top_k::sortable_bits;
 use crate::documents::{Content, Document, Selected};
 use crate::error::Error;
-use crate::numbers::{parse_float, shown};
+use crate::numbers::{format_number, parse_float};
 use crate::schema::Locator;
 use crate::schema::values::{first_element, load, show_json};
 
@@ -84,7 +84,7 @@ impl Value {
     /// Converts a number or a text to a string. Any other value gives the empty string.
     pub(super) fn to_text(&self) -> Bytes {
         match self {
-            Value::Number(number) => shown(*number).into(),
+            Value::Number(number) => format_number(*number).into(),
             Value::Text(text) => text.clone(),
             Value::Printed(value, _) => value.to_text(),
             Value::Null | Value::List(_) | Value::Map(_) => Bytes::new(),
@@ -151,7 +151,7 @@ impl From<usize> for Value {
 impl Ord for Value {
     fn cmp(&self, other: &Value) -> Ordering {
         match (self.plain(), other.plain()) {
-            (Value::Number(one), Value::Number(other)) => rank_of(*one).cmp(&rank_of(*other)),
+            (Value::Number(one), Value::Number(other)) => sortable_bits(*one).cmp(&sortable_bits(*other)),
             (Value::Text(one), Value::Text(other)) => one.cmp(other),
             (Value::List(one), Value::List(other)) => one.cmp(other),
             (Value::Map(one), Value::Map(other)) => one.cmp(other),

@@ -47,7 +47,7 @@ pub(crate) struct FieldValues<'a> {
 }
 
 /// The outcome of validating a document for an index: its field values, or the reason why it is excluded.
-pub(crate) enum Admission<'a> {
+pub(crate) enum IndexingOutcome<'a> {
     Indexed(FieldValues<'a>),
     /// The index's FILTER or SKIPINITIALSCAN excludes the document.
     Filtered,
@@ -87,24 +87,28 @@ impl<'a> FieldValues<'a> {
         index: &IndexDefinition,
         document: Document<'a>,
         budget: &dyn Budget,
-    ) -> Result<Admission<'a>, Error> {
+    ) -> Result<IndexingOutcome<'a>, Error> {
         budget.spend(50 + 30 * index.schema.fields.len())?;
         if index.skips.skips_document(document.version) {
-            return Ok(Admission::Filtered);
+            return Ok(IndexingOutcome::Filtered);
         } else if document.exceeds_limits {
-            return Ok(Admission::ExceedsLimits);
+            return Ok(IndexingOutcome::ExceedsLimits);
         }
         let capped = CappedBudget::new(budget, WORK_MAX, COVERED_BYTES_MAX);
         let admission = FieldValues::read(index, document, &capped);
-        if capped.is_exceeded() { Ok(Admission::ExceedsLimits) } else { admission }
+        if capped.is_exceeded() { Ok(IndexingOutcome::ExceedsLimits) } else { admission }
     }
 
-    fn read(index: &IndexDefinition, document: Document<'a>, budget: &dyn Budget) -> Result<Admission<'a>, Error> {
+    fn read(
+        index: &IndexDefinition,
+        document: Document<'a>,
+        budget: &dyn Budget,
+    ) -> Result<IndexingOutcome<'a>, Error> {
         let IndexDefinition { schema, options, .. } = index;
         if let Some((_, filter)) = &options.filter
             && !filter.accepts(schema, document, budget)?
         {
-            return Ok(Admission::Filtered);
+            return Ok(IndexingOutcome::Filtered);
         }
         let mut fields = Vec::with_capacity(schema.fields.len());
         for field in &schema.fields {
@@ -121,7 +125,7 @@ impl<'a> FieldValues<'a> {
             };
             match items.transpose() {
                 Ok(items) => fields.push(items.filter(|_| field.indexed)),
-                Err(reason) => return Ok(Admission::Failed { field: fields.len(), reason }),
+                Err(reason) => return Ok(IndexingOutcome::Failed { field: fields.len(), reason }),
             }
         }
         let epoch = index.skips.epoch(document.version);
@@ -140,7 +144,7 @@ impl<'a> FieldValues<'a> {
         if let Some(field) = &options.payload_field {
             field_values.payload = field.text(document, budget)?;
         }
-        Ok(Admission::Indexed(field_values))
+        Ok(IndexingOutcome::Indexed(field_values))
     }
 
     /// The values of a document that lacks all fields.

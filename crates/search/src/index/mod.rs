@@ -20,7 +20,7 @@ use bytes::{Buf, BufMut, Bytes};
 use dstore_resp::Reply;
 use sha2::{Digest as _, Sha256};
 
-use crate::arguments::{Arguments, Bad, keyword};
+use crate::arguments::{Arguments, OptionError, keyword};
 use crate::error::{Error, excerpt, refuse};
 use crate::expression::Filter;
 use crate::index::skips::{DefinitionPart, ScanSkips};
@@ -80,7 +80,7 @@ impl IndexOptions {
         while !args.accept("SCHEMA") {
             let Some(word) = args.next() else { return refuse("No schema found") };
             let option = keyword(word);
-            let invalid = |bad: Bad| bad.of(&option);
+            let invalid = |bad: OptionError| bad.of(&option);
             let mut value = || args.value().map_err(invalid);
             match option.as_str() {
                 "ON" => match value()? {

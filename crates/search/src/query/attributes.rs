@@ -84,7 +84,7 @@ impl<'a> Parser<'a> {
             return Err(self.lexer.location().error("Syntax error: Expecting Vector Similarity command"));
         }
         self.lexer.advance();
-        let count = self.number_by(|text| usize::try_from(parse_integer(text)?).ok())?;
+        let count = self.parse_number_with(|text| usize::try_from(parse_integer(text)?).ok())?;
         if count > NEIGHBOURS_MAX {
             return refuse(format!(
                 "Error parsing vector similarity query: query KNN K parameter is too large, must not exceed {NEIGHBOURS_MAX}"

@@ -1,13 +1,13 @@
 //! Query expansion: pushes field masks down to the leaves, and adds each word's synonyms, phonetic code and stem.
 
 use super::parser::LEAF_COST;
-use super::{Condition, Node, Probe, Query};
+use super::{Condition, Node, Query, TermSetQuery};
 use crate::budget::Budget;
 use crate::error::{Error, refuse};
 use crate::index::IndexDefinition;
 use crate::schema::FieldMask;
 use crate::tokenizer::{
-    Language, PATTERN_BYTES_MAX, Pattern, PatternKind, SOUND_MARK, STEM_MARK, SYNONYM_MARK, marked, phonetic_code,
+    Language, PATTERN_BYTES_MAX, PHONETIC_MARK, Pattern, PatternKind, STEM_MARK, SYNONYM_MARK, marked, phonetic_code,
 };
 
 pub(super) const NEEDS_INDEXEMPTY: &str =
@@ -34,7 +34,7 @@ pub(super) fn expand(index: &IndexDefinition, query: &mut Query, budget: &dyn Bu
 
 struct Expander<'a> {
     index: &'a IndexDefinition,
-    probes: &'a mut [Probe],
+    probes: &'a mut [TermSetQuery],
     budget: &'a dyn Budget,
     language: Language,
     phonetic_fields: FieldMask,
@@ -50,13 +50,13 @@ impl Expander<'_> {
             }
             // As in Redis, negated and optional terms are not expanded: `-dogs` does not exclude "dog".
             Condition::Not(child) | Condition::Optional(child) => self.node(child, node.fields, true),
-            &mut Condition::Probe(probe) => self.probe(probe, node, verbatim),
+            &mut Condition::TermSet(probe) => self.probe(probe, node, verbatim),
             _ => Ok(()),
         }
     }
 
     fn probe(&mut self, probe: usize, node: &Node, verbatim: bool) -> Result<(), Error> {
-        let Probe { tag_field: None, patterns, expands } = &mut self.probes[probe] else { return Ok(()) };
+        let TermSetQuery { tag_field: None, patterns, expands } = &mut self.probes[probe] else { return Ok(()) };
         let Pattern { kind: PatternKind::Exact, text: word } = patterns[0].clone() else { return Ok(()) };
         let names_fields = ![0, FieldMask::MAX].contains(&node.fields);
         if word.is_empty() && names_fields && node.fields & self.empty_fields == 0 {
@@ -75,7 +75,7 @@ impl Expander<'_> {
             .unwrap_or(has_sounds)
             .then(|| phonetic_code(&word))
             .flatten()
-            .map(|phonetic_code| marked(SOUND_MARK, &phonetic_code));
+            .map(|phonetic_code| marked(PHONETIC_MARK, &phonetic_code));
         // A document word that is its own stem is indexed without `STEM_MARK`, so the unmarked stem is searched too.
         let stem = self.language.stem(&word);
         let stems = [Some(marked(STEM_MARK, &stem)), (*stem != word).then(|| stem.to_vec())];

@@ -6,11 +6,11 @@ use super::expand::NEEDS_INDEXEMPTY;
 use super::lexer::{Atom, Token, TokenLocation, unescaped};
 use super::parser::{Parsed, Parser};
 use super::tree::Bound;
-use super::{Condition, Interval, Node, Probe, Proximity, VectorClause};
+use super::{Condition, Interval, Node, Proximity, TermSetQuery, VectorClause};
 use crate::error::{Error, excerpt, refuse};
 use crate::geo::shape::{Relation, ShapeClause};
 use crate::geo::{Circle, Point};
-use crate::numbers::{general, parse_float};
+use crate::numbers::{format_significant, parse_float};
 use crate::schema::Kind;
 use crate::schema::distance::QueryVector;
 use crate::tokenizer::{Pattern, PatternKind, fold};
@@ -95,7 +95,7 @@ impl<'a> Parser<'a> {
                 fold(&mut pattern.text);
             }
         }
-        Ok(self.probe(Probe { tag_field: Some(position), patterns, expands: false }))
+        Ok(self.probe(TermSetQuery { tag_field: Some(position), patterns, expands: false }))
     }
 
     /// Parses one tag of `{a | b}`. Consecutive words are joined with spaces into one tag.
@@ -117,7 +117,7 @@ impl<'a> Parser<'a> {
             let radius = self.number()?;
             let clause = Box::new(self.vector_clause(name)?);
             if radius < 0.0 {
-                let radius = general(radius, 6);
+                let radius = format_significant(radius, 6);
                 return refuse(format!(
                     "Error parsing vector similarity query: negative radius ({radius}) given in a range query"
                 ));
@@ -178,11 +178,11 @@ impl<'a> Parser<'a> {
     }
 
     fn number(&mut self) -> Result<f64, Error> {
-        self.number_by(parse_float)
+        self.parse_number_with(parse_float)
     }
 
     /// Consumes a numeric literal or a `$parameter`, and converts it with `parse`.
-    pub(super) fn number_by<T>(&mut self, parse: fn(&[u8]) -> Option<T>) -> Result<T, Error> {
+    pub(super) fn parse_number_with<T>(&mut self, parse: fn(&[u8]) -> Option<T>) -> Result<T, Error> {
         let number = match self.lexer.token {
             Token::Atom(Atom::Number(text)) => parse(text).ok_or_else(|| self.lexer.syntax_error()),
             Token::Atom(Atom::Parameter(name)) => {

@@ -12,7 +12,7 @@ mod tree;
 use bytes::Bytes;
 
 pub(crate) use options::{QueryOptions, Scorer};
-pub(crate) use tree::{Condition, Interval, KnnClause, Node, Plan, Probe, Proximity, VectorClause};
+pub(crate) use tree::{Condition, Interval, KnnClause, Node, Plan, Proximity, TermSetQuery, VectorClause};
 
 use crate::budget::Budget;
 use crate::error::{Error, refuse};
@@ -28,8 +28,8 @@ pub(crate) struct Query {
     pub(crate) root: Node,
     /// The KNN clause, which selects among the documents that match `root`.
     pub(crate) nearest: Option<KnnClause>,
-    /// The term sets of the tree's TEXT and TAG leaves, indexed by `Condition::Probe`.
-    pub(crate) probes: Vec<Probe>,
+    /// The term sets of the tree's TEXT and TAG leaves, indexed by `Condition::TermSetQuery`.
+    pub(crate) probes: Vec<TermSetQuery>,
     pub(crate) options: QueryOptions,
     distance_names: Vec<Bytes>,
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 
 use super::tree::{Bound, Interval, Proximity};
-use crate::arguments::{Arguments, Bad, keyword};
+use crate::arguments::{Arguments, OptionError, keyword};
 use crate::error::{Error, excerpt, refuse};
 use crate::geo::{Circle, Point};
 use crate::tokenizer::Language;
@@ -98,18 +98,18 @@ impl QueryOptions {
     pub(crate) fn accept(&mut self, args: &mut Arguments<'_>) -> Result<bool, Error> {
         let mut rest = args.clone();
         let Some(option) = rest.next().map(|word| keyword(word)) else { return Ok(false) };
-        let invalid = |bad: Bad| bad.of(&option);
+        let invalid = |bad: OptionError| bad.of(&option);
         match option.as_str() {
             "PARAMS" => self.set_parameters(rest.counted().map_err(invalid)?)?,
             "DIALECT" => match rest.unsigned() {
                 Ok(dialect @ 1..=4) => self.dialect = dialect as u8,
-                Err(Bad::Missing) => return refuse("Need an argument for DIALECT"),
+                Err(OptionError::Missing) => return refuse("Need an argument for DIALECT"),
                 _ => return refuse("DIALECT requires a non negative integer >=1 and <= 4"),
             },
             // TIMEOUT is validated but ignored: the budget bounds the time, and results are never partial.
             "TIMEOUT" => match rest.unsigned() {
                 Ok(_) => {}
-                Err(Bad::Missing) => return refuse("Need argument for TIMEOUT"),
+                Err(OptionError::Missing) => return refuse("Need argument for TIMEOUT"),
                 Err(_) => return refuse("TIMEOUT requires a non negative integer"),
             },
             "VERBATIM" => self.verbatim = true,

@@ -12,7 +12,7 @@
 use bytes::Bytes;
 
 use super::lexer::{Atom, Lexer, Token, unescaped};
-use super::{Condition, Node, Probe, Proximity, QUERY_DEPTH_MAX, Query, QueryOptions};
+use super::{Condition, Node, Proximity, QUERY_DEPTH_MAX, Query, QueryOptions, TermSetQuery};
 use crate::budget::Budget;
 use crate::error::{Error, excerpt, refuse};
 use crate::index::IndexDefinition;
@@ -32,7 +32,7 @@ pub(super) struct Parser<'a> {
     pub(super) lexer: Lexer<'a>,
     pub(super) distance_names: Vec<Bytes>,
     pub(super) budget: &'a dyn Budget,
-    probes: Vec<Probe>,
+    probes: Vec<TermSetQuery>,
     depth: usize,
     /// Whether the parser is inside `@field:` of a TEXT field. From dialect 2 on, no other field may be named there.
     in_text_field: bool,
@@ -121,13 +121,13 @@ impl<'a> Parser<'a> {
         Ok(text)
     }
 
-    pub(super) fn probe(&mut self, probe: Probe) -> Node {
+    pub(super) fn probe(&mut self, probe: TermSetQuery) -> Node {
         self.probes.push(probe);
-        Condition::Probe(self.probes.len() - 1).into()
+        Condition::TermSet(self.probes.len() - 1).into()
     }
 
     pub(super) fn term(&mut self, kind: PatternKind, text: Vec<u8>, expands: bool) -> Node {
-        self.probe(Probe { tag_field: None, patterns: vec![Pattern { kind, text: folded(text) }], expands })
+        self.probe(TermSetQuery { tag_field: None, patterns: vec![Pattern { kind, text: folded(text) }], expands })
     }
 
     /// Consumes the match-all query `*` if it is next. From dialect 2 on, it may be in parentheses.

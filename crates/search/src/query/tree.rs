@@ -29,7 +29,7 @@ pub(crate) enum Condition {
     Everything,
     Nothing,
     /// A TEXT or TAG leaf, as an index into `Query::probes`.
-    Probe(usize),
+    TermSet(usize),
     Numeric {
         field: usize,
         interval: Interval,
@@ -92,9 +92,9 @@ pub(crate) struct Proximity {
     pub(crate) in_order: Option<bool>,
 }
 
-/// A *probe* is a term-set query: one leaf's terms, tags or patterns. A document matches if it has any of them.
+/// One query leaf's terms, tags or patterns. A document matches if it has any of them.
 #[derive(Debug)]
-pub(crate) struct Probe {
+pub(crate) struct TermSetQuery {
     /// The TAG field, or none for terms of TEXT fields.
     pub(crate) tag_field: Option<usize>,
     /// The alternatives that the leaf matches. For a plain word: the word itself, followed by its synonyms, phonetic

@@ -59,7 +59,7 @@ impl Locator {
 
     /// Adds this field to the set to load, for a field outside the schema: JSON arrays and objects stay unparsed. A
     /// path that does not begin with `$` selects nothing.
-    pub(crate) fn add_shown_to(&self, fields: &mut Fields) {
+    pub(crate) fn add_unparsed_to(&self, fields: &mut Fields) {
         let path = self.path.clone().filter(|_| self.identifier.starts_with(b"$"));
         fields.add(&self.identifier, path.map(|path| FieldPath { path, is_only_shown: true }));
     }

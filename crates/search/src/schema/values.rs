@@ -6,22 +6,22 @@ use dstore_json::{Type, Value, split};
 use crate::budget::{Budget, Scope};
 use crate::documents::{Content, Document, Selected};
 use crate::error::Error;
-use crate::numbers::{parse_float, shown};
+use crate::numbers::{format_number, parse_float};
 use crate::schema::{Field, Kind, Locator};
 use crate::segment::format::SortValue;
 use crate::tokenizer::folded;
 
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Loaded {
+pub(crate) enum OwnedSortValue {
     Number(f64),
     Text(Bytes),
 }
 
-impl Loaded {
+impl OwnedSortValue {
     pub(crate) fn as_sort_value(&self) -> SortValue<'_> {
         match self {
-            Loaded::Number(number) => SortValue::Number(*number),
-            Loaded::Text(text) => SortValue::Text(text),
+            OwnedSortValue::Number(number) => SortValue::Number(*number),
+            OwnedSortValue::Text(text) => SortValue::Text(text),
         }
     }
 }
@@ -64,7 +64,7 @@ pub(crate) fn show_json(selected: &[Selected], dialect: u8, budget: &dyn Budget)
         [Selected::Parsed(Value::Null), ..] => return Ok(None),
         [Selected::Parsed(Value::String(string)), ..] => return copy(string.as_bytes(), budget).map(Some),
         [Selected::Parsed(Value::Bool(truth)), ..] => text.push(b'0' + u8::from(*truth)),
-        [Selected::Parsed(Value::Number(number)), ..] => text = shown(number.as_f64()).into_bytes(),
+        [Selected::Parsed(Value::Number(number)), ..] => text = format_number(number.as_f64()).into_bytes(),
         [container, ..] => print(container, &mut text, budget)?,
     }
     Ok(Some(text.into_boxed_slice().into()))
@@ -91,14 +91,18 @@ pub(crate) fn first_element(selected: &Selected, budget: &dyn Budget) -> Result<
 }
 
 /// What SORTBY compares: the field's first value, in lower case if the field is SORTABLE without UNF.
-pub(crate) fn sort_value(field: &Field, document: Document<'_>, budget: &dyn Budget) -> Result<Option<Loaded>, Error> {
+pub(crate) fn sort_value(
+    field: &Field,
+    document: Document<'_>,
+    budget: &dyn Budget,
+) -> Result<Option<OwnedSortValue>, Error> {
     let text = match document.content {
         Content::Hash(_) => field.locator.text(document, budget)?,
         Content::Json(json) => {
             let selected = field.locator.select(json, budget)?;
             let mut values = selected.iter().flat_map(|&value| value.as_array().unwrap_or(std::slice::from_ref(value)));
             match values.find(|value| !matches!(value, Value::Null)) {
-                Some(Value::Number(number)) => return Ok(Some(Loaded::Number(number.as_f64()))),
+                Some(Value::Number(number)) => return Ok(Some(OwnedSortValue::Number(number.as_f64()))),
                 Some(Value::Bool(truth)) => Some(if *truth { "true" } else { "false" }.as_bytes()),
                 first => first.and_then(Value::as_str).map(str::as_bytes),
             }
@@ -107,8 +111,8 @@ pub(crate) fn sort_value(field: &Field, document: Document<'_>, budget: &dyn Bud
     let Some(text) = text else { return Ok(None) };
     budget.spend(30 + text.len())?;
     Ok(match field.kind {
-        Kind::Numeric => parse_float(text).map(Loaded::Number),
-        _ if field.sortable && !field.unnormalized => Some(Loaded::Text(folded(text).into())),
-        _ => Some(Loaded::Text(Bytes::copy_from_slice(text))),
+        Kind::Numeric => parse_float(text).map(OwnedSortValue::Number),
+        _ if field.sortable && !field.unnormalized => Some(OwnedSortValue::Text(folded(text).into())),
+        _ => Some(OwnedSortValue::Text(Bytes::copy_from_slice(text))),
     })
 }

@@ -4,7 +4,7 @@
 use dstore_resp::Reply;
 use dstore_vectors::Metric;
 
-use crate::arguments::{Arguments, Bad, keyword};
+use crate::arguments::{Arguments, OptionError, keyword};
 use crate::error::{Error, excerpt, refuse};
 use crate::schema::distance::ScalarType;
 
@@ -46,7 +46,7 @@ impl Algorithm {
     }
 
     /// Reads the value of an option, if the algorithm has that option.
-    fn tuning(self, option: &str, args: &mut Arguments<'_>) -> Option<Result<Reply, Bad>> {
+    fn tuning(self, option: &str, args: &mut Arguments<'_>) -> Option<Result<Reply, OptionError>> {
         let integer = |number| Reply::Integer(number as i64);
         Some(match (self, option) {
             (Algorithm::Flat | Algorithm::Hnsw, "INITIAL_CAP") => args.unsigned().map(integer),
@@ -98,7 +98,7 @@ impl VectorOptions {
         for read in (0..count).step_by(2) {
             let Some(word) = args.next() else { return refuse(format!("Expected {count} parameters but got {read}")) };
             let option = keyword(word);
-            let invalid = |bad: Bad| {
+            let invalid = |bad: OptionError| {
                 bad.of(&format!(
                     "vector similarity {name} index {}",
                     option.trim_start_matches("DISTANCE_").to_lowercase()

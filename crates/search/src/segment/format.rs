@@ -19,7 +19,7 @@ use smallvec::SmallVec;
 use super::file::File;
 use super::lists::StoredIvfGroup;
 use super::table::Table;
-use crate::collector::top_k::rank_of;
+use crate::collector::top_k::sortable_bits;
 use crate::error::{Error, damaged};
 use crate::geo::Point;
 
@@ -120,7 +120,7 @@ impl TermKind {
 
     /// Encodes a numeric term, such that byte order equals numeric order.
     pub(crate) fn of_number(self, field: usize, number: f64) -> Term {
-        self.term(field, &rank_of(number).to_be_bytes())
+        self.term(field, &sortable_bits(number).to_be_bytes())
     }
 }
 

@@ -27,7 +27,7 @@ pub(super) struct LiveRow {
 /// The progress of rebuilding one vector field's IVF lists, kept between the steps of a merge.
 #[derive(Debug)]
 pub(super) struct IvfRebuild {
-    pub(super) listed: IvfField,
+    pub(super) ivf_field: IvfField,
     /// The total size of the field's 8-bit codes in the live rows.
     codes_bytes: usize,
     /// The centroids of the coarse regions that are clustered separately. `None` until computed; empty if all vectors
@@ -40,8 +40,8 @@ pub(super) struct IvfRebuild {
 }
 
 impl IvfRebuild {
-    pub(super) fn new(listed: IvfField) -> IvfRebuild {
-        IvfRebuild { listed, codes_bytes: 0, regions: None, region: 0, rows_read: 0 }
+    pub(super) fn new(ivf_field: IvfField) -> IvfRebuild {
+        IvfRebuild { ivf_field, codes_bytes: 0, regions: None, region: 0, rows_read: 0 }
     }
 
     /// Adds the size of a kept row's codes to `codes_bytes`. `items` is the row's entry in the field's value column.
@@ -64,14 +64,14 @@ impl IvfRebuild {
     ) -> Result<IvfGroupWriter, Error> {
         let regions = self.regions.take().map_or_else(|| self.find_regions(rows.clone(), columns, step_bytes), Ok)?;
         let regions = Vec::from_iter(self.regions.insert(regions).iter().map(Vec::as_slice));
-        let bytes_max = self.listed.group_bytes_max(step_bytes);
-        let mut group = IvfGroupWriter::new(self.listed, self.codes_bytes.min(bytes_max));
+        let bytes_max = self.ivf_field.group_bytes_max(step_bytes);
+        let mut group = IvfGroupWriter::new(self.ivf_field, self.codes_bytes.min(bytes_max));
         for LiveRow { input, row, new_row } in rows.skip(self.rows_read) {
             if group.bytes() > bytes_max {
                 return Ok(group);
             }
             let items = columns[input].get(row)?;
-            let first = self.listed.codes(items).next();
+            let first = self.ivf_field.codes(items).next();
             if first.is_some_and(|code| regions.is_empty() || nearest_centroid(code, &regions) == self.region) {
                 group.push(new_row, items);
             }
@@ -88,14 +88,14 @@ impl IvfRebuild {
         columns: &mut [Column<'_>],
         step_bytes: usize,
     ) -> Result<Vec<Vec<u8>>, Error> {
-        let count = self.codes_bytes.div_ceil(self.listed.group_bytes_max(step_bytes)).min(REGIONS_MAX);
+        let count = self.codes_bytes.div_ceil(self.ivf_field.group_bytes_max(step_bytes)).min(REGIONS_MAX);
         if count == 1 {
             return Ok(Vec::new());
         }
-        let bytes = code_bytes(self.listed.dimensions);
+        let bytes = code_bytes(self.ivf_field.dimensions);
         let (wanted, mut sample) = ((step_bytes / bytes).clamp(count, count * SAMPLE_ROWS), Vec::new());
         for LiveRow { input, row, .. } in rows.clone().step_by(rows.count().div_ceil(wanted)) {
-            let first = self.listed.codes(columns[input].get(row)?).next();
+            let first = self.ivf_field.codes(columns[input].get(row)?).next();
             sample.extend_from_slice(first.filter(|code| error_of(code).is_finite()).unwrap_or_default());
         }
         let codes = Vec::from_iter(sample.chunks(bytes));

@@ -82,7 +82,7 @@ pub(super) struct StoredIvfGroup {
 /// Buffers 8-bit vector codes, then clusters them and writes one IVF index.
 #[derive(Debug)]
 pub(crate) struct IvfGroupWriter {
-    pub(crate) listed: IvfField,
+    pub(crate) ivf_field: IvfField,
     codes: Vec<u8>,
     /// The row of each code.
     rows: Vec<u32>,
@@ -90,8 +90,12 @@ pub(crate) struct IvfGroupWriter {
 
 impl IvfGroupWriter {
     /// Creates a writer with capacity for `bytes` bytes of codes, plus one code.
-    pub(crate) fn new(listed: IvfField, bytes: usize) -> IvfGroupWriter {
-        IvfGroupWriter { listed, codes: Vec::with_capacity(bytes + code_bytes(listed.dimensions)), rows: Vec::new() }
+    pub(crate) fn new(ivf_field: IvfField, bytes: usize) -> IvfGroupWriter {
+        IvfGroupWriter {
+            ivf_field,
+            codes: Vec::with_capacity(bytes + code_bytes(ivf_field.dimensions)),
+            rows: Vec::new(),
+        }
     }
 
     pub(crate) fn bytes(&self) -> usize {
@@ -100,14 +104,14 @@ impl IvfGroupWriter {
 
     /// Adds the codes of a row. `items` is the row's entry in the field's value column.
     pub(crate) fn push(&mut self, row: u32, items: &[u8]) {
-        for code in self.listed.codes(items) {
+        for code in self.ivf_field.codes(items) {
             self.codes.extend_from_slice(code);
             self.rows.push(row);
         }
     }
 
     pub(super) fn finish(self, file: &mut FileWriter) -> StoredIvfGroup {
-        let IvfField { field, dimensions, metric } = self.listed;
+        let IvfField { field, dimensions, metric } = self.ivf_field;
         let (mut codes, mut rows, mut unquantized_rows) = (Vec::new(), Vec::new(), RoaringBitmap::new());
         for (code, row) in self.codes.chunks(code_bytes(dimensions)).zip(self.rows) {
             if error_of(code).is_finite() {

@@ -32,8 +32,8 @@ pub struct Merge {
 
 impl Merge {
     /// Begins a merge into the file numbered `file`. `inputs` must not be empty, and no key may be live in two of them.
-    pub fn new(inputs: Vec<Segment>, listed: impl Iterator<Item = IvfField>, file: u64) -> Merge {
-        let ivf_rebuilds = listed.map(IvfRebuild::new).collect();
+    pub fn new(inputs: Vec<Segment>, ivf_fields: impl Iterator<Item = IvfField>, file: u64) -> Merge {
+        let ivf_rebuilds = ivf_fields.map(IvfRebuild::new).collect();
         let writer = SegmentWriter::new(file, inputs[0].footer.tables.len());
         Merge {
             row_maps: vec![Vec::new(); inputs.len()],
@@ -64,7 +64,7 @@ impl Merge {
         let tables = (KEYS..self.inputs[0].footer.tables.len()).map(|table| columns(&self.inputs, table, pages));
         let (mut tables, mut least) = (tables.collect::<Result<Vec<_>, _>>()?, Vec::new());
         while self.writer.bytes() < until {
-            if find_least(&mut tables[0], |input| self.row_maps[input].len() as u32, &mut least)?.is_none() {
+            if next_merged_value(&mut tables[0], |input| self.row_maps[input].len() as u32, &mut least)?.is_none() {
                 return Ok(true);
             }
             for &input in &least {
@@ -77,7 +77,7 @@ impl Merge {
                     self.writer.push(table, columns[input].get(row)?);
                 }
                 for rebuild in &mut self.ivf_rebuilds {
-                    let columns = tables.get_mut(value_table(rebuild.listed.field) - KEYS).ok_or_else(damaged)?;
+                    let columns = tables.get_mut(value_table(rebuild.ivf_field.field) - KEYS).ok_or_else(damaged)?;
                     rebuild.count(columns[input].get(row)?);
                 }
                 self.row_maps[input].push(self.rows);
@@ -92,7 +92,7 @@ impl Merge {
         let mut cursors = Vec::from_iter(entries.iter().map(Cursor::new));
         let (mut least, mut heads) = (Vec::new(), Vec::new());
         while self.writer.bytes() < until {
-            let Some(term) = find_least(&mut terms, |input| self.terms_read[input], &mut least)? else {
+            let Some(term) = next_merged_value(&mut terms, |input| self.terms_read[input], &mut least)? else {
                 return Ok(true);
             };
             heads.clear();
@@ -123,7 +123,7 @@ impl Merge {
         });
         for rebuild in self.ivf_rebuilds.iter_mut().filter(|rebuild| !rebuild.is_done(step_bytes)) {
             if self.writer.bytes() < until {
-                let mut columns = columns(&self.inputs, value_table(rebuild.listed.field), pages)?;
+                let mut columns = columns(&self.inputs, value_table(rebuild.ivf_field.field), pages)?;
                 self.writer.add_ivf_group(rebuild.next_group(rows.clone(), &mut columns, step_bytes)?);
             }
             if !rebuild.is_done(step_bytes) {
@@ -151,7 +151,7 @@ fn columns<'a>(inputs: &'a [Segment], table: usize, pages: &'a dyn Pages) -> Res
 
 /// One step of a k-way merge: returns the smallest of the columns' next values, and sets `having` to the indices of the
 /// columns that hold it.
-fn find_least<'c>(
+fn next_merged_value<'c>(
     columns: &'c mut [Column<'_>],
     next_row: impl Fn(usize) -> u32,
     having: &mut Vec<usize>,

@@ -113,7 +113,7 @@ impl Segment {
     }
 
     /// The searchable rows: all live rows, except documents that were filtered out, failed to index, or were too large.
-    pub(crate) fn listed(&self, pages: &dyn Pages) -> Result<Cow<'_, RoaringBitmap>, Error> {
+    pub(crate) fn searchable_rows(&self, pages: &dyn Pages) -> Result<Cow<'_, RoaringBitmap>, Error> {
         let unlisted = self.marked(TermKind::Excluded, 0, pages)?;
         Ok(if unlisted.is_empty() { Cow::Borrowed(&*self.visible) } else { Cow::Owned(&*self.visible - unlisted) })
     }

@@ -15,7 +15,7 @@ pub(crate) use language::{Language, phonetic_code};
 pub(crate) use pattern::{PATTERN_BYTES_MAX, Pattern, PatternKind};
 
 pub(crate) const STEM_MARK: u8 = b'+';
-pub(crate) const SOUND_MARK: u8 = b'<';
+pub(crate) const PHONETIC_MARK: u8 = b'<';
 pub(crate) const SYNONYM_MARK: u8 = b'~';
 
 pub(crate) fn marked(mark: u8, text: &[u8]) -> Vec<u8> {

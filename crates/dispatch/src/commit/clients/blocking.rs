@@ -49,7 +49,7 @@ impl BlockingClient {
         let batch = &single.request.batch;
         BlockingClient {
             until: timeout.map_or(Time::default(), |timeout| batch.items[0].arrived + timeout),
-            has_found_nothing: batch.items[0].has_waited && batch.taker().is_some(),
+            has_found_nothing: batch.items[0].has_waited && batch.blocking_pop().is_some(),
             single,
             forwarded: None,
             fails: false,
@@ -147,8 +147,8 @@ impl BlockingClient {
     ) {
         let (keys, mut wait) = self.begin_wait(transaction, context);
         // Despite an error reply, the source of a BLMOVE may have data, so the leaders must check.
-        wait.is_unchecked =
-            matches!(evaluation.done[0], Done::Reply(Reply::Error(_))) && self.single.request.batch.taker().is_some();
+        wait.is_unchecked = matches!(evaluation.done[0], Done::Reply(Reply::Error(_)))
+            && self.single.request.batch.blocking_pop().is_some();
         for (participant, (locks, part)) in participants.iter().zip(evaluation.parts.values_mut()) {
             let keys = keys.iter().filter(|key| locks.reads.has(key)).cloned().collect();
             let part = Part { changes: Vec::new(), ..std::mem::take(part) };
@@ -172,7 +172,7 @@ impl BlockingClient {
             && !was_woken
             && context.now < until
             && context.outbox.has_isolation
-            && self.single.request.batch.taker().is_some()
+            && self.single.request.batch.blocking_pop().is_some()
     }
 
     /// Registers the client in the leaders' wait queues again, at the position of its original arrival time.

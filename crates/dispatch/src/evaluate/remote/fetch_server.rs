@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use dstore_kv::{View, ViewError};
 use dstore_raft::Time;
-use dstore_range::eval::{Decided, IoMode, OverlayView, Ownership};
+use dstore_range::eval::{DecidedTransactions, IoMode, OverlayView, Ownership};
 use dstore_range::{AppliedView, Job, NodeError, NodePool, Range, spans_of};
 use dstore_storage::{Caching, Engine, RangeId, Reader};
 use dstore_transaction::messages::fetch::{Fetch, Page, Pin, Purpose, SHARD_REQUEST_PREFIX, Scan, State};
@@ -62,7 +62,7 @@ struct Pinned {
     ownership: Arc<Ownership>,
     state: State,
     /// The prepared transactions whose outcome is known. Empty if the state is kept for later fetches.
-    decided: Decided,
+    decided: DecidedTransactions,
     shard_executor: ShardExecutor,
 }
 
@@ -236,7 +236,8 @@ impl FetchServer {
             mark!(FetchWaits);
             return Ok(Err(FetchWait::Entries));
         }
-        let decided = if fetch.is_for_batch && !fetch.pins { asked.decided(|_| None) } else { Decided::default() };
+        let decided =
+            if fetch.is_for_batch && !fetch.pins { asked.decided(|_| None) } else { DecidedTransactions::default() };
         if !fetch.pins {
             let view = OverlayView::of_node(engine, IoMode::NonBlocking);
             match read_page(fetch, &view, (state, ownership, &decided), None, page_bytes(&self.limits)) {
@@ -323,7 +324,7 @@ impl FetchServer {
 fn read_page(
     fetch: &Fetch,
     view: &dyn View,
-    (state, ownership, decided): (State, &Ownership, &Decided),
+    (state, ownership, decided): (State, &Ownership, &DecidedTransactions),
     shard_executor: Option<&ShardExecutor>,
     cost_max: u64,
 ) -> Result<Page, ViewError> {

@@ -281,7 +281,7 @@ impl Indexer {
         let busy = self.busy_files(id);
         let free =
             manifest.segments.iter().filter(|it| self.merges.len() < MERGES_MAX && !busy.contains(&it.tables.number));
-        let has_lists = dstore_search::listed_fields(self.catalog.as_ref()?.0.get(&id.index)?).next().is_some();
+        let has_lists = dstore_search::ivf_fields(self.catalog.as_ref()?.0.get(&id.index)?).next().is_some();
         let new = Some(merging::choose(free, now_ms >= built_ms + QUIET_MS && busy.is_empty(), has_lists))
             .filter(|inputs| !inputs.is_empty());
         match new.or_else(|| Some(self.merges.iter().rfind(|merging| merging.section == *id)?.inputs.clone())) {

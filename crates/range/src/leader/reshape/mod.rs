@@ -137,7 +137,7 @@ impl SplitMergeDriver {
         }
         if plan.is_cancelled && self.may_decline(plan.number, context) {
             tracing::info!("range {}: its split or merge is cancelled", context.replica.id());
-            context.replica.state_mut().end_division();
+            context.replica.state_mut().end_split_tracking();
             self.job = self.log_declined(plan.number, proposals, context);
             return Ok(true);
         }
@@ -314,7 +314,7 @@ impl Leader {
     /// Rebuilds the leader's state after a split or merge. The highest voted ids, the gateway table and the consistency
     /// check are kept: they last for the term.
     fn resume(&mut self, context: &mut Context<'_, impl Engine>) -> Result<(), NodeError> {
-        context.replica.state_mut().end_division();
+        context.replica.state_mut().end_split_tracking();
         let before = std::mem::replace(
             self,
             Leader::new(context.now.mono, self.proposals.term(), context.replica, context.executor)?,

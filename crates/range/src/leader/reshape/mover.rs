@@ -105,7 +105,7 @@ impl RecordMover {
     }
 
     /// The operations that bring the copies of these records up to date.
-    pub(super) fn copy_again(&self, changed: &BTreeSet<Bytes>, view: &dyn View) -> Result<Vec<WriteOp>, ViewError> {
+    pub(super) fn recopy_ops(&self, changed: &BTreeSet<Bytes>, view: &dyn View) -> Result<Vec<WriteOp>, ViewError> {
         let (prefixes, mut ops) = (self.prefixes(view)?, Vec::new());
         for key in changed {
             ops.extend(self.copy_of(key, view.get(key)?, &prefixes));

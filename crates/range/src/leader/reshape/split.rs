@@ -16,7 +16,7 @@ use dstore_wire::planted;
 use super::mover::RecordMover;
 use super::{InFlightWork, Job, SplitMergeDriver, entries};
 use crate::context::Context;
-use crate::division::Division;
+use crate::division::SplitTracker;
 use crate::error::NodeError;
 use crate::eval::view::IoMode;
 use crate::format::shape::{Divided, Phase, Shape};
@@ -60,11 +60,11 @@ impl Split {
 }
 
 /// Begins to count the child's keys and to copy its records, from a snapshot of the applied state.
-fn begin_division(split: &mut Split, context: &mut Context<'_, impl Engine>) {
+fn begin_split_tracking(split: &mut Split, context: &mut Context<'_, impl Engine>) {
     let (range, token) = (context.replica.id(), context.scheduler.next_token());
     let data = context.replica.state().engine().freeze(Caching::Pass);
-    let (division, count) = Division::begin((range, token), split.counted.clone(), data);
-    context.replica.state_mut().begin_division(division);
+    let (division, count) = SplitTracker::begin((range, token), split.counted.clone(), data);
+    context.replica.state_mut().begin_split_tracking(division);
     context
         .scheduler
         .spawn(range, token, || Ok(count()?.map_or(Read::Nothing, |tally| Read::KeyStats(Box::new(tally)))));
@@ -108,7 +108,7 @@ impl SplitMergeDriver {
             retry_at: context.now.mono,
             yields_until: None,
         };
-        context.replica.state_mut().end_division();
+        context.replica.state_mut().end_split_tracking();
         self.job = Some(Job::Split(Box::new(split)));
         true
     }
@@ -122,14 +122,14 @@ impl SplitMergeDriver {
     ) -> Result<Job, NodeError> {
         let Some(division) = context.replica.state_mut().division() else {
             // Counting and copying have not begun, or a database flush has invalidated their results.
-            begin_division(&mut split, context);
+            begin_split_tracking(&mut split, context);
             self.has_more = true;
             return Ok(Job::Split(split));
         };
         let (changed, tally) = (std::mem::take(division.changed()), division.tally().cloned());
         if let Some(mover) = split.mover.as_mut().filter(|_| !planted!(context.replica, CopyNothing)) {
             if !changed.is_empty() && !planted!(context.replica, CopyOnce) {
-                let ops = mover.copy_again(&changed, &proposals.view(IoMode::Blocking, context.replica))?;
+                let ops = mover.recopy_ops(&changed, &proposals.view(IoMode::Blocking, context.replica))?;
                 self.log_moved(ops, proposals, context);
             }
             if !mover.is_done() {

@@ -11,7 +11,7 @@ use crate::documents::{Content, Document};
 use crate::error::Error;
 use crate::execute::Match;
 use crate::expression::Value;
-use crate::schema::values::{Loaded, sort_value};
+use crate::schema::values::{OwnedSortValue, sort_value};
 use crate::schema::{Field, Kind, Locator};
 
 /// The most terms that `matched_terms` returns, as in Redis.
@@ -53,7 +53,7 @@ pub(super) fn fields_of(inputs: &[(Slot, Input<'_>)]) -> Fields {
     for (_, input) in inputs {
         match input {
             Input::Field(field) | Input::Verbatim(field) | Input::Sortable(field) => field.locator.add_to(&mut fields),
-            Input::Other(locator) => locator.add_shown_to(&mut fields),
+            Input::Other(locator) => locator.add_unparsed_to(&mut fields),
             Input::Hash => fields.add_whole_hash(),
             Input::Key | Input::Version | Input::Score | Input::MatchedTerms | Input::Number(_) => {}
         }
@@ -126,7 +126,7 @@ fn sortable(field: &Field, document: Document<'_>, dialect: u8, budget: &dyn Bud
         return Value::load(&field.locator, document, dialect, budget);
     }
     Ok(sort_value(field, document, budget)?.map(|value| match value {
-        Loaded::Number(number) => Value::Number(number),
-        Loaded::Text(text) => Value::Text(text),
+        OwnedSortValue::Number(number) => Value::Number(number),
+        OwnedSortValue::Text(text) => Value::Text(text),
     }))
 }

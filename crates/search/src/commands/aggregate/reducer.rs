@@ -9,9 +9,9 @@ use super::columns::Columns;
 use super::request::{ReduceClause, strip_at_sign, unknown_argument};
 use super::row::{Row, Slot};
 use super::sort::{Direction, SortKey};
-use crate::arguments::{Arguments, Bad, keyword};
+use crate::arguments::{Arguments, OptionError, keyword};
 use crate::budget::Budget;
-use crate::collector::top_k::rank_of;
+use crate::collector::top_k::sortable_bits;
 use crate::error::{Error, excerpt, refuse};
 use crate::expression::Value;
 
@@ -97,7 +97,7 @@ impl Reducer {
 }
 
 fn parse_quantile(args: &mut Arguments<'_>, name: &str) -> Result<f64, Error> {
-    let quantile = args.float().map_err(|_| Bad::Type.of(name))?;
+    let quantile = args.float().map_err(|_| OptionError::Type.of(name))?;
     if !(0.0..=1.0).contains(&quantile) {
         return refuse("Percentage must be between 0.0 and 1.0");
     }
@@ -183,7 +183,7 @@ impl Accumulator<'_> {
             Accumulator::Quantile(numbers, _) if numbers.is_empty() => Value::Number(f64::NAN),
             Accumulator::Quantile(mut numbers, quantile) => {
                 let rank = ((quantile * numbers.len() as f64).ceil() as usize).clamp(1, numbers.len());
-                let (_, number, _) = numbers.select_nth_unstable_by_key(rank - 1, |&number| rank_of(number));
+                let (_, number, _) = numbers.select_nth_unstable_by_key(rank - 1, |&number| sortable_bits(number));
                 Value::Number(*number)
             }
             Accumulator::Distinct(values, result) => result(values),

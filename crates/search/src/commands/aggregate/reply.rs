@@ -8,7 +8,7 @@ use super::row::Row;
 use crate::budget::Budget;
 use crate::error::Error;
 use crate::expression::Value;
-use crate::numbers::shown;
+use crate::numbers::format_number;
 
 /// The per-row memory overhead: a slot in a growing vector, and the RESP3 wrapper map.
 const ROW_BYTES: usize = 6 * size_of::<Reply>();
@@ -39,7 +39,7 @@ fn value_reply(value: Value, budget: &dyn Budget) -> Result<Reply, Error> {
     Ok(match value {
         Value::Null => Reply::Null,
         Value::Number(number) => {
-            let text = shown(number);
+            let text = format_number(number);
             budget.spend(30 * text.len())?;
             budget.hold(text.capacity())?;
             Reply::Bulk(text.into())

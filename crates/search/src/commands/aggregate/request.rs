@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::sort::{Direction, Window, parse_order};
-use crate::arguments::{Arguments, Bad, keyword};
+use crate::arguments::{Arguments, OptionError, keyword};
 use crate::error::{Error, excerpt, refuse};
 use crate::query::QueryOptions;
 
@@ -208,7 +208,7 @@ impl<'a> Request<'a> {
         }
         sort_limit.order = Some(parse_order(args, takes_bare_names)?);
         if args.accept("MAX") {
-            let max = args.unsigned().map_err(|_| Bad::Type.of("MAX"))?;
+            let max = args.unsigned().map_err(|_| OptionError::Type.of("MAX"))?;
             sort_limit.window.get_or_insert(Window::SORT_DEFAULT).count =
                 if max == 0 { Window::SORT_DEFAULT.count } else { max };
         }

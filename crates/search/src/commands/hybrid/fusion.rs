@@ -8,7 +8,7 @@ use super::request::{ClauseOptions, YIELD_SCORE_AS};
 use super::subqueries::Ranking;
 use crate::arguments::Arguments;
 use crate::budget::Budget;
-use crate::collector::top_k::rank_of;
+use crate::collector::top_k::sortable_bits;
 use crate::commands::aggregate::HybridHit;
 use crate::error::{Error, refuse};
 
@@ -93,7 +93,7 @@ impl<'a> Fusion<'a> {
             }
         }
         let mut fused = Vec::from_iter(by_key.into_values());
-        fused.sort_unstable_by_key(|ranked| (rank_of(-ranked.score), ranked.key.len(), ranked.key));
+        fused.sort_unstable_by_key(|ranked| (sortable_bits(-ranked.score), ranked.key.len(), ranked.key));
         Ok(fused)
     }
 }

@@ -25,7 +25,7 @@ use crate::commands::aggregate::{self, CursorOptions, HybridPlan};
 use crate::documents::Documents;
 use crate::error::Error;
 use crate::execute::count_terms;
-use crate::execute::matcher::Detail;
+use crate::execute::matcher::TermDetail;
 use crate::execute::score;
 use crate::index::IndexDefinition;
 
@@ -78,7 +78,7 @@ pub(crate) fn shard_top_keys(
     documents: &dyn Documents,
 ) -> Result<PartialResult, Error> {
     let (_, subqueries) = parse(index, args, documents)?;
-    if !has_global_stats && score::detail(&subqueries.text) > Detail::Verdict {
+    if !has_global_stats && score::detail(&subqueries.text) > TermDetail::Verdict {
         count_terms(index, &subqueries.text, documents)?;
         return Ok(PartialResult { needs_sums: true, ..PartialResult::default() });
     }

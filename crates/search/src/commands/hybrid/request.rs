@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::fusion::Fusion;
 use super::vector::VectorSubquery;
-use crate::arguments::{Arguments, Bad, keyword};
+use crate::arguments::{Arguments, OptionError, keyword};
 use crate::commands::aggregate::{self, ScoreNames};
 use crate::commands::search::RESULTS_MAX;
 use crate::error::{Error, excerpt, refuse};
@@ -84,7 +84,11 @@ impl<'a> ClauseOptions<'a> {
         self.0.iter().find(|(own, _)| *own == name).map(|(_, value)| *value)
     }
 
-    fn parsed<T>(&self, name: &str, parse: impl Fn(&mut Arguments<'a>) -> Result<T, Bad>) -> Result<Option<T>, Error> {
+    fn parsed<T>(
+        &self,
+        name: &str,
+        parse: impl Fn(&mut Arguments<'a>) -> Result<T, OptionError>,
+    ) -> Result<Option<T>, Error> {
         let parsed = self.get(name).map(|value| parse(&mut Arguments::new(std::slice::from_ref(value))));
         parsed.transpose().map_err(|bad| bad.of(name))
     }
@@ -100,7 +104,7 @@ impl<'a> ClauseOptions<'a> {
     /// Parses the option `name` as a finite number of at least `min`.
     pub(super) fn number(&self, name: &str, min: f64) -> Result<Option<f64>, Error> {
         self.parsed(name, |args| {
-            Some(args.float()?).filter(|number| (min..=f64::MAX).contains(number)).ok_or(Bad::Bounds)
+            Some(args.float()?).filter(|number| (min..=f64::MAX).contains(number)).ok_or(OptionError::Bounds)
         })
     }
 }

@@ -5,12 +5,12 @@ use dstore_vectors::Metric;
 
 use super::request::Request;
 use crate::budget::Budget;
-use crate::collector::top_k::{TopK, rank_of};
+use crate::collector::top_k::{TopK, sortable_bits};
 use crate::documents::Documents;
 use crate::error::{Error, refuse};
-use crate::execute::{MatchedKey, Wanted, for_each_key};
+use crate::execute::{CollectOptions, MatchedKey, for_each_key};
 use crate::index::IndexDefinition;
-use crate::query::{Condition, Node, Probe, Query};
+use crate::query::{Condition, Node, Query, TermSetQuery};
 
 /// Keys with their scores, the highest first. Among equal scores, shorter keys come first.
 pub(super) type Ranking = Vec<(Bytes, f64)>;
@@ -53,8 +53,8 @@ impl Subqueries {
             let mut best = TopK::<((u64, usize), Bytes), f64>::new(self.window);
             for_each_key(index, query, wanted, documents, &mut |matched| {
                 let (cost, key) = (cost_of(&matched), matched.key);
-                let rank = (rank_of(cost), key.len());
-                if best.bar().is_some_and(|(bar, last)| (*bar, &last[..]) <= (rank, key)) {
+                let rank = (sortable_bits(cost), key.len());
+                if best.threshold().is_some_and(|(bar, last)| (*bar, &last[..]) <= (rank, key)) {
                     return Ok(());
                 }
                 best.offer((rank, Bytes::copy_from_slice(key)), cost, key.len(), documents)
@@ -62,9 +62,10 @@ impl Subqueries {
             Ok::<_, Error>(best.into_sorted().map(|((_, key), cost)| (key, cost)))
         };
         // The text query runs first, since only the first exchange with remote ranges carries scoring statistics.
-        let with_scores = Wanted { scores: true, best: Some(self.window), ..Wanted::default() };
+        let with_scores = CollectOptions { scores: true, best: Some(self.window), ..CollectOptions::default() };
         let text = lowest(&self.text, with_scores, |matched| -matched.score)?;
-        let vector = lowest(&self.vector, Wanted::default(), |matched| matched.distances[0].unwrap_or(f64::NAN))?;
+        let vector =
+            lowest(&self.vector, CollectOptions::default(), |matched| matched.distances[0].unwrap_or(f64::NAN))?;
         Ok([
             text.map(|(key, cost)| (key, -cost)).collect(),
             vector.map(|(key, distance)| (key, similarity(self.metric, distance))).collect(),
@@ -81,9 +82,9 @@ fn similarity(metric: Metric, distance: f64) -> f64 {
 }
 
 /// Sets the weight of tag conditions to 0: as in Redis, they filter but do not score. A weight other than 1 is kept.
-fn clear_weights_of_tags(node: &mut Node, probes: &[Probe]) {
+fn clear_weights_of_tags(node: &mut Node, probes: &[TermSetQuery]) {
     let children = match &mut node.condition {
-        Condition::Probe(probe) if probes[*probe].tag_field.is_some() && node.weight == 1.0 => {
+        Condition::TermSet(probe) if probes[*probe].tag_field.is_some() && node.weight == 1.0 => {
             node.weight = 0.0;
             return;
         }

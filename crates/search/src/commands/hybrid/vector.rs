@@ -6,7 +6,7 @@ use bytes::Bytes;
 use dstore_vectors::Metric;
 
 use super::request::{ClauseOptions, YIELD_SCORE_AS};
-use crate::arguments::{Arguments, Bad, keyword};
+use crate::arguments::{Arguments, OptionError, keyword};
 use crate::budget::Budget;
 use crate::error::{Error, excerpt, refuse};
 use crate::index::IndexDefinition;
@@ -46,7 +46,7 @@ impl<'a> VectorSubquery<'a> {
                 args.counted().map_err(|bad| bad.of("RANGE"))?,
                 &["RADIUS", "EPSILON", YIELD_SCORE_AS],
             )?;
-            settings.get("RADIUS").ok_or_else(|| Bad::Missing.of("RADIUS"))?;
+            settings.get("RADIUS").ok_or_else(|| OptionError::Missing.of("RADIUS"))?;
         }
         while settings.accept(args, &["SHARD_K_RATIO", YIELD_SCORE_AS])? {}
         let filter = args.accept("FILTER").then(|| parse_filter(args, &mut settings)).transpose()?;
@@ -123,7 +123,7 @@ impl<'a> VectorSubquery<'a> {
             None => "",
             Some("ADHOC" | "ADHOC_BF") => "; $HYBRID_POLICY: ADHOC_BF",
             Some("BATCHES") => "; $HYBRID_POLICY: BATCHES",
-            Some(_) => return Err(Bad::Unknown.of("POLICY")),
+            Some(_) => return Err(OptionError::Unknown.of("POLICY")),
         };
         Ok(text)
     }
@@ -134,7 +134,7 @@ fn parse_filter<'a>(args: &mut Arguments<'a>, settings: &mut ClauseOptions<'a>) 
     let is_counted = args.peek().is_some_and(|word| parse_integer(word).is_some());
     let words = if is_counted { args.counted() } else { args.value().map(std::slice::from_ref) };
     let (query, rest) =
-        words.and_then(|words| words.split_first().ok_or(Bad::Missing)).map_err(|bad| bad.of("FILTER"))?;
+        words.and_then(|words| words.split_first().ok_or(OptionError::Missing)).map_err(|bad| bad.of("FILTER"))?;
     settings.read("FILTER", rest, &FILTER_SETTINGS)?;
     while settings.accept(args, &FILTER_SETTINGS)? {}
     Ok(query)

@@ -14,7 +14,7 @@ use crate::documents::{Content, Document, Selected};
 use crate::error::Error;
 use crate::index::IndexDefinition;
 use crate::index::field_values::covered_fields;
-use crate::numbers::{parse_float, shown};
+use crate::numbers::{format_number, parse_float};
 use crate::query::Query;
 use crate::schema::values::{load, show_json};
 use crate::schema::{Field, Kind, Locator, Source};
@@ -81,7 +81,7 @@ impl<'a> Projection<'a> {
         for (_, column) in &self.columns {
             match column {
                 Column::Field(field) => field.locator.add_to(&mut fields),
-                Column::Other(locator) => locator.add_shown_to(&mut fields),
+                Column::Other(locator) => locator.add_unparsed_to(&mut fields),
                 Column::Key | Column::Distance(_) => {}
             }
         }
@@ -130,7 +130,7 @@ impl<'a> Projection<'a> {
         document: Document<'_>,
         distances: &[Option<f64>],
     ) -> Result<Option<Reply>, Error> {
-        let number = |number| Reply::Bulk(shown(number).into());
+        let number = |number| Reply::Bulk(format_number(number).into());
         let (locator, field) = match column {
             Column::Key => return Ok(Some(Reply::Bulk(Bytes::copy_from_slice(document.key)))),
             Column::Distance(name) => return Ok(distances[*name].map(number)),

@@ -6,13 +6,13 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use crate::arguments::{Arguments, Bad};
+use crate::arguments::{Arguments, OptionError};
 use crate::budget::{Budget, Scope};
 use crate::documents::Document;
 use crate::error::{Error, excerpt, refuse};
-use crate::execute::matcher::{Detail, Matcher, TermId};
+use crate::execute::matcher::{Matcher, TermDetail, TermId};
 use crate::index::IndexDefinition;
-use crate::index::field_values::{Admission, FieldValues};
+use crate::index::field_values::{FieldValues, IndexingOutcome};
 use crate::query::Query;
 use crate::schema::{Field, Kind, TextOptions};
 use crate::tokenizer::{Language, is_separator, words};
@@ -46,7 +46,7 @@ struct SummarizeOptions<'a> {
 }
 
 impl<'a> HighlightOptions<'a> {
-    pub(super) fn take_highlight(&mut self, args: &mut Arguments<'a>) -> Result<(), Bad> {
+    pub(super) fn take_highlight(&mut self, args: &mut Arguments<'a>) -> Result<(), OptionError> {
         let fields = if args.accept("FIELDS") { args.counted()? } else { &[] };
         let tags = if args.accept("TAGS") {
             Tags { open: args.value()?, close: args.value()? }
@@ -57,7 +57,7 @@ impl<'a> HighlightOptions<'a> {
         Ok(())
     }
 
-    pub(super) fn take_summarize(&mut self, args: &mut Arguments<'a>) -> Result<(), Bad> {
+    pub(super) fn take_summarize(&mut self, args: &mut Arguments<'a>) -> Result<(), OptionError> {
         let fields = if args.accept("FIELDS") { args.counted()? } else { &[] };
         let mut fragments = SummarizeOptions { count: 3, words: 20, separator: b"... " };
         loop {
@@ -125,7 +125,7 @@ impl<'a> Highlighter<'a> {
         if let Some(name) = names.find(|name| index.schema.field(name).is_none() && !returned.contains(name)) {
             return refuse(format!("No such property `{}`", excerpt(name)));
         }
-        let matcher = Matcher::new(index, query, Detail::Verdict, budget)?;
+        let matcher = Matcher::new(index, query, TermDetail::Verdict, budget)?;
         Ok(Some(Highlighter {
             index,
             markup,
@@ -140,7 +140,9 @@ impl<'a> Highlighter<'a> {
     pub(super) fn read(&mut self, document: Document<'_>) -> Result<(), Error> {
         self.matched.clear();
         let scope = Scope::new(self.budget);
-        let Admission::Indexed(field_values) = FieldValues::of(self.index, document, &scope)? else { return Ok(()) };
+        let IndexingOutcome::Indexed(field_values) = FieldValues::of(self.index, document, &scope)? else {
+            return Ok(());
+        };
         self.language = field_values.language;
         self.matcher.read(&field_values)?;
         if let Some((hit, _)) = self.matcher.test(&field_values, &scope)? {

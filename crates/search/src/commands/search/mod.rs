@@ -15,18 +15,18 @@ pub use request::RESULTS_MAX;
 pub(crate) use request::Request;
 
 use crate::collector::partial_result::PartialResult;
-use crate::collector::top_k::{TopK, rank_of};
+use crate::collector::top_k::{TopK, sortable_bits};
 use crate::documents::fields::Fields;
 use crate::documents::{Document, Documents};
 use crate::error::{Error, excerpt, refuse};
-use crate::execute::matcher::{Detail, Distances};
+use crate::execute::matcher::{Distances, TermDetail};
 use crate::execute::score;
-use crate::execute::{Wanted, count_matches, count_terms, for_each_key, list_matches};
+use crate::execute::{CollectOptions, count_matches, count_terms, for_each_key, list_matches};
 use crate::index::IndexDefinition;
-use crate::numbers::general;
+use crate::numbers::format_significant;
 use crate::query::{Query, Scorer};
 use crate::schema::Field;
-use crate::schema::values::{Loaded, sort_value};
+use crate::schema::values::{OwnedSortValue, sort_value};
 use crate::segment::format::SortValue;
 
 /// FT.SEARCH: the number of matches, and the requested page of hits.
@@ -89,7 +89,7 @@ pub(crate) fn shard_top_keys(
     if query.nearest.is_some() {
         return list_matches(index, &query, with_scores, documents);
     }
-    let needs_counts = with_scores && score::detail(&query) > Detail::Verdict;
+    let needs_counts = with_scores && score::detail(&query) > TermDetail::Verdict;
     // BM25STD.NORM divides by the highest score, so the best-scoring document is needed even if SORTBY leaves it off the page.
     let needs_highest = needs_counts && !is_by_score && query.options.scorer == Scorer::Bm25StdNorm;
     if !has_global_stats && ((needs_counts && is_by_score) || needs_highest) {
@@ -128,7 +128,7 @@ impl<'a> Order<'a> {
 struct Row {
     key: Bytes,
     score: f64,
-    sort_value: Option<Loaded>,
+    sort_value: Option<OwnedSortValue>,
     distances: Distances,
 }
 
@@ -180,7 +180,7 @@ fn rank(
     }
     let sort_field = if let Order::Field(at, _) = order { Some(at) } else { None };
     let best = matches!(order, Order::Score).then_some(request.offset + request.count);
-    let wanted = Wanted { scores: request.with_scores || best.is_some(), in_order: false, sort_field, best };
+    let wanted = CollectOptions { scores: request.with_scores || best.is_some(), in_order: false, sort_field, best };
     let (mut best, mut total) = (TopK::<Rank<Vec<u8>>, _>::new(request.offset + request.count), 0);
     let mut sorted_by = Fields::default();
     if let Order::Field(_, field) = order {
@@ -196,17 +196,17 @@ fn rank(
                 matched.with_document(&sorted_by, documents, &mut |document| {
                     sort_value(field, document, documents).map(|it| loaded = it)
                 })?;
-                loaded.as_ref().map_or(SortValue::Missing, Loaded::as_sort_value)
+                loaded.as_ref().map_or(SortValue::Missing, OwnedSortValue::as_sort_value)
             }
             (Order::Field(..), stored) => stored,
         };
         let (sort_key, number, text_bytes) = match value {
-            SortValue::Number(number) => (Some(SortKey::Number(rank_of(number))), number, 0),
+            SortValue::Number(number) => (Some(SortKey::Number(sortable_bits(number))), number, 0),
             SortValue::Text(text) => (Some(SortKey::Text(text)), 0.0, text.len()),
             SortValue::Missing | SortValue::Unknown => (None, 0.0, 0),
         };
         let rank = Rank::new(sort_key, matched.key, request.descending);
-        if best.bar().is_some_and(|bar| bar.map(Vec::as_slice) <= rank) {
+        if best.threshold().is_some_and(|bar| bar.map(Vec::as_slice) <= rank) {
             return Ok(());
         }
         let bytes = matched.key.len() + text_bytes + size_of_val(matched.distances);
@@ -215,8 +215,8 @@ fn rank(
     let page = best.into_sorted().skip(request.offset).map(|(rank, (score, number, distances))| {
         let (Rank::Ascending { value, key, .. } | Rank::Descending(Reverse((value, key)))) = rank;
         let sort_value = value.filter(|_| !matches!(order, Order::Score)).map(|value| match value {
-            SortKey::Number(_) => Loaded::Number(number),
-            SortKey::Text(text) => Loaded::Text(text.into()),
+            SortKey::Number(_) => OwnedSortValue::Number(number),
+            SortKey::Text(text) => OwnedSortValue::Text(text.into()),
         });
         Row { key: key.into(), score, sort_value, distances }
     });
@@ -253,8 +253,8 @@ fn reply_parts(
         content = projection.content(Document::unread(&row.key), &row.distances)?;
     }
     let sort_key = || match row.sort_value {
-        Some(Loaded::Number(number)) => Reply::Bulk(format!("#{}", general(number, 17)).into()),
-        Some(Loaded::Text(text)) => Reply::Bulk([b"$", &text[..]].concat().into()),
+        Some(OwnedSortValue::Number(number)) => Reply::Bulk(format!("#{}", format_significant(number, 17)).into()),
+        Some(OwnedSortValue::Text(text)) => Reply::Bulk([b"$", &text[..]].concat().into()),
         None => Reply::Null,
     };
     Ok([

@@ -10,7 +10,7 @@ use crate::error::Error;
 use crate::index::IndexDefinition;
 use crate::index::field_values::FieldValues;
 use crate::schema::{FieldMask, Kind, TextOptions};
-use crate::tokenizer::{Language, SOUND_MARK, STEM_MARK, SYNONYM_MARK, marked, normalize, phonetic_code, words};
+use crate::tokenizer::{Language, PHONETIC_MARK, STEM_MARK, SYNONYM_MARK, marked, normalize, phonetic_code, words};
 
 /// The word cache is cleared when it exceeds this size: about 50,000 words.
 const CACHE_BYTES_MAX: usize = 4 << 20;
@@ -144,7 +144,7 @@ impl<'a> Analyzer<'a> {
             && word_len >= PHONETIC_BYTES_MIN
             && let Some(phonetic_code) = phonetic_code(word)
         {
-            add(&marked(SOUND_MARK, &phonetic_code), false)?;
+            add(&marked(PHONETIC_MARK, &phonetic_code), false)?;
         }
         for group in
             self.index.synonym_groups_of(word).filter(|group| !self.index.skips.skips_synonym(word, group, self.epoch))

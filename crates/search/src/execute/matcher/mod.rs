@@ -66,7 +66,7 @@ impl Hit {
 
 /// How much term information is collected for each document. Each level costs more, and includes the earlier levels.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Detail {
+pub(crate) enum TermDetail {
     /// Only whether the document matches.
     Verdict,
     /// The document's length, and the frequencies of the query's terms.
@@ -93,19 +93,19 @@ impl<'a> Matcher<'a> {
     pub(crate) fn new(
         index: &'a IndexDefinition,
         query: &'a Query,
-        mut detail: Detail,
+        mut detail: TermDetail,
         budget: &'a dyn Budget,
     ) -> Result<Matcher<'a>, Error> {
         let mut searched: FieldMask = 0;
         query.root.walk(&mut |node| match node.condition {
-            Condition::Probe(probe) if query.probes[probe].tag_field.is_none() => searched |= node.fields,
+            Condition::TermSet(probe) if query.probes[probe].tag_field.is_none() => searched |= node.fields,
             _ if slop_constraint_of(node, query).is_some() => {
-                detail = detail.max(Detail::Positions);
+                detail = detail.max(TermDetail::Positions);
             }
             _ => {}
         });
         // As in Redis, frequencies and positions are counted across all TEXT fields, not only the searched ones.
-        let needed = if detail == Detail::Verdict { searched } else { FieldMask::MAX };
+        let needed = if detail == TermDetail::Verdict { searched } else { FieldMask::MAX };
         let terms = Terms::new(&query.probes, detail, budget)?;
         let tag_fields = terms.tag_fields().collect();
         Ok(Matcher { index, query, budget, analyzer: Analyzer::new(index, needed, budget), terms, tag_fields })
@@ -185,7 +185,7 @@ impl Evaluation<'_, '_> {
         Ok(match &node.condition {
             Condition::Everything => Some(Hit::Everything),
             Condition::Nothing => None,
-            Condition::Probe(probe) => {
+            Condition::TermSet(probe) => {
                 let is_pattern =
                     matches!(&self.query.probes[*probe].patterns[..], [pattern] if pattern.kind != PatternKind::Exact);
                 let kind = if is_pattern { GroupKind::Pattern } else { GroupKind::Union };

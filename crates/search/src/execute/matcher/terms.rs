@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 
 use smallvec::SmallVec;
 
-use super::{Detail, Hit};
+use super::{Hit, TermDetail};
 use crate::budget::{Budget, Scope};
 use crate::collector::partial_result::TermCount;
 use crate::error::Error;
-use crate::query::Probe;
+use crate::query::TermSetQuery;
 use crate::schema::FieldMask;
 use crate::segment::format::PostingPayload;
-use crate::tokenizer::{Pattern, PatternKind, SOUND_MARK, STEM_MARK, SYNONYM_MARK};
+use crate::tokenizer::{PHONETIC_MARK, Pattern, PatternKind, STEM_MARK, SYNONYM_MARK};
 
 /// A hash map with a random seed, since clients choose the keys. No result depends on its iteration order, so the crate stays deterministic.
 pub(super) type BytesMap<V> = hashbrown::HashMap<Vec<u8>, V, foldhash::fast::RandomState>;
@@ -47,8 +47,8 @@ struct Dictionary<'a> {
 }
 
 pub(crate) struct Terms<'a> {
-    probes: &'a [Probe],
-    detail: Detail,
+    probes: &'a [TermSetQuery],
+    detail: TermDetail,
     budget: &'a dyn Budget,
     /// Accounts for the memory of the current document's postings.
     postings: Scope<'a>,
@@ -67,16 +67,20 @@ pub(crate) struct Terms<'a> {
 }
 
 impl<'a> Terms<'a> {
-    pub(crate) fn new(probes: &'a [Probe], detail: Detail, budget: &'a dyn Budget) -> Result<Terms<'a>, Error> {
+    pub(crate) fn new(
+        probes: &'a [TermSetQuery],
+        detail: TermDetail,
+        budget: &'a dyn Budget,
+    ) -> Result<Terms<'a>, Error> {
         let mut terms = Terms {
             probes,
             detail,
             budget,
             postings: Scope::new(budget),
-            dictionaries: BTreeMap::from_iter((detail >= Detail::AllTerms).then(Default::default)),
+            dictionaries: BTreeMap::from_iter((detail >= TermDetail::AllTerms).then(Default::default)),
             terms: Vec::new(),
             exact_terms: 0,
-            first_bytes: if detail >= Detail::AllTerms { u128::MAX } else { first_bytes_of(probes) },
+            first_bytes: if detail >= TermDetail::AllTerms { u128::MAX } else { first_bytes_of(probes) },
             present: Vec::new(),
             found: vec![Vec::new(); probes.len()],
             frequency_max: 0,
@@ -123,7 +127,7 @@ impl<'a> Terms<'a> {
 
     /// The id of a TEXT term, if the query looks for it or `detail` requires all terms.
     pub(super) fn find(&mut self, text: &[u8]) -> Result<Option<TermId>, Error> {
-        self.intern(None, text, self.detail >= Detail::AllTerms)
+        self.intern(None, text, self.detail >= TermDetail::AllTerms)
     }
 
     /// The id of a term or tag, if the query looks for it.
@@ -139,7 +143,7 @@ impl<'a> Terms<'a> {
             return Ok(Some(id));
         }
         let mut probes = Vec::new();
-        let is_code = tag_field.is_none() && matches!(text, [SOUND_MARK | SYNONYM_MARK, ..]);
+        let is_code = tag_field.is_none() && matches!(text, [PHONETIC_MARK | SYNONYM_MARK, ..]);
         for (probe, pattern) in if is_code { &[][..] } else { &dictionary.patterns } {
             if pattern.matches(text, self.budget)? {
                 probes.push(*probe);
@@ -202,7 +206,8 @@ impl<'a> Terms<'a> {
         posting.fields |= field;
         self.frequency_max = self.frequency_max.max(frequency);
         let term = &mut self.terms[id.0];
-        if self.detail == Detail::AllPositions || (self.detail >= Detail::Positions && !term.probes.is_empty()) {
+        if self.detail == TermDetail::AllPositions || (self.detail >= TermDetail::Positions && !term.probes.is_empty())
+        {
             self.postings.hold(2 * size_of::<u32>())?;
             term.posting.positions.push(position);
         }
@@ -211,7 +216,7 @@ impl<'a> Terms<'a> {
 
     /// Sets a term's posting for the current document to one read from a segment.
     pub(crate) fn set_stored_posting(&mut self, id: TermId, payload: PostingPayload<'_>) -> Result<(), Error> {
-        let needs_positions = self.detail >= Detail::Positions;
+        let needs_positions = self.detail >= TermDetail::Positions;
         let posting = self.posting(id)?;
         (posting.frequency, posting.fields) = (payload.frequency, payload.fields);
         if needs_positions {
@@ -291,7 +296,7 @@ impl<'a> Terms<'a> {
     }
 }
 
-fn first_bytes_of(probes: &[Probe]) -> u128 {
+fn first_bytes_of(probes: &[TermSetQuery]) -> u128 {
     let patterns = probes.iter().filter(|probe| probe.tag_field.is_none()).flat_map(|probe| &probe.patterns);
     patterns.fold(0, |first_bytes, pattern| match pattern.prefix() {
         [STEM_MARK, byte, ..] | [byte, ..] if byte.is_ascii_alphanumeric() => first_bytes | 1 << byte,

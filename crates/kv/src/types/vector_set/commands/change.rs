@@ -13,15 +13,15 @@ use crate::types::vector_set::{Quantization, Settings, VectorSet};
 const DEFAULT_LINKS: u32 = 16;
 
 /// The arguments of VADD.
-struct Addition<'c> {
+struct AddArguments<'c> {
     settings: Settings,
     numbers: Vec<f32>,
     name: &'c Bytes,
     attributes: Option<&'c Bytes>,
 }
 
-impl<'c> Addition<'c> {
-    fn parse(evaluation: &Evaluation<'_>, command: Command<'c>) -> Result<Addition<'c>, Stop> {
+impl<'c> AddArguments<'c> {
+    fn parse(evaluation: &Evaluation<'_>, command: Command<'c>) -> Result<AddArguments<'c>, Stop> {
         let mut args = ArgumentReader::new(&command.args[2..]);
         let reduced_dim = args
             .accept_with::<1>("REDUCE")
@@ -50,7 +50,7 @@ impl<'c> Addition<'c> {
                 _ => return Err(invalid()),
             }
         }
-        Ok(Addition { settings, numbers, name, attributes })
+        Ok(AddArguments { settings, numbers, name, attributes })
     }
 
     /// Each VADD must repeat the settings of the set.
@@ -74,7 +74,7 @@ impl<'c> Addition<'c> {
 
 /// `VADD key [REDUCE dim] FP32 blob | VALUES count number... element [CAS] [NOQUANT | Q8 | BIN] [EF effort] [SETATTR attributes] [M links]`
 pub(crate) fn add(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
-    let (key, addition) = (&command.args[1], Addition::parse(evaluation, command)?);
+    let (key, addition) = (&command.args[1], AddArguments::parse(evaluation, command)?);
     let version = evaluation.next_version();
     let mut set = match VectorSet::read(evaluation, key)? {
         Some(set) => set,

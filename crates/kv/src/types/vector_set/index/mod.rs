@@ -122,7 +122,7 @@ impl Index {
             let pages = list::pages(elements, lists[(next.source + next.number) as usize])?;
             absent += usize::from(pages.is_empty());
             for (at, page) in pages.iter().enumerate() {
-                scan.read_before(page, pages.get(at + 1).map_or(&[], |next| next), &mut |id| {
+                scan.read_and_prefetch(page, pages.get(at + 1).map_or(&[], |next| next), &mut |id| {
                     if matches!(verdict, Ok(ControlFlow::Continue(_))) {
                         verdict = admits(id);
                     }
