@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::bail;
-use dstore_load::{Histogram, Player, Target, drive};
+use dstore_load::{Histogram, LoadGenerator, Target, drive};
 use dstore_testkit::client::pack;
 use dstore_testkit::process::PATIENCE;
 
@@ -42,25 +42,25 @@ struct Run<F> {
     heard: Instant,
 }
 
-impl<F: FnMut(&mut Vec<u8>) -> bool> Player for Run<F> {
-    fn ask(&mut self, output: &mut Vec<u8>, most: usize) -> usize {
+impl<F: FnMut(&mut Vec<u8>) -> bool> LoadGenerator for Run<F> {
+    fn next_requests(&mut self, output: &mut Vec<u8>, most: usize) -> usize {
         (0..most).take_while(|_| (self.request)(output)).count()
     }
 
-    fn answered(&mut self, took: Duration, requests: usize) {
+    fn on_replies(&mut self, took: Duration, requests: usize) {
         self.heard = Instant::now();
         self.latencies.add(took, requests as u64);
     }
 
-    fn refused(&mut self, reply: &str) -> anyhow::Result<()> {
+    fn on_error_reply(&mut self, reply: &str) -> anyhow::Result<()> {
         bail!("the server answered: {reply}")
     }
 
-    fn lost(&mut self, why: anyhow::Error, _: usize) -> anyhow::Result<()> {
+    fn on_requests_lost(&mut self, why: anyhow::Error, _: usize) -> anyhow::Result<()> {
         Err(why)
     }
 
-    fn goes_on(&mut self) -> bool {
+    fn should_continue(&mut self) -> bool {
         self.heard.elapsed() < PATIENCE
     }
 }

@@ -9,7 +9,7 @@ use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 use anyhow::bail;
-use dstore_load::{Histogram, Player, Target, Zipf, drive};
+use dstore_load::{Histogram, LoadGenerator, Target, Zipf, drive};
 use dstore_testkit::client::pack;
 use dstore_testkit::powerloss::{Choose, Seeded};
 use dstore_testkit::process::Server;
@@ -243,8 +243,8 @@ impl Run {
     }
 }
 
-impl Player for Run {
-    fn ask(&mut self, output: &mut Vec<u8>, most: usize) -> usize {
+impl LoadGenerator for Run {
+    fn next_requests(&mut self, output: &mut Vec<u8>, most: usize) -> usize {
         let left = if self.load.verb.is_counted() { self.load.keys - self.made } else { usize::MAX };
         if left == 0 || self.begun.get_or_insert_with(Instant::now).elapsed() >= self.during {
             return 0;
@@ -254,20 +254,20 @@ impl Player for Run {
         group
     }
 
-    fn answered(&mut self, took: Duration, requests: usize) {
+    fn on_replies(&mut self, took: Duration, requests: usize) {
         self.heard = Instant::now();
         self.latencies.add(took, requests as u64);
     }
 
-    fn refused(&mut self, reply: &str) -> anyhow::Result<()> {
+    fn on_error_reply(&mut self, reply: &str) -> anyhow::Result<()> {
         bail!("the server answered: {reply}")
     }
 
-    fn lost(&mut self, why: anyhow::Error, _: usize) -> anyhow::Result<()> {
+    fn on_requests_lost(&mut self, why: anyhow::Error, _: usize) -> anyhow::Result<()> {
         Err(why)
     }
 
-    fn goes_on(&mut self) -> bool {
+    fn should_continue(&mut self) -> bool {
         self.heard.elapsed() < PATIENCE
     }
 }

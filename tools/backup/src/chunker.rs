@@ -112,8 +112,8 @@ impl Stage for Chunker {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::files::Use;
-    use crate::location::Place;
+    use crate::files::AccessMode;
+    use crate::location::StoreLocation;
 
     /// Stores these records, and returns the chunks and the bytes written.
     fn chunk_records(store: &Arc<Store>, records: impl Iterator<Item = (u32, u8)>) -> (Vec<ChunkId>, u64) {
@@ -130,7 +130,8 @@ mod tests {
     #[test]
     fn a_change_is_stored_with_few_of_its_neighbours() {
         let scratch = tempfile::tempdir().unwrap();
-        let store = Arc::new(Store::open(&Place::Directory(scratch.path().to_owned()), Use::Adds).unwrap());
+        let store =
+            Arc::new(Store::open(&StoreLocation::Directory(scratch.path().to_owned()), AccessMode::Adds).unwrap());
         let records = 0..20_000_u32;
         let (first, written) = chunk_records(&store, records.clone().map(|number| (number, 0)));
         assert!((10..40).contains(&first.len()), "{} chunks of 20 MB", first.len());

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use crate::compression::read_at_most;
 use crate::error::{StoreError, at};
-use crate::files::{DirEntry, StorageBackend, StoreLock, Use, now_ms, random_id, unix_ms};
+use crate::files::{AccessMode, DirEntry, StorageBackend, StoreLock, now_ms, random_id, unix_ms};
 
 const LOCK: &str = "LOCK";
 /// The suffix of temporary files, which are renamed when they are complete.
@@ -141,18 +141,18 @@ impl StorageBackend for Directory {
         fs::remove_file(&path).map_err(at("remove", &path))
     }
 
-    fn acquire_lock(&self, purpose: Use) -> Result<Box<dyn StoreLock>, StoreError> {
+    fn acquire_lock(&self, purpose: AccessMode) -> Result<Box<dyn StoreLock>, StoreError> {
         let path = self.display_path(LOCK);
         let open = |writes: bool| {
             OpenOptions::new().read(true).write(writes).create(writes).truncate(false).mode(0o600).open(&path)
         };
         let file = match open(true) {
             // A backup can be restored from a disk that cannot be written.
-            Err(error) if purpose == Use::Reads && error.kind() == ErrorKind::ReadOnlyFilesystem => open(false),
+            Err(error) if purpose == AccessMode::Reads && error.kind() == ErrorKind::ReadOnlyFilesystem => open(false),
             opened => opened,
         };
         let file = file.map_err(at("write", &path))?;
-        let locked = if purpose == Use::Removes { file.try_lock() } else { file.try_lock_shared() };
+        let locked = if purpose == AccessMode::Removes { file.try_lock() } else { file.try_lock_shared() };
         match locked {
             Ok(()) => Ok(Box::new(file)),
             Err(TryLockError::WouldBlock) => Err(StoreError::InUse { path: self.path.clone(), may_be_dead: false }),

@@ -30,7 +30,7 @@ pub enum StoreError {
     },
     /// The directory or bucket is not a backup store: it has no `FORMAT` file.
     #[error("{path} has no backups: there is no file FORMAT", path = .path.display())]
-    Foreign {
+    NotAStore {
         /// The location of the backup store.
         path: PathBuf,
     },
@@ -52,7 +52,7 @@ pub enum StoreError {
     },
     /// This process did not renew its lease on a bucket in time.
     #[error("{path} could not be reached for minutes, and another process may have removed files meanwhile: start again", path = .path.display())]
-    Unclaimed {
+    LeaseExpired {
         /// The URL of the bucket.
         path: PathBuf,
     },

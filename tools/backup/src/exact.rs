@@ -19,11 +19,11 @@ use dstore_storage::{RangeId, WriteOp};
 use dstore_transaction::messages::{Part, Record, WireChange};
 use prost::Message as _;
 
-use crate::archive::Route;
+use crate::archive::ReplayPlan;
 use crate::error::StoreError;
 use crate::manifest::Manifest;
 use crate::store::Store;
-use crate::transactions::Settlement;
+use crate::transactions::TransactionResolution;
 
 /// The search for a complete restore point first looks this far past the target time, and then widens.
 const LOOK_AHEAD_MS: u64 = 1000;
@@ -46,7 +46,7 @@ pub struct Replayed {
     /// The time until which the archive was read, in milliseconds since the Unix epoch.
     pub end_ms: u64,
     /// The lagging ranges and open transactions, if no complete restore point follows the target timestamp.
-    pub settlement: Option<Settlement>,
+    pub settlement: Option<TransactionResolution>,
 }
 
 /// Sorts the writes of several ranges into those before the timestamp `end` and the later ones.
@@ -128,7 +128,7 @@ impl Store {
         end: Stamp,
         mut take: impl FnMut(Effects) -> Result<(), E>,
     ) -> Result<Replayed, E> {
-        if !backup.has_points() {
+        if !backup.uses_restore_points() {
             return self.replay_single_range(backup, end, take);
         }
         let damaged = |why: String| self.damaged("", why);
@@ -138,7 +138,7 @@ impl Store {
         let mut divider = WriteSplitter { end, spans, prepared: BTreeMap::new() };
         let route = self.plan_replay_past(backup, end.ms())?;
         self.replay::<E>((backup, &route), |range, entry| take(divider.divide(range, entry).map_err(damaged)?))?;
-        let settlement = self.settlement((backup, &route))?;
+        let settlement = self.resolve_transactions((backup, &route))?;
         for (range, part) in settlement.iter().flat_map(|settlement| &settlement.unfinished) {
             let stamp = Stamp::from_u64(part.assumptions.stamp);
             if stamp < end {
@@ -155,7 +155,7 @@ impl Store {
 
     /// Plans a replay to a complete restore point soon after `time_ms`; without such a point, as far as the archive
     /// reaches.
-    pub(crate) fn plan_replay_past(&self, backup: &Manifest, time_ms: u64) -> Result<Route, StoreError> {
+    pub(crate) fn plan_replay_past(&self, backup: &Manifest, time_ms: u64) -> Result<ReplayPlan, StoreError> {
         let whole = self.route_until_gap(backup, u64::MAX)?;
         let Some(last_ms) = whole.complete_ms().filter(|ms| *ms > time_ms) else { return Ok(whole) };
         let mut ahead_ms = LOOK_AHEAD_MS;

@@ -14,7 +14,7 @@ use crate::error::StoreError;
 
 /// The access mode of a store, which decides the lock or lease that a process takes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Use {
+pub enum AccessMode {
     /// Reads backups.
     Reads,
     /// Adds backups, and relies on existing chunks not being removed.
@@ -109,5 +109,5 @@ pub(crate) trait StorageBackend: fmt::Debug + Send + Sync {
     fn remove(&self, name: &str) -> Result<(), StoreError>;
 
     /// Takes a lock or lease, so that no process removes files while others use them.
-    fn acquire_lock(&self, purpose: Use) -> Result<Box<dyn StoreLock>, StoreError>;
+    fn acquire_lock(&self, purpose: AccessMode) -> Result<Box<dyn StoreLock>, StoreError>;
 }

@@ -4,7 +4,7 @@
 //! Then the archive has every write that was acknowledged before. If a node fails, another node takes over: committed
 //! entries are the same everywhere.
 //!
-//! With several ranges, the archiver requests a restore [`Point`](crate::Point) instead of a timestamp. It
+//! With several ranges, the archiver requests a [`RestorePoint`](crate::RestorePoint) instead of a timestamp. It
 //! [archives](MultiRangeArchiver) each range's log up to that point, and then the point itself.
 //!
 //! While a bucket fails, entries are queued in memory. When that backlog is full, reading pauses, and they stay in the cluster's log.
@@ -29,7 +29,7 @@ use crate::connection::{RETRY_INTERVAL, has_code, number};
 use crate::files::lock;
 use crate::follow_ranges::MultiRangeArchiver;
 use crate::gaps::Gaps;
-use crate::location::Place;
+use crate::location::StoreLocation;
 use crate::log_source::{DIVERGED, GONE, is_error_reply};
 use crate::manifest::Manifest;
 use crate::reporter::Reporter;
@@ -49,7 +49,7 @@ const SHUTDOWN_UPLOAD_ROUNDS: u64 = 5;
 
 /// How archiving the log has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Followed {
+pub enum ArchiverOutcome {
     /// The archiver was stopped, and has stored every write that was acknowledged before.
     Stopped {
         /// When the log was last polled, in milliseconds since the Unix epoch.
@@ -86,14 +86,14 @@ struct WrongCluster;
 ///
 /// A directory cannot be written, or the user may not read the log.
 pub fn follow(
-    place: &Place,
+    place: &StoreLocation,
     cluster: &Cluster<'_>,
     (backup, gaps): (&Manifest, Option<&Gaps>),
     should_stop: &AtomicBool,
     show: &mut dyn FnMut(&Progress<'_>),
-) -> anyhow::Result<Followed> {
+) -> anyhow::Result<ArchiverOutcome> {
     let files = place.open(false)?;
-    let tail = if backup.has_points() {
+    let tail = if backup.uses_restore_points() {
         ArchiverState::Ranges(Box::new(MultiRangeState::new(MultiRangeArchiver::new(
             MultiRangeWriter::begin(files, backup)?,
             backup.point(),
@@ -111,7 +111,7 @@ fn follow_from(
     mut tail: ArchiverState,
     backup: &Manifest,
     mut control: ArchiverControl<'_>,
-) -> anyhow::Result<Followed> {
+) -> anyhow::Result<ArchiverOutcome> {
     // `lacking` holds the nodes that have answered `GONE`, each with the end of the archive at that time.
     let (mut stopped_at, mut lacking) = (None, BTreeSet::new());
     let followed = session.retry(Duration::MAX, |session| {
@@ -126,16 +126,16 @@ fn follow_from(
         let end = tail.archive().last();
         lacking.retain(|(_, behind)| *behind == end);
         match followed {
-            Ok(covered_ms) => Ok(Some(Followed::Stopped { covered_ms })),
+            Ok(covered_ms) => Ok(Some(ArchiverOutcome::Stopped { covered_ms })),
             Err(error) if error.is::<UploadStalled>() => Ok(None),
-            Err(error) if has_code(&error, SHARDED) => Ok(Some(Followed::Sharded)),
-            Err(error) if error.is::<WrongCluster>() => Ok(Some(Followed::Lost)),
-            Err(error) if has_code(&error, DIVERGED) => Ok(Some(Followed::Diverged)),
+            Err(error) if has_code(&error, SHARDED) => Ok(Some(ArchiverOutcome::Sharded)),
+            Err(error) if error.is::<WrongCluster>() => Ok(Some(ArchiverOutcome::Lost)),
+            Err(error) if has_code(&error, DIVERGED) => Ok(Some(ArchiverOutcome::Diverged)),
             // A node that got a snapshot lacks entries that the others have.
             Err(error) if has_code(&error, GONE) => {
                 session.deprioritize(&node);
                 let is_new = lacking.insert((node.clone(), end));
-                if is_new { session.record_failure(&node, Err(error)) } else { Ok(Some(Followed::Lost)) }
+                if is_new { session.record_failure(&node, Err(error)) } else { Ok(Some(ArchiverOutcome::Lost)) }
             }
             Err(error) => session.record_failure(&node, Err(error)),
         }
@@ -144,7 +144,8 @@ fn follow_from(
     let archive = tail.archive();
     archive.flush();
     let is_stored = session.wait_for_uploads(archive, 0, &mut control).is_ok();
-    let incomplete = Followed::Incomplete { covered_ms: archive.upload_status().covered_ms.max(backup.began_ms) };
+    let incomplete =
+        ArchiverOutcome::Incomplete { covered_ms: archive.upload_status().covered_ms.max(backup.began_ms) };
     Ok(followed?.filter(|_| is_stored).unwrap_or(incomplete))
 }
 

@@ -1,4 +1,4 @@
-//! [`MultiRangeArchiver`]: archives the logs of several ranges from one [`Point`] to the next, through splits and merges.
+//! [`MultiRangeArchiver`]: archives the logs of several ranges from one [`RestorePoint`] to the next, through splits and merges.
 //!
 //! A restore point lists only the ranges that exist at its time. Ranges that existed in between are found in the logs:
 //! a split entry names the new range, and a merge entry names the absorbed range and its final index.
@@ -17,7 +17,7 @@ use crate::archive::{ArchiveWriter, MultiRangeWriter};
 use crate::connection::has_code;
 use crate::log_source::{DIVERGED, GONE, LogEnd, LogSource, NotYetApplied};
 use crate::manifest::Manifest;
-use crate::point::{LastTerm, LogIndexes, Point, advance, range_absorbed_by};
+use crate::point::{LastTerm, LogIndexes, RestorePoint, advance, range_absorbed_by};
 use crate::store::Store;
 use crate::transactions::TransactionTracker;
 
@@ -32,7 +32,7 @@ pub(crate) struct MultiRangeArchiver {
     /// The time of the newest archived write.
     written_ms: u64,
     /// The last restore point that was written to the archive.
-    last_point: Point,
+    last_point: RestorePoint,
     /// The transactions since the last complete restore point.
     transactions: TransactionTracker,
 }
@@ -72,7 +72,7 @@ enum ReadExtent {
 }
 
 impl MultiRangeArchiver {
-    pub(crate) fn new(sequence: MultiRangeWriter, backup: Point) -> MultiRangeArchiver {
+    pub(crate) fn new(sequence: MultiRangeWriter, backup: RestorePoint) -> MultiRangeArchiver {
         let (reached, terms) = (backup.indexes.clone(), backup.terms.clone());
         MultiRangeArchiver {
             sequence,
@@ -109,7 +109,7 @@ impl MultiRangeArchiver {
     }
 
     /// The last restore point that was written to the archive.
-    pub(crate) fn last_point(&self) -> &Point {
+    pub(crate) fn last_point(&self) -> &RestorePoint {
         &self.last_point
     }
 
@@ -127,7 +127,7 @@ impl MultiRangeArchiver {
     /// truncated may have no new entries to fetch. So if `after_pause` is set, idle logs are checked explicitly.
     pub(crate) fn archive_to(
         &mut self,
-        point: &Point,
+        point: &RestorePoint,
         after_pause: bool,
         source: &mut dyn LogSource,
     ) -> anyhow::Result<()> {
@@ -284,7 +284,7 @@ impl MultiRangeArchiver {
     fn add(&mut self, at_ms: u64, behind: Option<BTreeMap<u64, u64>>) -> anyhow::Result<()> {
         // Keep the archive's time monotonic despite clock skew between nodes.
         let at_ms = at_ms.max(self.sequence.archive.covered_ms() + 1);
-        self.last_point = Point { at_ms, indexes: self.reached.clone(), behind, terms: self.terms.clone() };
+        self.last_point = RestorePoint { at_ms, indexes: self.reached.clone(), behind, terms: self.terms.clone() };
         Ok(self.sequence.add_point(&self.last_point)?)
     }
 }

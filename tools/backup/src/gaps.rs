@@ -6,7 +6,7 @@
 use crate::error::StoreError;
 use crate::files::now_ms;
 use crate::manifest::Manifest;
-use crate::point::Point;
+use crate::point::RestorePoint;
 use crate::store::Store;
 use crate::timeline::Period;
 
@@ -33,7 +33,7 @@ pub struct Gaps {
 }
 
 /// Whether the archive of the backup `first`, which ends at `end`, has all writes of a later backup.
-fn reaches((first, end): &(Manifest, Point), later: &Manifest) -> bool {
+fn reaches((first, end): &(Manifest, RestorePoint), later: &Manifest) -> bool {
     let state = later.point();
     (&first.cluster, first.format) == (&later.cluster, later.format)
         && !state.diverges_from(end)

@@ -8,7 +8,7 @@
 //! | module | contents |
 //! |---|---|
 //! | `store` | [`Store`]: the chunks and manifests of backups |
-//! | `location` | [`Place`]: the location of a store |
+//! | `location` | [`StoreLocation`]: the location of a store |
 //! | `files` | the interface of the storage backends |
 //! | `directory` | files in a directory |
 //! | `bucket` | files in Amazon S3, or a service like it |
@@ -16,7 +16,7 @@
 //! | `compression` | compresses chunks and log entries, and bounds their decompressed size |
 //! | `read_ahead` | reads several files at the same time |
 //! | `manifest` | [`Manifest`]: what a backup consists of |
-//! | `point` | [`Point`]: consistent log positions of all ranges |
+//! | `point` | [`RestorePoint`]: consistent log positions of all ranges |
 //! | `chunker` | cuts records into chunks, so that equal data makes equal chunks |
 //! | `connection` | connects to a node, and interprets its replies |
 //! | `take` | [`take()`]: takes a backup of a running cluster |
@@ -27,13 +27,13 @@
 //! | `log_source` | asks a node for the logs of several ranges |
 //! | `spool` | [`Spool`]: keeps the logs while a backup is taken |
 //! | `standby` | spare connections to all nodes |
-//! | `transactions` | the transactions that are open where the archived logs end, and their [`Settlement`] |
+//! | `transactions` | the transactions that are open where the archived logs end, and their [`TransactionResolution`] |
 //! | `archive` | the files of the archived log |
 //! | `gaps` | [`Gaps`]: the times between backups that are not archived |
 //! | `read` | reads the records of a backup, and checks them |
 //! | `spans` | reads only the chunks of some keys |
 //! | `exact` | replays the archive up to a stamp between two points |
-//! | `prefixes` | [`Prefixes`]: where a restore ends each log, for a time between two points |
+//! | `prefixes` | [`LogPrefixes`]: where a restore ends each log, for a time between two points |
 //! | `remove` | removes backups, and the files that only they need |
 //! | `reporter` | [`Reporter`]: tells the cluster what is stored |
 //! | `timeline` | finds flushes, bursts of deletions and the changes of a key in the archive |
@@ -74,25 +74,25 @@ mod take;
 mod timeline;
 mod transactions;
 
-pub use self::archive::Route;
+pub use self::archive::ReplayPlan;
 pub use self::chunk::ChunkId;
 pub use self::error::StoreError;
 pub use self::exact::{Effects, Replayed};
-pub use self::files::Use;
-pub use self::follow::{Followed, Resumption, follow};
+pub use self::files::AccessMode;
+pub use self::follow::{ArchiverOutcome, Resumption, follow};
 pub use self::gaps::{Gap, Gaps};
 pub use self::hash::hash;
-pub use self::location::Place;
+pub use self::location::StoreLocation;
 pub use self::manifest::{Manifest, RangeBackup, SpanText};
 pub use self::parallel::in_parallel;
-pub use self::point::Point;
-pub use self::prefixes::Prefixes;
+pub use self::point::RestorePoint;
+pub use self::prefixes::LogPrefixes;
 pub use self::read::Verified;
 pub use self::reporter::Reporter;
 pub use self::spool::Spool;
 pub use self::store::Store;
-pub use self::take::{Cluster, Look, Progress, Taken, take};
+pub use self::take::{Cluster, ClusterMembers, NewBackup, Progress, take};
 pub use self::timeline::{
-    Burst, Cause, Event, EventFilter, Events, KeyChange, KeyHistory, KeyState, LaterChange, Period, Tail,
+    Burst, ChangeReader, Event, EventFilter, Events, KeyChange, KeyHistory, KeyState, LaterChange, Period, RemovalCause,
 };
-pub use self::transactions::{OpenTransaction, Settlement};
+pub use self::transactions::{OpenTransaction, TransactionResolution};

@@ -1,4 +1,4 @@
-//! [`Place`] parses the location of a backup store: a local path or an `s3://` URL. Any other URL is refused, never
+//! [`StoreLocation`] parses the location of a backup store: a local path or an `s3://` URL. Any other URL is refused, never
 //! treated as a path.
 
 use std::fmt;
@@ -15,7 +15,7 @@ const BUCKET_SCHEME: &str = "s3://";
 
 /// Where backups are kept.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Place {
+pub enum StoreLocation {
     /// A directory in the local file system.
     Directory(PathBuf),
     /// `s3://BUCKET/PREFIX`: a bucket of Amazon S3, or of a service that speaks its protocol.
@@ -27,41 +27,41 @@ pub enum Place {
     },
 }
 
-impl FromStr for Place {
+impl FromStr for StoreLocation {
     type Err = String;
 
-    fn from_str(text: &str) -> Result<Place, String> {
+    fn from_str(text: &str) -> Result<StoreLocation, String> {
         let Some(rest) = text.strip_prefix(BUCKET_SCHEME) else {
             // Refuse other URLs: they would be taken for local paths, and the backups would stay on this machine.
             let is_elsewhere = text.contains("://") || text.starts_with("s3:");
             return if is_elsewhere {
                 Err("backups are kept in a directory, or in s3://BUCKET/PREFIX".to_owned())
             } else {
-                Ok(Place::Directory(PathBuf::from(text)))
+                Ok(StoreLocation::Directory(PathBuf::from(text)))
             };
         };
         let (name, prefix) = rest.split_once('/').unwrap_or((rest, ""));
         let prefix = prefix.trim_matches('/');
         let prefix = if prefix.is_empty() { String::new() } else { format!("{prefix}/") };
-        Ok(Place::Bucket { name: name.to_owned(), prefix })
+        Ok(StoreLocation::Bucket { name: name.to_owned(), prefix })
     }
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for StoreLocation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Place::Directory(path) => path.display().fmt(f),
-            Place::Bucket { name, prefix } => write!(f, "{BUCKET_SCHEME}{name}/{prefix}"),
+            StoreLocation::Directory(path) => path.display().fmt(f),
+            StoreLocation::Bucket { name, prefix } => write!(f, "{BUCKET_SCHEME}{name}/{prefix}"),
         }
     }
 }
 
-impl Place {
+impl StoreLocation {
     /// Opens the storage backend. With `creates`, makes a directory that does not exist.
     pub(crate) fn open(&self, creates: bool) -> Result<Arc<dyn StorageBackend>, StoreError> {
         match self {
-            Place::Directory(path) => Ok(Arc::new(Directory::open(path, creates)?)),
-            Place::Bucket { name, prefix } => {
+            StoreLocation::Directory(path) => Ok(Arc::new(Directory::open(path, creates)?)),
+            StoreLocation::Bucket { name, prefix } => {
                 let bucket = Bucket::new(name, prefix);
                 Ok(Arc::new(bucket.map_err(at("use", Path::new(&self.to_string())))?))
             }
@@ -76,21 +76,22 @@ mod tests {
     #[test]
     fn other_places_are_refused() {
         for text in ["gs://b/x", "s3:/b", "file:///backup"] {
-            assert!(text.parse::<Place>().unwrap_err().contains("s3://BUCKET"), "{text}");
+            assert!(text.parse::<StoreLocation>().unwrap_err().contains("s3://BUCKET"), "{text}");
         }
     }
 
     #[test]
     fn a_place_is_a_directory_or_a_bucket() {
-        let bucket = |name: &str, prefix: &str| Place::Bucket { name: name.to_owned(), prefix: prefix.to_owned() };
+        let bucket =
+            |name: &str, prefix: &str| StoreLocation::Bucket { name: name.to_owned(), prefix: prefix.to_owned() };
         for (text, place) in [
-            ("/backup", Place::Directory(PathBuf::from("/backup"))),
+            ("/backup", StoreLocation::Directory(PathBuf::from("/backup"))),
             ("s3://b", bucket("b", "")),
             ("s3://b/", bucket("b", "")),
             ("s3://b/a/c/", bucket("b", "a/c/")),
         ] {
-            assert_eq!(text.parse::<Place>().unwrap(), place);
-            assert_eq!(place.to_string().parse::<Place>().unwrap(), place);
+            assert_eq!(text.parse::<StoreLocation>().unwrap(), place);
+            assert_eq!(place.to_string().parse::<StoreLocation>().unwrap(), place);
         }
     }
 }

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::chunk::ChunkId;
 use crate::hash::{from_hex, hash, to_hex};
-use crate::point::{LastTerm, Point};
+use crate::point::{LastTerm, RestorePoint};
 
 /// The format version of a single-range backup's manifest and chunks.
 pub(crate) const FORMAT: u32 = 1;
@@ -128,7 +128,7 @@ impl Manifest {
     /// Multi-range archives store terms in their restore points instead.
     pub(crate) fn with_epoch(mut self) -> Manifest {
         let epoch = self.ranges.first().map_or(0, |range| range.term / RECOVERY_TERM_LEAP);
-        if epoch > 0 && !self.has_points() {
+        if epoch > 0 && !self.uses_restore_points() {
             self.cluster = format!("{}{EPOCH_SEPARATOR}{epoch}", self.cluster_id());
         }
         self
@@ -150,8 +150,8 @@ impl Manifest {
     }
 
     /// The backup's log positions as a complete restore point, at the time of its latest timestamp.
-    pub(crate) fn point(&self) -> Point {
-        Point {
+    pub(crate) fn point(&self) -> RestorePoint {
+        RestorePoint {
             at_ms: self.last_write_ms(),
             indexes: self.ranges.iter().map(|range| (range.range, range.index)).collect(),
             terms: self
@@ -163,8 +163,8 @@ impl Manifest {
         }
     }
 
-    /// Whether the backup is of a cluster with several ranges, whose logs are replayed up to a [`Point`].
-    pub fn has_points(&self) -> bool {
+    /// Whether the backup is of a cluster with several ranges, whose logs are replayed up to a [`RestorePoint`].
+    pub fn uses_restore_points(&self) -> bool {
         self.format == FORMAT_MULTI_RANGE
     }
 
@@ -174,7 +174,7 @@ impl Manifest {
     ///
     /// The ranges are malformed, overlap or leave a gap, or the metadata range is missing.
     pub fn check_covers_all_keys(&self) -> Result<(), String> {
-        if !self.has_points() {
+        if !self.uses_restore_points() {
             return Ok(());
         }
         let mut spans = self.ranges.iter().map(RangeBackup::data_span).collect::<Result<Vec<_>, _>>()?;

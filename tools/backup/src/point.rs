@@ -1,4 +1,4 @@
-//! [`Point`]: a restore point of a cluster with several ranges, and how log entries, splits and merges lead from one point to the next.
+//! [`RestorePoint`]: a restore point of a cluster with several ranges, and how log entries, splits and merges lead from one point to the next.
 
 use std::collections::BTreeMap;
 
@@ -21,9 +21,9 @@ pub(crate) struct LastTerm {
 
 /// Log positions of all ranges. A *complete* restore point is a consistent snapshot: it has each transaction as a whole
 /// or not at all. A *partial* point is taken while the cluster cannot confirm such a snapshot, and needs a
-/// [`Settlement`](crate::Settlement).
+/// [`TransactionResolution`](crate::TransactionResolution).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Point {
+pub struct RestorePoint {
     /// The restore point's time, in milliseconds since the Unix epoch. The point includes no write with a later
     /// timestamp.
     pub at_ms: u64,
@@ -35,19 +35,19 @@ pub struct Point {
     pub(crate) terms: BTreeMap<u64, LastTerm>,
 }
 
-impl Point {
+impl RestorePoint {
     /// Encodes the id and index of each range (u64, little-endian).
     pub(crate) fn encode(&self) -> Vec<u8> {
         self.indexes.iter().flat_map(|(range, index)| [*range, *index]).flat_map(u64::to_le_bytes).collect()
     }
 
-    pub(crate) fn decode(at_ms: u64, stored: &[u8]) -> Option<Point> {
+    pub(crate) fn decode(at_ms: u64, stored: &[u8]) -> Option<RestorePoint> {
         let (numbers, []) = stored.as_chunks::<8>() else { return None };
         let (pairs @ [_, ..], []) = numbers.as_chunks::<2>() else { return None };
-        Some(Point {
+        Some(RestorePoint {
             at_ms,
             indexes: pairs.iter().map(|pair| pair.map(u64::from_le_bytes).into()).collect(),
-            ..Point::default()
+            ..RestorePoint::default()
         })
     }
 
@@ -63,10 +63,10 @@ impl Point {
     }
 
     /// Decodes the output of `encode_details`. The result is always marked as a partial restore point.
-    pub(crate) fn decode_details(at_ms: u64, stored: &[u8]) -> Option<Point> {
+    pub(crate) fn decode_details(at_ms: u64, stored: &[u8]) -> Option<RestorePoint> {
         let (numbers, []) = stored.as_chunks::<8>() else { return None };
         let (rows @ [_, ..], []) = numbers.as_chunks::<5>() else { return None };
-        let mut point = Point { at_ms, ..Point::default() };
+        let mut point = RestorePoint { at_ms, ..RestorePoint::default() };
         for [range, index, term, since, end_ms] in rows.iter().map(|row| row.map(u64::from_le_bytes)) {
             point.indexes.insert(range, index);
             point.terms.insert(range, LastTerm { term, since });
@@ -81,12 +81,12 @@ impl Point {
 
     /// Whether the two restore points lie on divergent histories, because a range was recovered between them and has
     /// lost entries. Terms never fall along a log.
-    pub(crate) fn diverges_from(&self, other: &Point) -> bool {
+    pub(crate) fn diverges_from(&self, other: &RestorePoint) -> bool {
         self.replaces(other) || other.replaces(self)
     }
 
     /// Whether this restore point follows disaster recovery that has discarded entries of the point `old`.
-    pub(crate) fn replaces(&self, old: &Point) -> bool {
+    pub(crate) fn replaces(&self, old: &RestorePoint) -> bool {
         self.terms.iter().any(|(range, new)| {
             let old = old.terms.get(range).zip(old.indexes.get(range));
             old.is_some_and(|(old, index)| (1..new.term).contains(&old.term) && new.since <= *index)

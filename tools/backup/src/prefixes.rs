@@ -1,4 +1,4 @@
-//! [`Prefixes`] decides how much of each range's log to restore when the target time lies between two restore points.
+//! [`LogPrefixes`] decides how much of each range's log to restore when the target time lies between two restore points.
 //! These can be far apart: an archiver that catches up after downtime writes none in between.
 //!
 //! An entry is *late*, and is not restored, if its last timestamp is after the target time, or if it depends on
@@ -18,29 +18,29 @@ use dstore_storage::{RangeId, WriteOp};
 use dstore_transaction::messages::{Id, Record};
 use prost::Message as _;
 
-use crate::archive::Route;
+use crate::archive::ReplayPlan;
 use crate::error::StoreError;
 use crate::manifest::Manifest;
-use crate::point::{INITIAL_LOG_INDEX, LogIndexes, Point, range_absorbed_by, range_created_by};
+use crate::point::{INITIAL_LOG_INDEX, LogIndexes, RestorePoint, range_absorbed_by, range_created_by};
 use crate::store::Store;
-use crate::transactions::{Settlement, TransactionTracker, transaction_of};
+use crate::transactions::{TransactionResolution, TransactionTracker, transaction_of};
 
 /// A prefix of each range's log. Together they form a consistent state at the restore's target time.
 #[derive(Debug)]
-pub struct Prefixes {
+pub struct LogPrefixes {
     /// The target time, and the last restored entry of each range.
-    pub end: Point,
+    pub end: RestorePoint,
     /// The transactions that the restore must finish, and the ranges whose archives end before the target time.
-    pub settlement: Settlement,
+    pub settlement: TransactionResolution,
     /// The replay plan from the backup to a restore point after the target time.
-    route: Route,
+    route: ReplayPlan,
     first_late: LogIndexes,
 }
 
 /// One pass over the entries around the target time, which finds the late entries: those that the restore leaves out.
 #[derive(Default)]
 struct CutoffScan {
-    end: Point,
+    end: RestorePoint,
     first_late: LogIndexes,
     /// The transactions that were evaluated by the target time, but have a Prepare that the restore excludes.
     /// Transactions evaluated later need no tracking, since all their Prepares are excluded.
@@ -103,7 +103,7 @@ impl CutoffScan {
 
     /// Resolves the transactions that are open at the target time. `whole` is the resolution at the end of the replay;
     /// only its transactions and lagging ranges that affect the target time are kept.
-    fn settle(&mut self, mut whole: Settlement) -> Settlement {
+    fn settle(&mut self, mut whole: TransactionResolution) -> TransactionResolution {
         for id in self.committed.difference(&self.late_transactions) {
             self.transactions.commit(*id);
         }
@@ -114,7 +114,7 @@ impl CutoffScan {
         }
         whole.behind.retain(|_, end_ms| *end_ms < self.end.at_ms);
         own.unfinished.sort_by_key(|(_, part)| part.assumptions.stamp);
-        Settlement { unfinished: own.unfinished, ..whole }
+        TransactionResolution { unfinished: own.unfinished, ..whole }
     }
 }
 
@@ -128,7 +128,11 @@ impl Store {
     /// # Errors
     ///
     /// The archive cannot be read, or is damaged.
-    pub fn prefixes(&self, (backup, before): (&Manifest, &Route), at_ms: u64) -> Result<Option<Prefixes>, StoreError> {
+    pub fn prefixes(
+        &self,
+        (backup, before): (&Manifest, &ReplayPlan),
+        at_ms: u64,
+    ) -> Result<Option<LogPrefixes>, StoreError> {
         if at_ms == u64::MAX || before.end_ms().unwrap_or(0).max(backup.state_ms()) >= at_ms {
             return Ok(None);
         }
@@ -139,18 +143,18 @@ impl Store {
             before.advance(&mut start);
         }
         let mut pass = self.scan_to_fixpoint((&start, &self.route_until_gap(&start, end_ms)?), at_ms)?;
-        let settlement = pass.settle(self.settlement((backup, &route))?.unwrap_or_default());
-        Ok(Some(Prefixes { end: pass.end, settlement, route, first_late: pass.first_late }))
+        let settlement = pass.settle(self.resolve_transactions((backup, &route))?.unwrap_or_default());
+        Ok(Some(LogPrefixes { end: pass.end, settlement, route, first_late: pass.first_late }))
     }
 
     /// Rescans the entries until no further transaction has to be excluded. One scan is not enough: the archive may
     /// have a commit before another range's Prepare.
-    fn scan_to_fixpoint(&self, (start, route): (&Manifest, &Route), at_ms: u64) -> Result<CutoffScan, StoreError> {
+    fn scan_to_fixpoint(&self, (start, route): (&Manifest, &ReplayPlan), at_ms: u64) -> Result<CutoffScan, StoreError> {
         let mut late_transactions = BTreeSet::new();
         loop {
             let known = late_transactions.len();
             let mut pass =
-                CutoffScan { end: Point { at_ms, ..start.point() }, late_transactions, ..CutoffScan::default() };
+                CutoffScan { end: RestorePoint { at_ms, ..start.point() }, late_transactions, ..CutoffScan::default() };
             self.replay_indexed((start, route), |at, entry| {
                 pass.note(at, &entry).map_err(|why| self.damaged("", why))
             })?;
@@ -168,7 +172,7 @@ impl Store {
     /// A file cannot be read, entries are missing, or `take` has failed.
     pub fn replay_prefixes<E: From<StoreError>>(
         &self,
-        (backup, prefixes): (&Manifest, &Prefixes),
+        (backup, prefixes): (&Manifest, &LogPrefixes),
         mut take: impl FnMut(RangeId, Entry) -> Result<(), E>,
     ) -> Result<(), E> {
         self.replay_indexed((backup, &prefixes.route), |(range, index), entry| {

@@ -9,7 +9,7 @@ use crate::store::{BACKUPS, Store, directories, manifest_path};
 
 impl Store {
     /// Removes backups, and all chunks that no other one needs. Returns the bytes that this frees. The store must be open for
-    /// [`Use::Removes`](crate::Use::Removes).
+    /// [`AccessMode::Removes`](crate::AccessMode::Removes).
     ///
     /// # Errors
     ///
@@ -44,8 +44,8 @@ mod tests {
     use std::path::Path;
 
     use super::*;
-    use crate::files::Use;
-    use crate::location::Place;
+    use crate::files::AccessMode;
+    use crate::location::StoreLocation;
     use crate::manifest::RangeBackup;
 
     fn manifest(chunks: &[ChunkId]) -> Manifest {
@@ -53,12 +53,12 @@ mod tests {
         Manifest { format: 1, began_ms: 0, cluster: "c".to_owned(), ranges: vec![range], ..Manifest::default() }
     }
 
-    fn open(path: &Path, purpose: Use) -> Result<Store, StoreError> {
-        Store::open(&Place::Directory(path.to_owned()), purpose)
+    fn open(path: &Path, purpose: AccessMode) -> Result<Store, StoreError> {
+        Store::open(&StoreLocation::Directory(path.to_owned()), purpose)
     }
 
     fn remove(path: &Path, name: &str) -> Result<u64, StoreError> {
-        open(path, Use::Removes)?.remove(&[name.to_owned()])
+        open(path, AccessMode::Removes)?.remove(&[name.to_owned()])
     }
 
     fn chunks(store: &Store) -> usize {
@@ -69,7 +69,7 @@ mod tests {
     #[test]
     fn removing_a_backup_leaves_what_others_need() {
         let scratch = tempfile::tempdir().unwrap();
-        let store = open(scratch.path(), Use::Adds).unwrap();
+        let store = open(scratch.path(), AccessMode::Adds).unwrap();
         let [one, both, other] = ["one", "both", "other"].map(|text| store.put(text.as_bytes()).unwrap().0);
         store.put(b"of an interrupted backup").unwrap();
         let unfinished = scratch.path().join(CHUNKS).join("ab.0123456789abcdef.new");
@@ -81,7 +81,7 @@ mod tests {
         assert!(matches!(remove(scratch.path(), "3"), Err(StoreError::NoBackup { .. })));
         assert!(remove(scratch.path(), "1").unwrap() > 0);
         assert!(!unfinished.exists());
-        let store = open(scratch.path(), Use::Reads).unwrap();
+        let store = open(scratch.path(), AccessMode::Reads).unwrap();
         assert_eq!((store.names().unwrap(), chunks(&store)), (vec!["2".to_owned()], 2));
         assert_eq!(store.get(&both).unwrap(), b"both");
     }
@@ -89,12 +89,12 @@ mod tests {
     #[test]
     fn backups_in_use_are_not_removed_and_those_being_removed_not_used() {
         let scratch = tempfile::tempdir().unwrap();
-        open(scratch.path(), Use::Adds).unwrap().add("1", &manifest(&[])).unwrap();
-        for purpose in [Use::Reads, Use::Adds] {
+        open(scratch.path(), AccessMode::Adds).unwrap().add("1", &manifest(&[])).unwrap();
+        for purpose in [AccessMode::Reads, AccessMode::Adds] {
             let user = open(scratch.path(), purpose).unwrap();
             assert!(matches!(remove(scratch.path(), "1"), Err(StoreError::InUse { .. })));
             drop(user);
-            let _remover = open(scratch.path(), Use::Removes).unwrap();
+            let _remover = open(scratch.path(), AccessMode::Removes).unwrap();
             assert!(matches!(open(scratch.path(), purpose), Err(StoreError::InUse { .. })));
         }
         remove(scratch.path(), "1").unwrap();

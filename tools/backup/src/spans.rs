@@ -95,14 +95,14 @@ mod tests {
     use dstore_storage::snapshot::Records;
 
     use super::*;
-    use crate::files::Use;
-    use crate::location::Place;
+    use crate::files::AccessMode;
+    use crate::location::StoreLocation;
     use crate::manifest::encode_first_key;
 
     #[test]
     fn a_span_is_found_with_whole_first_keys_with_cut_ones_and_without_any() {
         let scratch = tempfile::tempdir().unwrap();
-        let store = Store::open(&Place::Directory(scratch.path().to_owned()), Use::Adds).unwrap();
+        let store = Store::open(&StoreLocation::Directory(scratch.path().to_owned()), AccessMode::Adds).unwrap();
         for (prefix_bytes, has_starts, extra_chunks_max) in
             [(1, true, 2), (FIRST_KEY_BYTES_MAX, true, 13), (1, false, 13)]
         {

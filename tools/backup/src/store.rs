@@ -18,8 +18,8 @@ use std::sync::Arc;
 use crate::chunk::{CHUNKS, ChunkId};
 use crate::compression::{FILE_BYTES_MAX, check_size, compress, decompress};
 use crate::error::{StoreError, at};
-use crate::files::{DirEntry, StorageBackend, StoreLock, Use};
-use crate::location::Place;
+use crate::files::{AccessMode, DirEntry, StorageBackend, StoreLock};
+use crate::location::StoreLocation;
 use crate::manifest::Manifest;
 use crate::read_ahead::READ_AHEAD_BYTES_MAX;
 
@@ -33,19 +33,19 @@ const MANIFEST_BYTES_MAX: u64 = 256 << 20;
 /// An open directory or bucket with backups. It can be used from several threads.
 #[derive(Debug)]
 pub struct Store {
-    place: Place,
+    place: StoreLocation,
     files: Arc<dyn StorageBackend>,
     claim: Box<dyn StoreLock>,
 }
 
 impl Store {
-    /// Opens a store, and locks it for `purpose`. With `Use::Adds`, an empty directory or bucket becomes a new store.
+    /// Opens a store, and locks it for `purpose`. With `AccessMode::Adds`, an empty directory or bucket becomes a new store.
     ///
     /// # Errors
     ///
     /// The location is not a backup store, cannot be read, or another process holds a conflicting lock.
-    pub fn open(place: &Place, purpose: Use) -> Result<Store, StoreError> {
-        let adds = purpose == Use::Adds;
+    pub fn open(place: &StoreLocation, purpose: AccessMode) -> Result<Store, StoreError> {
+        let adds = purpose == AccessMode::Adds;
         let files = place.open(adds)?;
         match files.read(FORMAT, FORMAT_BYTES_MAX)? {
             Some(text) if text == FORMAT_TEXT.as_bytes() => {}
@@ -57,7 +57,7 @@ impl Store {
                 // A dedicated disk has the directory `lost+found`, and another process may just have written `FORMAT`.
                 let may_be = |listed: &DirEntry| [FORMAT, "lost+found"].contains(&&listed.name[..]);
                 if !adds || !files.list("")?.iter().all(may_be) {
-                    return Err(StoreError::Foreign { path: files.display_path("") });
+                    return Err(StoreError::NotAStore { path: files.display_path("") });
                 }
                 files.write(FORMAT, FORMAT_TEXT.into())?;
                 files.sync(&directories([""]))?;
@@ -69,11 +69,11 @@ impl Store {
 
     /// Fails if this process's lease has expired: another process may then have removed files that it relies on.
     pub(crate) fn check_lock(&self) -> Result<(), StoreError> {
-        if self.claim.is_held() { Ok(()) } else { Err(StoreError::Unclaimed { path: self.files.display_path("") }) }
+        if self.claim.is_held() { Ok(()) } else { Err(StoreError::LeaseExpired { path: self.files.display_path("") }) }
     }
 
     /// The location of the store.
-    pub fn place(&self) -> &Place {
+    pub fn place(&self) -> &StoreLocation {
         &self.place
     }
 
@@ -232,14 +232,14 @@ mod tests {
 
     use super::*;
 
-    fn open(path: &Path, purpose: Use) -> Result<Store, StoreError> {
-        Store::open(&Place::Directory(path.to_owned()), purpose)
+    fn open(path: &Path, purpose: AccessMode) -> Result<Store, StoreError> {
+        Store::open(&StoreLocation::Directory(path.to_owned()), purpose)
     }
 
     #[test]
     fn a_chunk_is_stored_once_and_read_as_it_was() {
         let scratch = tempfile::tempdir().unwrap();
-        let store = open(scratch.path(), Use::Adds).unwrap();
+        let store = open(scratch.path(), AccessMode::Adds).unwrap();
         let records = b"record ".repeat(1000);
         let (id, written) = store.put(&records).unwrap();
         assert!(written > 0 && written < 1000, "{written} bytes");
@@ -250,7 +250,7 @@ mod tests {
     #[test]
     fn damage_is_named_with_its_file() {
         let scratch = tempfile::tempdir().unwrap();
-        let store = open(scratch.path(), Use::Adds).unwrap();
+        let store = open(scratch.path(), AccessMode::Adds).unwrap();
         let (id, _) = store.put(&b"record ".repeat(1000)).unwrap();
         let path = store.files.display_path(&id.file());
         let whole = fs::read(&path).unwrap();
@@ -271,17 +271,17 @@ mod tests {
     #[test]
     fn other_directories_are_refused_and_left_alone() {
         let scratch = tempfile::tempdir().unwrap();
-        let missing = open(&scratch.path().join("missing"), Use::Reads).unwrap_err().to_string();
+        let missing = open(&scratch.path().join("missing"), AccessMode::Reads).unwrap_err().to_string();
         assert!(missing.contains("No such file"), "{missing}");
-        assert!(matches!(open(scratch.path(), Use::Reads), Err(StoreError::Foreign { .. })), "an empty one");
+        assert!(matches!(open(scratch.path(), AccessMode::Reads), Err(StoreError::NotAStore { .. })), "an empty one");
         fs::create_dir(scratch.path().join("lost+found")).unwrap();
-        drop(open(scratch.path(), Use::Adds).unwrap());
+        drop(open(scratch.path(), AccessMode::Adds).unwrap());
         let scratch = tempfile::tempdir().unwrap();
         fs::write(scratch.path().join("thesis.txt"), "years of work").unwrap();
-        assert!(matches!(open(scratch.path(), Use::Adds), Err(StoreError::Foreign { .. })));
+        assert!(matches!(open(scratch.path(), AccessMode::Adds), Err(StoreError::NotAStore { .. })));
         assert_eq!(fs::read_dir(scratch.path()).unwrap().count(), 1);
         fs::write(scratch.path().join(FORMAT), "dstore backup 99\n").unwrap();
-        let error = open(scratch.path(), Use::Reads).unwrap_err().to_string();
+        let error = open(scratch.path(), AccessMode::Reads).unwrap_err().to_string();
         assert!(error.ends_with("this version of dstore does not know: dstore backup 99"), "{error}");
     }
 }

@@ -4,7 +4,7 @@
 //! every write acknowledged before the backup began, so the leader is asked for its newest timestamp first. If the node
 //! fails, the backup restarts on another node, and reuses the chunks already stored.
 //!
-//! With several ranges, all snapshots are taken at one consistent [`Point`], and are downloaded in parallel through one
+//! With several ranges, all snapshots are taken at one consistent [`RestorePoint`], and are downloaded in parallel through one
 //! node.
 
 use std::cell::RefCell;
@@ -25,7 +25,7 @@ use crate::error::StoreError;
 use crate::log_source::{LogEnd, commit_position};
 use crate::manifest::{FORMAT, FORMAT_MULTI_RANGE, Manifest, RangeBackup, is_cluster_id};
 use crate::parallel::in_parallel;
-use crate::point::Point;
+use crate::point::RestorePoint;
 use crate::spool::{Spool, SpoolPositions};
 use crate::store::Store;
 
@@ -45,7 +45,7 @@ pub struct Cluster<'a> {
     /// Seed addresses of the cluster, and the credentials.
     pub target: Target,
     /// Finds the cluster's id and its nodes in the text of `INFO all`.
-    pub look: &'a dyn Fn(&str) -> anyhow::Result<Look>,
+    pub look: &'a dyn Fn(&str) -> anyhow::Result<ClusterMembers>,
     /// Bytes of records to read per second; 0 for no limit.
     pub bytes_per_second: u64,
     /// The node addresses that the cluster has last reported. All seed nodes in `target` may be gone by now.
@@ -56,7 +56,7 @@ pub struct Cluster<'a> {
 
 /// The cluster's id and members, parsed from a node's `INFO all`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Look {
+pub struct ClusterMembers {
     /// The cluster's id.
     pub cluster: String,
     /// The addresses of all nodes, in order of preference for reading.
@@ -96,7 +96,7 @@ pub enum Progress<'a> {
 
 /// The result of taking a backup.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Taken {
+pub struct NewBackup {
     /// The backup's manifest, which is not stored yet.
     pub manifest: Manifest,
     /// Bytes written to the store.
@@ -113,7 +113,7 @@ pub fn take(
     cluster: &Cluster<'_>,
     began_ms: u64,
     show: &mut dyn FnMut(&Progress<'_>),
-) -> anyhow::Result<Taken> {
+) -> anyhow::Result<NewBackup> {
     let mut session = BackupSession::new(cluster, show);
     let manifest = session.retry(PROGRESS_TIMEOUT, |session| {
         let (node, cluster, mut client) = session.connect()?;
@@ -133,7 +133,7 @@ pub fn take(
         });
         session.record_failure(&node, manifest)
     })?;
-    Ok(Taken { manifest, written_bytes: session.written_bytes })
+    Ok(NewBackup { manifest, written_bytes: session.written_bytes })
 }
 
 /// Fails if the archive has entries after the new backup that the cluster lacks, as after a disk rollback. An
@@ -184,11 +184,11 @@ fn ranges(client: &mut Client) -> anyhow::Result<Vec<(RangeId, Bytes)>> {
 }
 
 /// Requests a complete restore point: consistent log positions of all ranges. Also returns the range ids by first key.
-pub(crate) fn point(client: &mut Client) -> anyhow::Result<(Point, BTreeMap<Bytes, RangeId>)> {
+pub(crate) fn point(client: &mut Client) -> anyhow::Result<(RestorePoint, BTreeMap<Bytes, RangeId>)> {
     let reply = client.call(&["KV.BACKUP", "POINT"]).context("it cannot confirm one moment of all ranges")?;
     let Reply::Array(parts) = reply else { bail!("a point is described by {reply:?}") };
     let (time, ranges) = parts.split_first().context("a point is empty")?;
-    let (mut point, mut starts) = (Point { at_ms: number(time)?, ..Point::default() }, BTreeMap::new());
+    let (mut point, mut starts) = (RestorePoint { at_ms: number(time)?, ..RestorePoint::default() }, BTreeMap::new());
     for range in ranges {
         let parts = if let Reply::Array(parts) = range { &parts[..] } else { &[] };
         let [id, Reply::Bulk(start), index] = parts else { bail!("a range is described by {range:?}") };
@@ -243,7 +243,7 @@ impl<'a> BackupSession<'a> {
         let seen = self.cluster.seen.borrow().clone();
         let (first, mut client) =
             self.connect_to_one_of(given.clone()).or_else(|error| self.connect_to_one_of(seen).map_err(|_| error))?;
-        let Look { cluster, mut nodes } = (self.cluster.look)(&client.call_text(&["INFO", "all"])?)?;
+        let ClusterMembers { cluster, mut nodes } = (self.cluster.look)(&client.call_text(&["INFO", "all"])?)?;
         if !is_cluster_id(&cluster) {
             bail!("`{}` is no id of a cluster", cluster.escape_debug());
         }

@@ -16,10 +16,10 @@ use dstore_storage::{RangeId, WriteOp};
 use dstore_transaction::messages::{Id, Part, Record};
 use prost::Message as _;
 
-/// The resolution of the transactions that are open at a partial [restore point](crate::Point), and the data that a restore to
+/// The resolution of the transactions that are open at a partial [restore point](crate::RestorePoint), and the data that a restore to
 /// that restore point lacks.
 #[derive(Debug, Default)]
-pub struct Settlement {
+pub struct TransactionResolution {
     /// The time of the last complete restore point before the partial point, in milliseconds since the Unix epoch.
     pub complete_ms: u64,
     /// The ranges whose archived logs end before the restore point, each with the time until which it is archived.
@@ -181,8 +181,8 @@ impl TransactionTracker {
         }
     }
 
-    pub(crate) fn settle(self, complete_ms: u64, behind: BTreeMap<u64, u64>) -> Settlement {
-        let mut settlement = Settlement { complete_ms, behind, ..Settlement::default() };
+    pub(crate) fn settle(self, complete_ms: u64, behind: BTreeMap<u64, u64>) -> TransactionResolution {
+        let mut settlement = TransactionResolution { complete_ms, behind, ..TransactionResolution::default() };
         for (id, parts) in self.open.into_iter().filter(|(_, parts)| !parts.keys.is_empty()) {
             let open = OpenTransaction { id, keys: parts.keys, missing: Vec::from_iter(parts.unseen) };
             if parts.is_committed {

@@ -1,6 +1,6 @@
 //! Reports cross-range commands (*crossings*), which cost more than commands within one range.
 //!
-//! [`Crossings`] has their share of the traffic, the keys that cause them, and advice. Key names are always escaped for
+//! [`CrossRangeTraffic`] has their share of the traffic, the keys that cause them, and advice. Key names are always escaped for
 //! display.
 
 use bytes::Bytes;
@@ -20,7 +20,7 @@ const WARNING_COMMANDS_PER_SECOND: u64 = 100;
 
 /// The share of a cluster's commands that need several ranges, and the keys that cause it.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
-pub struct Crossings {
+pub struct CrossRangeTraffic {
     /// The rate of cross-range commands.
     pub commands_per_second: u64,
     /// Cross-range commands as a percentage of all commands.
@@ -47,12 +47,12 @@ pub struct RangePairTraffic {
     keys: [Bytes; 2],
 }
 
-impl Crossings {
+impl CrossRangeTraffic {
     /// Summarizes the command traffic that a node has reported.
-    pub fn of(traffic: &CommandTraffic) -> Crossings {
+    pub fn of(traffic: &CommandTraffic) -> CrossRangeTraffic {
         let percent = traffic.crossing.saturating_mul(100).checked_div(traffic.commands).unwrap_or(0).min(100);
         let causes = traffic.crossings.iter().take(RANGE_PAIRS_MAX).map(RangePairTraffic::of).collect();
-        Crossings { commands_per_second: traffic.crossing, percent, causes }
+        CrossRangeTraffic { commands_per_second: traffic.crossing, percent, causes }
     }
 
     /// Drops the range pairs with a key that the user may not see. `may_see` takes a database number and a key name.
@@ -62,7 +62,7 @@ impl Crossings {
     }
 
     /// Whether cross-range commands are frequent enough to warn the operator.
-    pub fn are_notable(&self) -> bool {
+    pub fn needs_warning(&self) -> bool {
         self.percent >= WARNING_PERCENT && self.commands_per_second >= WARNING_COMMANDS_PER_SECOND
     }
 
@@ -101,7 +101,7 @@ impl Crossings {
                 aligned(&Vec::from_iter([head].into_iter().chain(self.causes.iter().map(RangePairTraffic::row))))
             );
         }
-        text.extend(self.are_notable().then(|| format!("\n{}\n", self.advice())));
+        text.extend(self.needs_warning().then(|| format!("\n{}\n", self.advice())));
         text
     }
 }
@@ -156,10 +156,10 @@ pub(crate) fn parse(reply: &Reply) -> Vec<Crossing> {
 mod tests {
     use super::*;
 
-    fn between(first: &str, last: &str, crossing: u64) -> Crossings {
+    fn between(first: &str, last: &str, crossing: u64) -> CrossRangeTraffic {
         let [first, last] = [first, last].map(|name| key::encode_prefix(0, name.as_bytes()).into());
         let crossings = vec![Crossing { left: 1, right: 4, first, last, commands: crossing, load: 0 }];
-        Crossings::of(&CommandTraffic { commands: 1000, crossing, crossings, busy_percent: None })
+        CrossRangeTraffic::of(&CommandTraffic { commands: 1000, crossing, crossings, busy_percent: None })
     }
 
     fn text(first: &str, last: &str, crossing: u64) -> String {

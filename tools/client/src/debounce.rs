@@ -1,12 +1,12 @@
-//! [`Lasting`] debounces health problems, so that an election or a membership change raises no alarm.
+//! [`ProblemDebouncer`] debounces health problems, so that an election or a membership change raises no alarm.
 //!
-//! A problem counts as persistent only after consecutive polls have found it for [`LASTS_AFTER`].
+//! A problem counts as persistent only after consecutive polls have found it for [`PERSISTENT_AFTER`].
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 /// A problem counts as persistent once every poll has found it for this duration.
-pub const LASTS_AFTER: Duration = Duration::from_secs(2);
+pub const PERSISTENT_AFTER: Duration = Duration::from_secs(2);
 
 /// A longer gap between two polls restarts a problem's age: the polls may have seen two separate transient problems.
 const POLL_GAP_MAX: Duration = Duration::from_secs(5);
@@ -27,14 +27,14 @@ struct ProblemStreak {
 /// Tracks the age of each health problem, to tell persistent problems from transient ones. A problem is identified by
 /// its name, so the name must not contain changing numbers.
 #[derive(Default)]
-pub struct Lasting {
+pub struct ProblemDebouncer {
     polled_at: Option<Instant>,
     streaks: BTreeMap<String, ProblemStreak>,
 }
 
-impl Lasting {
+impl ProblemDebouncer {
     /// Records the problems that one poll has found, and forgets all others.
-    pub fn look(&mut self, now: Instant, problems: impl IntoIterator<Item = String>) {
+    pub fn record_poll(&mut self, now: Instant, problems: impl IntoIterator<Item = String>) {
         let before = std::mem::take(&mut self.streaks);
         let is_gap = self.polled_at.replace(now).is_some_and(|at| now.saturating_duration_since(at) > POLL_GAP_MAX);
         for problem in problems {
@@ -55,8 +55,8 @@ impl Lasting {
         now.saturating_duration_since(if streak.gaps >= POLL_GAPS_MIN { streak.first } else { streak.resumed })
     }
 
-    /// Whether `problem` has persisted for at least [`LASTS_AFTER`].
-    pub fn has(&self, problem: &str) -> bool {
-        self.age(problem) >= LASTS_AFTER
+    /// Whether `problem` has persisted for at least [`PERSISTENT_AFTER`].
+    pub fn is_persistent(&self, problem: &str) -> bool {
+        self.age(problem) >= PERSISTENT_AFTER
     }
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use dstore_config::ports;
 
 use crate::access::Credentials;
-use crate::info::{Asked, Member, NodeInfo};
+use crate::info::{Member, NodeInfo, NodeQueryResult};
 
 /// Timeout for a node's reply. It is longer than any pause of a healthy node.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -17,7 +17,7 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 /// The results of querying all discovered nodes.
 pub(crate) struct DiscoveredNodes {
     /// The current and former members.
-    pub(crate) nodes: Vec<Asked>,
+    pub(crate) nodes: Vec<NodeQueryResult>,
     /// One error message for each seed address that did not reply.
     pub(crate) seed_errors: Vec<String>,
 }
@@ -77,13 +77,13 @@ fn gather_with(addresses: &[String], ask: impl Fn(&str) -> Result<NodeInfo, Stri
 }
 
 /// The answer or error of each node, ordered by id.
-fn replies_by_node(answers: &BTreeMap<String, Result<NodeInfo, String>>) -> Vec<Asked> {
+fn replies_by_node(answers: &BTreeMap<String, Result<NodeInfo, String>>) -> Vec<NodeQueryResult> {
     let infos = || answers.iter().filter_map(|(address, answer)| Some((address, answer.as_ref().ok()?)));
-    let mut nodes: BTreeMap<String, Asked> = BTreeMap::new();
+    let mut nodes: BTreeMap<String, NodeQueryResult> = BTreeMap::new();
     for (address, info) in infos() {
         nodes.insert(
             info.node.clone(),
-            Asked { node: info.node.clone(), address: address.clone(), answer: Ok(info.clone()) },
+            NodeQueryResult { node: info.node.clone(), address: address.clone(), answer: Ok(info.clone()) },
         );
     }
     for member in infos().flat_map(|(_, info)| &info.members) {
@@ -105,7 +105,7 @@ fn replies_by_node(answers: &BTreeMap<String, Result<NodeInfo, String>>) -> Vec<
         // Prefer records with a known address.
         let better = nodes.get(&member.node).is_none_or(|_| !unknown);
         if better {
-            nodes.insert(member.node.clone(), Asked { node: member.node.clone(), address, answer: Err(why) });
+            nodes.insert(member.node.clone(), NodeQueryResult { node: member.node.clone(), address, answer: Err(why) });
         }
     }
     nodes.into_values().collect()

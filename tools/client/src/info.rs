@@ -237,7 +237,7 @@ impl Member {
 
 /// The result of querying a node.
 #[derive(Clone, Debug)]
-pub struct Asked {
+pub struct NodeQueryResult {
     /// The id of the queried node.
     pub node: String,
     /// The address at which the node was queried; its peer address if no client address is known.

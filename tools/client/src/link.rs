@@ -1,4 +1,4 @@
-//! [`Link`]: a tool's authenticated RESP connection to a cluster, with failover between nodes.
+//! [`ClusterConnection`]: a tool's authenticated RESP connection to a cluster, with failover between nodes.
 //!
 //! A command is sent again after a lost connection, so it must be safe to repeat.
 
@@ -19,19 +19,19 @@ pub const RETRY_TIMEOUT: Duration = Duration::from_secs(15);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A connection to one node of a cluster, which fails over to the next node.
-pub struct Link {
+pub struct ClusterConnection {
     target: Target,
     client: Option<Client>,
 }
 
-impl Link {
+impl ClusterConnection {
     /// Connects to the first node that answers.
     ///
     /// # Errors
     ///
     /// No node is reachable, or authentication fails.
-    pub fn connect(target: Target) -> anyhow::Result<Link> {
-        let mut link = Link { target, client: None };
+    pub fn connect(target: Target) -> anyhow::Result<ClusterConnection> {
+        let mut link = ClusterConnection { target, client: None };
         link.client()?;
         Ok(link)
     }

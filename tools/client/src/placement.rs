@@ -13,7 +13,7 @@ use dstore_rpc::NodeId;
 use indicatif::{HumanBytes, HumanCount, HumanDuration};
 use serde::Serialize;
 
-use crate::crossings::Crossings;
+use crate::crossings::CrossRangeTraffic;
 
 /// Maximum number of ranges that the text output lists.
 const LISTED_RANGES_MAX: usize = 12;
@@ -44,7 +44,7 @@ pub struct Placement {
     /// such as zones.
     pub crowded: Vec<u64>,
     /// Statistics of cross-range commands.
-    pub crossings: Crossings,
+    pub crossings: CrossRangeTraffic,
 }
 
 /// The replicas, leaders, data size and traffic of one node.
@@ -134,7 +134,7 @@ impl Placement {
             nodes: nodes.into_values().collect(),
             notable,
             crowded: overview.ranges.iter().filter(|it| is_poorly_spread(it, overview)).map(|it| it.range).collect(),
-            crossings: Crossings::of(&overview.traffic),
+            crossings: CrossRangeTraffic::of(&overview.traffic),
         }
     }
 
@@ -144,7 +144,7 @@ impl Placement {
     }
 
     /// A message that counts the under-replicated ranges; none if there are no such ranges.
-    pub fn shortage(&self) -> Option<String> {
+    pub fn under_replication_warning(&self) -> Option<String> {
         let Placement { ranges, ranges_short, copies, .. } = *self;
         let have = if ranges_short == 1 { "has" } else { "have" };
         let few = if copies == 1 { "no live copy".to_owned() } else { format!("fewer than {copies} live copies") };
@@ -204,7 +204,7 @@ impl Placement {
         let paused = if self.paused { "; the planner is paused" } else { "" };
         let mut text =
             format!("\n{}\nranges: {}, moving: {}{paused}\n", aligned(&rows), self.ranges, self.ranges_moving);
-        text.extend(self.shortage().map(|shortage| format!("{shortage}; {}\n", self.repair())));
+        text.extend(self.under_replication_warning().map(|shortage| format!("{shortage}; {}\n", self.repair())));
         if !self.crowded.is_empty() {
             let ids = Vec::from_iter(self.crowded.iter().take(LISTED_RANGES_MAX).map(u64::to_string)).join(", ");
             let more = if self.crowded.len() > LISTED_RANGES_MAX { ", ..." } else { "" };
@@ -350,6 +350,9 @@ mod tests {
         assert_eq!(Placement::of(&overview).notable[0].row(), ["1", "0 B", "2", "0003", "0004", "repair"]);
         overview.ranges[0] = range(1, [1, 2, 4]);
         let placement = Placement::of(&overview);
-        assert_eq!((placement.shortage(), placement.notable.len(), placement.nodes[0].leaders), (None, 0, 2));
+        assert_eq!(
+            (placement.under_replication_warning(), placement.notable.len(), placement.nodes[0].leaders),
+            (None, 0, 2)
+        );
     }
 }

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::info::Asked;
+use crate::info::NodeQueryResult;
 
 /// Substrings of errors that prove that a node is running: it has rejected the client, the certificate or the password.
 const LIVE_NODE_ERRORS: [&str; 11] = [
@@ -40,7 +40,7 @@ pub(crate) enum Quorum {
 
 impl Quorum {
     /// Evaluates the voters' replies. `live_nodes` has the ids of the nodes that are alive according to their peers.
-    pub(crate) fn of(voters: &[&Asked], live_nodes: &BTreeSet<String>) -> Quorum {
+    pub(crate) fn of(voters: &[&NodeQueryResult], live_nodes: &BTreeSet<String>) -> Quorum {
         let majority = voters.len() / 2 + 1;
         let mut followers: BTreeMap<Leader, usize> = BTreeMap::new();
         for info in voters.iter().flat_map(|asked| &asked.answer) {
@@ -58,7 +58,7 @@ impl Quorum {
                 _ => {}
             }
         }
-        let runs_unreached = |asked: &&&Asked| {
+        let runs_unreached = |asked: &&&NodeQueryResult| {
             let is_alive = |why: &String| LIVE_NODE_ERRORS.iter().any(|sign| why.contains(sign));
             asked.answer.as_ref().is_err_and(|why| is_alive(why) || live_nodes.contains(&asked.node))
         };
@@ -74,7 +74,7 @@ impl Quorum {
 }
 
 /// Formats a message that lists the unreachable voters.
-pub(crate) fn describe_unreachable(voters: &[&Asked]) -> String {
+pub(crate) fn describe_unreachable(voters: &[&NodeQueryResult]) -> String {
     let silent = voters.iter().filter(|asked| asked.answer.is_err());
     let names = Vec::from_iter(silent.map(|asked| format!("node {} at {}", asked.node, asked.address)));
     format!("cannot reach {}", names.join(", "))

@@ -1,4 +1,4 @@
-//! [`Stalls`] detects stalled replication, which looks like ordinary lag in a single status poll.
+//! [`StallDetector`] detects stalled replication, which looks like ordinary lag in a single status poll.
 //!
 //! A replica counts as stuck only if it lags at the same applied index in successive polls.
 
@@ -23,12 +23,12 @@ pub(crate) struct LaggingReplica {
 
 /// Detects replicas whose replication has stalled, by comparing successive status polls.
 #[derive(Default)]
-pub struct Stalls {
+pub struct StallDetector {
     /// When each lagging replica was first seen at its current applied index.
     since: BTreeMap<LaggingReplica, Instant>,
 }
 
-impl Stalls {
+impl StallDetector {
     /// Records the currently lagging replicas, and returns the stuck ones among them.
     pub(crate) fn stuck(&mut self, now: Instant, laggards: &BTreeSet<LaggingReplica>) -> BTreeSet<LaggingReplica> {
         self.since = laggards.iter().map(|it| (it.clone(), self.since.get(it).copied().unwrap_or(now))).collect();

@@ -9,7 +9,7 @@ use dstore_node::{UpgradeState, UpgradeStatus};
 use indicatif::HumanDuration;
 use serde::{Serialize, Serializer};
 
-use crate::info::Asked;
+use crate::info::NodeQueryResult;
 
 /// The progress of a cluster's upgrade to a new feature level.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -36,7 +36,7 @@ fn serialize_state_name<S: Serializer>(state: &UpgradeState, serializer: S) -> R
 impl Upgrade {
     /// Builds the upgrade's state from the most up-to-date reply. None if all reachable nodes are too old to report
     /// upgrades.
-    pub fn of(nodes: &[&Asked]) -> Option<Upgrade> {
+    pub fn of(nodes: &[&NodeQueryResult]) -> Option<Upgrade> {
         let reports = nodes.iter().flat_map(|node| &node.answer).filter_map(|info| Some((info.upgrade?, info)));
         let (newest, _) =
             reports.max_by_key(|(it, info)| (it.level_max, it.level, it.state, info.term, info.applied))?;

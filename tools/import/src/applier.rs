@@ -30,12 +30,12 @@ use crate::target::{Databases, FIRST_PATIENCE, PATIENCE, RETRY_INTERVAL, Target,
 /// The checkpoint key (the *mark*) in database 0, which stores the import's progress. It is deleted at the end.
 pub const MARK: &str = "dstore:import";
 
-const OVERTAKEN: &str = "another import writes to the same cluster, or somebody has deleted the key dstore:import. Keys of either \
+const CHECKPOINT_CONFLICT_ERROR: &str = "another import writes to the same cluster, or somebody has deleted the key dstore:import. Keys of either \
     import may be missing or overwritten: run one import at a time, and begin anew";
 /// The checkpoint state while an RDB or a file is loaded. An import cannot resume from it.
-const LOADING: &str = "loading";
+const STATE_LOADING: &str = "loading";
 /// The checkpoint state of an import with `--existing prefer`. It cannot be resumed, but every key that it has added is complete.
-const ADDING: &str = "adding";
+const STATE_ADDING: &str = "adding";
 /// A transaction is sent when it reaches this size, so that no transaction blocks other clients for long.
 pub(crate) const BATCH_BYTES: usize = 512 << 10;
 /// The default of the nodes' `value_bytes_max`.
@@ -134,7 +134,7 @@ impl Applier {
 
     /// Whether the import runs with `--existing prefer`, and so replaces nothing in the cluster.
     pub(crate) fn only_adds(&self) -> bool {
-        self.state() == Some(ADDING)
+        self.state() == Some(STATE_ADDING)
     }
 
     /// Prepares to resume an interrupted import from its checkpoint.
@@ -154,14 +154,14 @@ impl Applier {
         self.check_checkpoint_key()?;
         match existing {
             Existing::Keep => {
-                self.has_partial_key = self.state().is_some_and(|state| state != ADDING);
+                self.has_partial_key = self.state().is_some_and(|state| state != STATE_ADDING);
                 self.keeps_keys = self.has_keys()?;
                 if self.keeps_keys {
                     self.report.watch_overwrites(Overwrites::new(&options.directory)?);
                 }
             }
             Existing::Prefer => ensure!(
-                self.state().is_none_or(|state| state == ADDING),
+                self.state().is_none_or(|state| state == STATE_ADDING),
                 "another import was interrupted, and its outdated or incomplete keys would win: finish it. To accept \
                  those keys as they are, run dstore import --restore-deadlines"
             ),
@@ -169,7 +169,7 @@ impl Applier {
                 self.client = self.target.connect()?;
                 self.client.call(&["FLUSHALL"])?;
                 self.mark = None;
-                ensure!(watch(&mut self.client)?.is_none(), OVERTAKEN);
+                ensure!(watch(&mut self.client)?.is_none(), CHECKPOINT_CONFLICT_ERROR);
             }
             Existing::Refuse => ensure!(
                 !self.has_keys()?,
@@ -182,7 +182,7 @@ impl Applier {
             "the cluster has search indexes already: choose what happens to them with --existing delete, keep or prefer"
         );
         self.report.set_earlier_indexes(indexes);
-        self.apply(Vec::new(), Some(if existing == Existing::Prefer { ADDING } else { LOADING }))
+        self.apply(Vec::new(), Some(if existing == Existing::Prefer { STATE_ADDING } else { STATE_LOADING }))
     }
 
     /// Whether the cluster has any key besides the checkpoint key, which an import may leave if it is interrupted at its very beginning.
@@ -204,7 +204,7 @@ impl Applier {
         if mark != self.mark && (mark.is_some() || !self.reader.evicts()?) {
             (self.owns_checkpoint_key, self.is_overtaken) = (false, true);
         }
-        ensure!(!self.is_overtaken, OVERTAKEN);
+        ensure!(!self.is_overtaken, CHECKPOINT_CONFLICT_ERROR);
         Ok(())
     }
 
@@ -275,9 +275,9 @@ impl Applier {
 
     /// Sends one transaction until its outcome is known.
     fn execute(&mut self, commands: &[Command], state: Option<&str>) -> anyhow::Result<Outcome> {
-        ensure!(!self.is_overtaken, OVERTAKEN);
+        ensure!(!self.is_overtaken, CHECKPOINT_CONFLICT_ERROR);
         self.count = self.count.wrapping_add(1);
-        let next = format!("{} #{}", state.or(self.state()).unwrap_or(LOADING), self.count);
+        let next = format!("{} #{}", state.or(self.state()).unwrap_or(STATE_LOADING), self.count);
         let mut failed_at = None;
         let mut result = attempt(&mut self.client, commands, &next);
         loop {
@@ -299,7 +299,7 @@ impl Applier {
                 }
                 Ok((outcome, mark)) if mark != self.mark || matches!(outcome, Some(Outcome::Executed(_))) => {
                     (self.owns_checkpoint_key, self.is_overtaken) = (false, true);
-                    bail!(OVERTAKEN)
+                    bail!(CHECKPOINT_CONFLICT_ERROR)
                 }
                 Ok((Some(outcome), _)) => return Ok(outcome),
                 Ok((None, _)) => result = attempt(&mut self.client, commands, &next),
@@ -349,7 +349,7 @@ impl Applier {
         let is_own = |reply: Reply| parse_checkpoint_reply(&reply).is_ok_and(|mark| mark == self.mark);
         if self.owns_checkpoint_key
             && !self.has_partial_key
-            && matches!(self.state(), Some(LOADING | ADDING))
+            && matches!(self.state(), Some(STATE_LOADING | STATE_ADDING))
             && self.client.call(&["GET", MARK]).is_ok_and(is_own)
         {
             let _ = self.client.call(&["DEL", MARK]);

@@ -20,12 +20,12 @@ use crate::checkpoint::{Checkpoint, Cursor, check_not_switched};
 use crate::connection::field;
 use crate::deadlines::{Deadlines, Postponed};
 use crate::follow::Follower;
-use crate::moves::Moves;
+use crate::moves::SlotMigrations;
 use crate::options::{Existing, Options};
 use crate::primaries::{Primaries, Primary};
 use crate::progress::{Operator, Progress, Snapshot};
 use crate::snapshot::load;
-use crate::source::{DELIMITER_BYTES, End, Link, Position, PsyncReply, Server};
+use crate::source::{DELIMITER_BYTES, End, Position, PsyncReply, ReplicationLink, Server};
 use crate::unverified::Unverified;
 use crate::upstream::Upstream;
 
@@ -33,14 +33,14 @@ use crate::upstream::Upstream;
 struct Transfer {
     id: String,
     server: Server,
-    link: Link,
+    link: ReplicationLink,
     end: End,
     position: Position,
 }
 
 /// The replication links to the primaries, split into partial and full resynchronizations.
 #[derive(Default)]
-struct Links {
+struct ReplicationLinks {
     continued: Vec<Upstream>,
     /// For each link in `continued`, its position in the previous list of upstreams.
     numbers: Vec<usize>,
@@ -49,7 +49,7 @@ struct Links {
     unused: Vec<(usize, Cursor)>,
 }
 
-impl Links {
+impl ReplicationLinks {
     /// Opens a replication link to each source primary that has none yet.
     fn open(&mut self, source: &mut Primaries, options: &Options, string_bytes_max: usize) -> anyhow::Result<()> {
         let is_cluster = source.is_cluster();
@@ -62,7 +62,7 @@ impl Links {
             }
             let at = if is_cluster { self.find_cursor(primary)? } else { (self.unused.len() == 1).then_some(0) };
             let from = at.map(|at| &self.unused[at].1.position);
-            match Link::open(&primary.server, from, &options.directory)? {
+            match ReplicationLink::open(&primary.server, from, &options.directory)? {
                 (link, PsyncReply::Snapshot { end, position }) => {
                     self.transfers.push(Transfer { id, server: primary.server.clone(), link, end, position })
                 }
@@ -74,7 +74,7 @@ impl Links {
                 }
             }
         }
-        source.arrange(
+        source.sort_by_ids(
             self.continued.iter().map(|upstream| &upstream.id).chain(self.transfers.iter().map(|open| &open.id)),
         );
         Ok(())
@@ -93,7 +93,7 @@ impl Links {
     }
 }
 
-/// Becomes a replica and loads the keys. Returns their number; none if an earlier import is continued.
+/// Connects to the source as a replica, and loads its keys. Returns their number; none if an earlier import is continued.
 pub(crate) fn start<'a>(
     options: &Options,
     source: &mut Primaries,
@@ -104,14 +104,14 @@ pub(crate) fn start<'a>(
     let (was_interrupted, earlier) = (applier.state().is_some(), applier.state().and_then(Checkpoint::parse));
     operator.show(&Progress::Waiting);
     let unused = earlier.iter().flat_map(|earlier| earlier.cursors.clone()).enumerate().collect();
-    let mut links = Links { unused, ..Links::default() };
+    let mut links = ReplicationLinks { unused, ..ReplicationLinks::default() };
     links.open(source, options, applier.string_bytes_max())?;
     if let Some(earlier) = earlier.filter(|_| links.can_continue()) {
         return Ok((resume(&earlier, links, options, source, applier, deadlines, operator)?, None));
     }
     check_not_switched(applier.state())?;
     drop(links.continued);
-    let mut links = Links { transfers: links.transfers, ..Links::default() };
+    let mut links = ReplicationLinks { transfers: links.transfers, ..ReplicationLinks::default() };
     links.open(source, options, applier.string_bytes_max())?;
     applier.begin(options)?;
     deadlines.set_postpones(true);
@@ -138,7 +138,7 @@ pub(crate) fn load_once(
 ) -> anyhow::Result<u64> {
     applier.begin(options)?;
     operator.show(&Progress::Waiting);
-    let (mut links, mut progress) = (Links::default(), Snapshot::default());
+    let (mut links, mut progress) = (ReplicationLinks::default(), Snapshot::default());
     links.open(source, options, applier.string_bytes_max())?;
     for transfer in links.transfers {
         progress.bytes_total += transfer.bytes().unwrap_or(0);
@@ -147,14 +147,14 @@ pub(crate) fn load_once(
     Ok(progress.keys)
 }
 
-fn moves_of(source: &Primaries) -> Option<Moves> {
-    source.is_cluster().then(|| Moves::new(|slot| source.owner(slot)))
+fn moves_of(source: &Primaries) -> Option<SlotMigrations> {
+    source.is_cluster().then(|| SlotMigrations::new(|slot| source.owner(slot)))
 }
 
 /// Continues an interrupted import.
 fn resume<'a>(
     earlier: &Checkpoint,
-    links: Links,
+    links: ReplicationLinks,
     options: &Options,
     source: &Primaries,
     applier: &'a mut Applier,
@@ -176,7 +176,11 @@ fn resume<'a>(
     if let Some(moves) = &mut unverified.moves {
         // Compare the moved slots again, because the checkpoint stores neither the keys that await comparison nor the slots of a primary that has
         // left.
-        moves.doubt(if links.unused.is_empty() { earlier.moved.slots().clone() } else { (0..HASH_SLOTS).collect() });
+        moves.mark_suspect(if links.unused.is_empty() {
+            earlier.moved.slots().clone()
+        } else {
+            (0..HASH_SLOTS).collect()
+        });
     }
     let mut follower = Follower::new(links.continued, unverified, earlier.is_switched, applier, deadlines)?;
     add(links.transfers, &mut follower, source, options, operator)?;
@@ -195,7 +199,7 @@ pub(crate) fn adjust(
             follower.drain(at)?;
         }
     }
-    let mut links = Links::default();
+    let mut links = ReplicationLinks::default();
     for (number, upstream) in follower.upstreams().drain(..).enumerate() {
         if source.position(&upstream.id).is_some() {
             links.continued.push(upstream);
@@ -230,7 +234,7 @@ fn add(
     for transfer in transfers {
         check_not_switched(follower.applier().state())?;
         if let Some(moves) = &mut follower.unverified().moves {
-            moves.doubt(source.slots_of(&transfer.id));
+            moves.mark_suspect(source.slots_of(&transfer.id));
         }
         // Checkpoint the new primary's slots first: an import that resumes after a partial load must compare them.
         follower.store(Vec::new())?;

@@ -104,7 +104,7 @@ impl Comparer {
     ) -> anyhow::Result<Comparison> {
         let (now_ms, limit, is_exact) = (local_time_ms(), self.string_bytes_max, self.has_exact_deadlines);
         let theirs = self.source.read(database, names, |client, lookup| {
-            let mut seen = look(client, lookup, is_exact, (now_ms, storable), limit)?;
+            let mut seen = read_digests(client, lookup, is_exact, (now_ms, storable), limit)?;
             find_unsaved_attributes(client, lookup, &mut seen)?;
             match seen.iter().flatten().find_map(|seen| seen.refusal.as_ref()) {
                 Some(refusal) => Err(unexpected(refusal)),
@@ -184,8 +184,9 @@ pub(crate) fn read_cluster_digests(
 ) -> anyhow::Result<Vec<KeyDigest>> {
     let dumped = Vec::from_iter(keys.iter().filter(|(_, is_dumped)| *is_dumped).map(|(name, _)| name.clone()));
     let lookup = Lookup { names: &dumped, is_asking: false };
-    let mut dumps =
-        cluster.run(database, |client| look(client, lookup, true, (now_ms, deadline), string_bytes_max))?.into_iter();
+    let mut dumps = cluster
+        .run(database, |client| read_digests(client, lookup, true, (now_ms, deadline), string_bytes_max))?
+        .into_iter();
     let mut ours = Vec::new();
     for (name, is_dumped) in keys {
         let key = Key { database, name: name.clone() };
@@ -256,7 +257,7 @@ fn next_integer(client: &mut Client, lookup: Lookup<'_>) -> anyhow::Result<Optio
 }
 
 /// Reads the digests and expiry times of keys from one server. None for each key that is redirected.
-fn look(
+fn read_digests(
     client: &mut Client,
     lookup: Lookup<'_>,
     is_exact: bool,
@@ -296,7 +297,7 @@ fn find_unsaved_attributes(
     let mut asked = Vec::new();
     for (name, seen) in lookup.names.iter().zip(seen) {
         if let Some(seen) = seen
-            && let Some(element) = seen.digest.bare_element()
+            && let Some(element) = seen.digest.element_without_attributes()
         {
             if lookup.is_asking {
                 client.put(&["ASKING"]);
@@ -378,7 +379,7 @@ fn add_piece(
             Some(value) => value.digest(digest),
             None => digest.set_unreadable(),
         }
-    } else if !module_value::may_begin(kept, string_bytes_max) {
+    } else if !module_value::matches_prefix(kept, string_bytes_max) {
         // Only module values need their bytes. Keep one zero as the type byte, so that later bytes are not taken for a module value.
         *kept = vec![0];
     }

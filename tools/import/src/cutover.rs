@@ -8,7 +8,7 @@ use anyhow::{bail, ensure};
 use crate::client::CLOSED;
 use crate::connection::field;
 use crate::follow::{Follower, POLL_INTERVAL};
-use crate::layout::{Layout, View};
+use crate::layout::{Layout, NodesView};
 use crate::preflight;
 use crate::primaries::{Primaries, Primary};
 use crate::progress::{Operator, Progress, Summary};
@@ -74,7 +74,7 @@ pub(crate) fn await_cutover(
 /// Fails if the source may have accepted a write. Returns the errors of the servers that do not answer.
 fn confirm(source: &mut Primaries, follower: &mut Follower<'_>, is_over: bool) -> anyhow::Result<Vec<anyhow::Error>> {
     let (is_cluster, mut views) = (source.is_cluster(), Vec::new());
-    let mut ask = |primary: &mut Primary| look(primary, is_over, is_cluster.then_some(&mut views));
+    let mut ask = |primary: &mut Primary| renew_pause_and_poll(primary, is_over, is_cluster.then_some(&mut views));
     let states: Vec<anyhow::Result<PausedServer>> = source.members().iter_mut().map(&mut ask).collect();
     ensure!(
         views.is_empty() || Layout::merge(&views).primaries().iter().all(|id| source.position(id).is_some()),
@@ -100,7 +100,11 @@ fn confirm(source: &mut Primaries, follower: &mut Follower<'_>, is_over: bool) -
 }
 
 /// Renews a source server's write pause, and reads its state. For a Redis Cluster, adds the primary's CLUSTER NODES reply to `views`.
-fn look(primary: &mut Primary, is_over: bool, views: Option<&mut Vec<View>>) -> anyhow::Result<PausedServer> {
+fn renew_pause_and_poll(
+    primary: &mut Primary,
+    is_over: bool,
+    views: Option<&mut Vec<NodesView>>,
+) -> anyhow::Result<PausedServer> {
     pause(&mut primary.connection)?;
     if is_over {
         // Disconnect the blocked clients. Otherwise their writes would run when the pause ends, and never reach the cluster.

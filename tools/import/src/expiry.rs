@@ -6,7 +6,7 @@ use bytes::Bytes;
 use dstore_transfer::command::Key;
 use dstore_transfer::pages::PageReader;
 use dstore_transfer::reply::{array, integer, string};
-use dstore_transfer::types::hash::ask_deadlines;
+use dstore_transfer::types::hash::field_expiry_command;
 
 use crate::applier::Applier;
 use crate::client::Client;
@@ -69,7 +69,7 @@ impl ExpiryRestorer {
     fn restore_fields(&mut self, key: &Key, applier: &mut Applier) -> anyhow::Result<()> {
         let mut pages = PageReader::new(&mut self.cluster, key);
         while let Some(pairs) = pages.scan("HSCAN")? {
-            let deadlines = pages.call(&ask_deadlines(key, &pairs))?;
+            let deadlines = pages.call(&field_expiry_command(key, &pairs))?;
             for (pair, deadline_ms) in pairs.chunks(2).zip(array(&deadlines)?) {
                 if let Some(ms) = real(integer(deadline_ms)?) {
                     applier.put(

@@ -21,7 +21,7 @@ use flate2::bufread::GzDecoder;
 const BOM: &[u8] = b"\xEF\xBB\xBF";
 const GZIP: &[u8] = b"\x1F\x8B";
 /// The magic numbers of unsupported compression formats, and the command that unpacks each.
-const PACKED: [(&[u8], &str); 5] = [
+const UNSUPPORTED_COMPRESSIONS: [(&[u8], &str); 5] = [
     (b"\x28\xB5\x2F\xFD", "zstd -dc"),
     (b"\xFD7zXZ", "xz -dc"),
     (b"BZh", "bzip2 -dc"),
@@ -147,7 +147,7 @@ fn format_hint(path: &Path, start: &[u8]) -> String {
     let first_word = start.split(u8::is_ascii_whitespace).next().unwrap_or_default();
     if name_of(path).split('.').any(|part| matches!(part, "tar" | "tgz")) {
         ": unpack it with tar, and name the directory".to_owned()
-    } else if let Some((_, unpack)) = PACKED.iter().find(|(magic, _)| start.starts_with(magic)) {
+    } else if let Some((_, unpack)) = UNSUPPORTED_COMPRESSIONS.iter().find(|(magic, _)| start.starts_with(magic)) {
         format!(": use `{unpack} FILE | dstore import -`")
     } else if start.starts_with(b"\xFF\xFE") {
         ": it was converted to UTF-16, as by `>` in PowerShell. Copy the original file".to_owned()

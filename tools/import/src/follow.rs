@@ -209,7 +209,7 @@ impl<'a> Follower<'a> {
             if self.applier.keeps_keys() && !command.is(&["TRIMSLOTS"]) {
                 self.applier.report().refuse(&command, DELETES_KEPT_KEYS);
             } else {
-                moves.doubt(slots);
+                moves.mark_suspect(slots);
             }
             self.unwritten.clear();
             return Ok(Vec::new());

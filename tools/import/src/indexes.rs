@@ -51,7 +51,7 @@ pub(crate) fn copy(
             applier.report().tell(&format!("not copied: {what}: only numbers"))
         }
         Some(unread) if name == ModuleName::INDEXES => return Ok(Some(unread)),
-        _ => applier.report().lose(&format!("{what}: the saved form is unknown or too long")),
+        _ => applier.report().note_not_copied(&format!("{what}: the saved form is unknown or too long")),
     }
     Ok(None)
 }
@@ -99,7 +99,7 @@ impl UndecodedIndexes {
 
     /// Reports the indexes as not copied. A file import has no server to ask for their definitions.
     pub(crate) fn refuse(&self, applier: &Applier) {
-        applier.report().lose(&format!(
+        applier.report().note_not_copied(&format!(
             "the search indexes: their saved form (version {}) is unknown. Import from a running server, or create them with FT.CREATE",
             self.version
         ));
@@ -119,7 +119,7 @@ impl UndecodedIndexes {
             })
         })?;
         for loss in &described.losses {
-            report.lose(loss);
+            report.note_not_copied(loss);
         }
         define(described.commands, applier)
     }

@@ -16,14 +16,14 @@ use dstore_resp::HASH_SLOTS;
 use crate::slots::parse_range;
 
 /// One node's parsed reply to CLUSTER NODES.
-pub(crate) struct View {
+pub(crate) struct NodesView {
     /// The node that has answered.
     pub(crate) id: String,
-    lines: Vec<Line>,
+    lines: Vec<NodeLine>,
 }
 
 #[derive(Clone)]
-struct Line {
+struct NodeLine {
     id: String,
     /// The node's addresses as `host:port`: first by hostname, then by IP address.
     addresses: Vec<String>,
@@ -38,25 +38,26 @@ struct Line {
 /// The slot map of a Redis Cluster, merged from the views of several nodes.
 #[derive(Clone)]
 pub(crate) struct Layout {
-    lines: Vec<Line>,
+    lines: Vec<NodeLine>,
     /// For each slot, the index of its owner in `lines`.
     owners: Vec<Option<usize>>,
     /// The id of the target node of each migrating slot.
     targets: BTreeMap<u16, String>,
 }
 
-impl View {
-    pub(crate) fn parse(text: &str) -> anyhow::Result<View> {
+impl NodesView {
+    pub(crate) fn parse(text: &str) -> anyhow::Result<NodesView> {
         const UNKNOWN_FORM: &str = "ERR CLUSTER NODES was answered in an unknown form";
-        let lines: Option<Vec<Line>> = text.lines().filter(|line| !line.trim().is_empty()).map(Line::parse).collect();
+        let lines: Option<Vec<NodeLine>> =
+            text.lines().filter(|line| !line.trim().is_empty()).map(NodeLine::parse).collect();
         let lines = lines.context(UNKNOWN_FORM)?;
         let id = lines.iter().find(|line| line.is_own).context(UNKNOWN_FORM)?.id.clone();
-        Ok(View { id, lines })
+        Ok(NodesView { id, lines })
     }
 }
 
-impl Line {
-    fn parse(text: &str) -> Option<Line> {
+impl NodeLine {
+    fn parse(text: &str) -> Option<NodeLine> {
         let words: Vec<&str> = text.split_ascii_whitespace().collect();
         let [id, endpoint, flags, _, _, _, epoch, _, slots @ ..] = &words[..] else { return None };
         let mut endpoint = endpoint.split(',');
@@ -69,7 +70,7 @@ impl Line {
             let (slot, target) = word.trim_matches(['[', ']']).split_once("->-")?;
             Some((*parse_range(slot)?.start(), target.to_owned()))
         };
-        Some(Line {
+        Some(NodeLine {
             id: (*id).to_owned(),
             addresses: hosts.map(address).collect(),
             is_own: has("myself"),
@@ -87,10 +88,10 @@ impl Line {
 }
 
 impl Layout {
-    pub(crate) fn merge(views: &[View]) -> Layout {
+    pub(crate) fn merge(views: &[NodesView]) -> Layout {
         let was_asked = |id: &str| views.iter().any(|view| view.id == id);
         let lines = views.iter().flat_map(|view| &view.lines).filter(|line| line.is_own || !was_asked(&line.id));
-        let mut lines: Vec<Line> = lines.cloned().collect();
+        let mut lines: Vec<NodeLine> = lines.cloned().collect();
         lines.sort_by_key(|line| (line.epoch, line.is_own));
         let mut owners = vec![None; HASH_SLOTS.into()];
         for (at, line) in lines.iter().enumerate() {
@@ -149,13 +150,13 @@ mod tests {
             "b 10.0.0.2:1@2 myself,master - 0 0 2 connected 9-19\r\n\
              r 10.0.0.4:1 master - 0 0 4 connected 30\r\n",
         ];
-        let layout = Layout::merge(&views.map(|text| View::parse(text).unwrap()));
+        let layout = Layout::merge(&views.map(|text| NodesView::parse(text).unwrap()));
         assert_eq!([0, 9, 20, 30].map(|slot| layout.owner(slot)), [Some("a"), Some("b"), None, Some("r")]);
         assert_eq!([5, 20].map(|slot| layout.target(slot)), [Some("n"), None]);
         assert_eq!(layout.primaries(), ["a", "b", "n", "r"].into());
         assert_eq!(layout.addresses("n"), ["new.example:7", "[::1]:7"]);
         for wrong in ["", "a :1@2 myself", "a :1@2 myself,master - 0 0 1 connected 0-16384"] {
-            assert!(View::parse(wrong).is_err(), "{wrong}");
+            assert!(NodesView::parse(wrong).is_err(), "{wrong}");
         }
     }
 }

@@ -4,7 +4,7 @@
 //! applications still use the source.
 //!
 //! ```text
-//! source --RDB, commands--> Link --queue on disk--> load --RESTORE, many connections--> cluster
+//! source --RDB, commands--> link --queue on disk--> load --RESTORE, many connections--> cluster
 //!                                              \--> Follower --MULTI ... EXEC, in order--> cluster
 //! ```
 //!

@@ -35,21 +35,21 @@ use crate::progress::{Listing, Operator, Progress, Summary};
 use crate::report::Report;
 use crate::source::Server;
 use crate::target::PATIENCE;
-use crate::verify::Round;
+use crate::verify::VerifyRound;
 use crate::write_pause::{WritePause, pause};
 
 /// With at most this many unverified keys left, the final comparison is short enough to run while writes are paused.
 const FEW_KEYS: u64 = 200;
 /// Maximum attempts at the final comparison. It is repeated if the source has accepted writes despite the pause.
-const LAPSES_MAX: usize = 5;
-/// Time between two attempts at a switch that is blocked.
+const FINAL_COMPARISONS_MAX: usize = 5;
+/// Time between two attempts at a blocked cutover.
 const BLOCKED_INTERVAL: Duration = Duration::from_millis(500);
 /// Interval at which the slot map of a Redis Cluster is refreshed.
 const LAYOUT_INTERVAL: Duration = Duration::from_secs(1);
 /// If a step has run this long before it fails, the failure counts as new, and the retry deadline starts again.
 const RETRY_RESET_AFTER: Duration = Duration::from_secs(150);
 
-struct Live<'a> {
+struct LiveImport<'a> {
     options: &'a Options,
     deadlines: &'a Deadlines,
     operator: &'a mut dyn Operator,
@@ -85,15 +85,15 @@ pub(crate) fn import(
     report_preflight(&mut sides, &report)?;
     let (follower, loaded_keys) = attach::start(options, &mut sides.source, applier, deadlines, operator)?;
     let (extra, can_compare) = (KeySet::new(&options.directory)?, denied_command.is_none());
-    let mut live = Live { options, deadlines, operator, report, sides, follower, extra, can_compare };
+    let mut live = LiveImport { options, deadlines, operator, report, sides, follower, extra, can_compare };
     let is_continued = loaded_keys.is_none();
     if is_continued && !live.follower.is_switched() {
         // The cluster may have refused a function library in the earlier run.
-        live.with_retries(Live::load_missing_functions)?;
+        live.with_retries(LiveImport::load_missing_functions)?;
     }
     // One full comparison before the cutover finds faults early.
     live.follower.unverified().is_all |= options.compares;
-    live.with_retries(Live::follow)?;
+    live.with_retries(LiveImport::follow)?;
     let has_doubts = is_continued
         || live.report.refused().count + live.report.lost_replies() > 0
         || live.follower.unverified().has_any_moved();
@@ -146,7 +146,7 @@ fn report_preflight(Comparer { source, cluster, .. }: &mut Comparer, report: &Re
     preflight::tell_not_copied(&mut source.members()[0].connection, cluster, report)
 }
 
-impl Live<'_> {
+impl LiveImport<'_> {
     /// Runs a step of the import, and retries it after a failover or resharding of the source Redis Cluster.
     fn with_retries<T>(&mut self, mut step: impl FnMut(&mut Self) -> anyhow::Result<T>) -> anyhow::Result<T> {
         let mut failing_since = None;
@@ -216,8 +216,8 @@ impl Live<'_> {
         if self.can_compare {
             self.prepare(compares_all)?;
         }
-        let hold = self.hold()?;
-        match self.settle() {
+        let hold = self.pause_writes()?;
+        match self.apply_and_verify_last() {
             Ok(summary) => Ok((hold, summary)),
             Err(error) => {
                 hold.lift();
@@ -248,7 +248,7 @@ impl Live<'_> {
 
     /// Makes the cluster hold the union of all primaries' function libraries. One primary may have deleted or replaced a library that another still
     /// has.
-    fn unite_functions(&mut self) -> anyhow::Result<()> {
+    fn merge_functions(&mut self) -> anyhow::Result<()> {
         if self.sides.source.is_cluster() && !self.follower.is_switched() && !self.missing_functions()?.is_empty() {
             self.load_missing_functions()?;
             if !self.missing_functions()?.is_empty() {
@@ -297,7 +297,7 @@ impl Live<'_> {
     }
 
     /// Pauses the source's writes, as soon as that is safe.
-    fn hold(&mut self) -> anyhow::Result<WritePause> {
+    fn pause_writes(&mut self) -> anyhow::Result<WritePause> {
         loop {
             self.sides.source.refresh()?;
             let heard = self.follower.hears_sentinel().then(|| preflight::SENTINEL_WATCHES.to_owned());
@@ -332,12 +332,12 @@ impl Live<'_> {
     }
 
     /// Applies the last changes and compares their keys, while writes are held back.
-    fn settle(&mut self) -> anyhow::Result<Summary> {
-        for _ in 0..LAPSES_MAX {
+    fn apply_and_verify_last(&mut self) -> anyhow::Result<Summary> {
+        for _ in 0..FINAL_COMPARISONS_MAX {
             self.catch_up()?;
             let changes = self.follower.progress().changes;
             let different = self.last_rounds()?;
-            self.unite_functions()?;
+            self.merge_functions()?;
             let Comparer { source, cluster, .. } = &mut self.sides;
             let missing_users = source.find_map(|server| preflight::missing_users(server, cluster))?;
             let missing_indexes = source.find_map(|server| indexes::missing(server, cluster))?;
@@ -391,11 +391,18 @@ impl Live<'_> {
     }
 
     fn round(&mut self, repairs: bool) -> anyhow::Result<Listing> {
-        let Live { sides, follower, extra, deadlines, options, operator, .. } = self;
+        let LiveImport { sides, follower, extra, deadlines, options, operator, .. } = self;
         let repairs = repairs && !follower.is_switched();
-        let result =
-            Round { sides, follower, deadlines, directory: &options.directory, operator: *operator, extra, repairs }
-                .run();
+        let result = VerifyRound {
+            sides,
+            follower,
+            deadlines,
+            directory: &options.directory,
+            operator: *operator,
+            extra,
+            repairs,
+        }
+        .run();
         if result.is_err() {
             follower.unverified().forget();
         }

@@ -165,7 +165,7 @@ impl Worker {
                     }
                     Some(text) if text.starts_with(KEY_EXISTS) => {
                         let key = Key { database: command.database, name: command.args[1].clone() };
-                        self.shared.report.keep(&key, is_repeated);
+                        self.shared.report.note_kept_key(&key, is_repeated);
                     }
                     Some(text) => self.shared.report.refuse_key(command, &String::from_utf8_lossy(&text)),
                 }

@@ -31,14 +31,14 @@ const ATTEMPTS_MAX: usize = 10;
 pub(crate) const NO_COMMANDS: &str = "--existing prefer cannot replay the commands of an append-only file, because they would change \
     the cluster's own keys. Start a Redis on the file, and import that server or its dump";
 
-/// Keeps the commands for a large value on disk. The source sends it once, but it may have to be built again.
-struct Recording<'a> {
+/// Keeps the commands for a large value on disk. The source sends the value once, but it may have to be built again.
+struct SpooledValue<'a> {
     applier: &'a mut Applier,
     directory: &'a Path,
     commands: Option<CommandFile>,
 }
 
-impl Output for Recording<'_> {
+impl Output for SpooledValue<'_> {
     fn applier(&self) -> &Applier {
         self.applier
     }
@@ -64,7 +64,7 @@ pub(crate) fn copy(
 ) -> anyhow::Result<Option<Command>> {
     let bytes_max = COMMAND_BYTES_MAX.min(applier.value_bytes_max());
     let deadline_ms = value.deadline_ms.map(|ms| value.deadlines.of_key(ms));
-    let mut recording = Recording { applier, directory: value.directory, commands: None };
+    let mut recording = SpooledValue { applier, directory: value.directory, commands: None };
     // Copy without the deadline: a large value is built under a temporary key, which has its own TTL.
     if let Some(restore) = (Value { deadline_ms: None, ..*value }).copy(reader, feed, &mut recording)? {
         let mut add = value.key.command("RESTORE", &[deadline_ms.unwrap_or(0).to_string().as_bytes()]);
@@ -100,7 +100,7 @@ fn add_large(
     let mut may_be_added = false;
     for _ in 0..ATTEMPTS_MAX {
         if cluster.run(to.key.database, |client| integer(&client.call(&to.key.command("EXISTS", &[]).args)?))? > 0 {
-            report.keep(to.key, may_be_added);
+            report.note_kept_key(to.key, may_be_added);
             return Ok(());
         }
         if let Some(deadline_ms) = to.deadline_ms

@@ -1,4 +1,4 @@
-//! [`Moves`]: the slots of a Redis Cluster in which replaying the primaries' commands may give wrong keys.
+//! [`SlotMigrations`]: the slots of a Redis Cluster in which replaying the primaries' commands may give wrong keys.
 //!
 //! The commands of different primaries have no common order. That is harmless while each slot has one writer. When a key moves, the old
 //! primary sends its last writes and a DEL, and the new one a RESTORE and further writes, and they arrive in any order. So a slot counts as
@@ -6,7 +6,7 @@
 //! and copied again if it differs.
 //!
 //! A primary may also delete whole slots without naming their keys. That is never applied, since another primary may have the keys by now.
-//! Such slots are *doubted*: all keys that the cluster has in them are compared.
+//! Such slots are marked as suspect (`doubted`): all keys that the cluster has in them are compared.
 
 use std::time::{Duration, Instant};
 
@@ -19,10 +19,10 @@ use crate::slots::Slots;
 const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(500);
 const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(600);
 
-pub(crate) struct Moves {
+pub(crate) struct SlotMigrations {
     /// For each slot, the primary that wrote to it last.
     writers: Vec<Option<usize>>,
-    /// The slots whose written keys must be compared: those with a second writer, and those ever doubted. The set only grows.
+    /// The slots whose written keys must be compared: those with a second writer, and those ever marked as suspect. The set only grows.
     moved: Slots,
     /// The subset of `moved` in which the source may have deleted keys unnoticed. All the cluster's keys there must be compared.
     doubted: Slots,
@@ -30,10 +30,10 @@ pub(crate) struct Moves {
     check_interval: Duration,
 }
 
-impl Moves {
+impl SlotMigrations {
     /// Starts to track slot migrations. `owner` gives the index of the primary that serves a slot now.
-    pub(crate) fn new(owner: impl Fn(u16) -> Option<usize>) -> Moves {
-        Moves {
+    pub(crate) fn new(owner: impl Fn(u16) -> Option<usize>) -> SlotMigrations {
+        SlotMigrations {
             writers: (0..HASH_SLOTS).map(owner).collect(),
             moved: Slots::new(),
             doubted: Slots::new(),
@@ -60,7 +60,7 @@ impl Moves {
     }
 
     /// Notes that the cluster may have keys in these slots that the source has deleted.
-    pub(crate) fn doubt(&mut self, slots: Slots) {
+    pub(crate) fn mark_suspect(&mut self, slots: Slots) {
         if !slots.is_empty() {
             self.moved.extend(&slots);
             self.doubted.extend(slots);
@@ -68,7 +68,7 @@ impl Moves {
         }
     }
 
-    pub(crate) fn take_doubted(&mut self) -> Slots {
+    pub(crate) fn take_suspect_slots(&mut self) -> Slots {
         std::mem::take(&mut self.doubted)
     }
 
@@ -82,7 +82,7 @@ impl Moves {
                 left.insert(slot);
             }
         }
-        self.doubt(left);
+        self.mark_suspect(left);
     }
 
     /// The slots in which a primary's command deletes all of its keys. None for other commands.
@@ -160,7 +160,7 @@ mod tests {
 
     #[test]
     fn a_slot_has_moved_when_a_second_primary_writes_to_it() {
-        let mut moves = Moves::new(|slot| Some(usize::from(slot >= 8192)));
+        let mut moves = SlotMigrations::new(|slot| Some(usize::from(slot >= 8192)));
         // These keys are in the slots 3300 and 15495.
         moves.note(0, b"b");
         moves.note(0, b"{a}1");
@@ -171,6 +171,6 @@ mod tests {
         assert_eq!(emptied("cluster flushslot 9 SYNC").unwrap(), "9");
         assert_eq!(["TRIMSLOTS RANGES 1 1", "CLUSTER FLUSHSLOT 16384", "DEL a"].map(emptied), [None, None, None]);
         moves.renumber(&[1]);
-        assert_eq!(text(&moves.take_doubted()), "0-8191,15495");
+        assert_eq!(text(&moves.take_suspect_slots()), "0-8191,15495");
     }
 }

@@ -19,27 +19,27 @@ use crate::connection::Connection;
 use crate::definitions::is_definition;
 use crate::target::is_final;
 
-/// Hashes in a bucket of [`Written`], and buckets in its first table.
+/// Hashes in a bucket of [`WrittenKeys`], and buckets in its first table.
 const BUCKET_HASHES: usize = 64;
 const FIRST_BUCKETS: u64 = 1 << 10;
 /// Size of each overflow table, as a multiple of the previous table.
 const GROWTH: u64 = 4;
 /// Maximum number of EXISTS commands in one pipeline.
-const ASKED_MAX: usize = 1000;
+const EXISTS_PIPELINE_MAX: usize = 1000;
 
 /// For each key that the import is about to write for the first time: whether the cluster has it.
 pub(crate) type FirstWrites = BTreeMap<Key, bool>;
 
 /// Tracks the keys that the import has written, to detect first writes to existing keys. All threads of an import share it.
-pub(crate) struct Overwrites(Mutex<Written>);
+pub(crate) struct Overwrites(Mutex<WrittenKeys>);
 
 /// The hashes of the keys that the import has written, in a sparse file. A hash whose bucket is full goes to the next table.
-struct Written {
+struct WrittenKeys {
     file: File,
     hasher: RandomState,
 }
 
-impl Written {
+impl WrittenKeys {
     /// The file offset of the free slot for a key's hash, and that hash. None if the hash is stored already.
     fn free_slot(&self, key: &Key) -> io::Result<Option<(u64, [u8; 8])>> {
         let hash = self.hasher.hash_one((key.database, &key.name)).max(1);
@@ -70,15 +70,19 @@ fn keys_of(command: &Command) -> Vec<Key> {
 
 impl Overwrites {
     pub(crate) fn new(directory: &Path) -> anyhow::Result<Overwrites> {
-        Ok(Overwrites(Mutex::new(Written { file: scratch_file(directory)?, hasher: RandomState::new() })))
+        Ok(Overwrites(Mutex::new(WrittenKeys { file: scratch_file(directory)?, hasher: RandomState::new() })))
     }
 
-    fn written(&self) -> MutexGuard<'_, Written> {
+    fn written(&self) -> MutexGuard<'_, WrittenKeys> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Checks whether the keys that `commands` write for the first time exist in the cluster. Call it before the commands are sent.
-    pub(crate) fn look(&self, commands: &[Command], cluster: &mut Connection) -> anyhow::Result<FirstWrites> {
+    pub(crate) fn check_first_writes(
+        &self,
+        commands: &[Command],
+        cluster: &mut Connection,
+    ) -> anyhow::Result<FirstWrites> {
         let (mut new, mut first_writes) = (Vec::new(), FirstWrites::new());
         for key in commands.iter().flat_map(keys_of) {
             if self.written().free_slot(&key)?.is_some() {
@@ -87,7 +91,9 @@ impl Overwrites {
         }
         new.sort();
         new.dedup();
-        for keys in new.chunk_by(|one, other| one.database == other.database).flat_map(|keys| keys.chunks(ASKED_MAX)) {
+        for keys in
+            new.chunk_by(|one, other| one.database == other.database).flat_map(|keys| keys.chunks(EXISTS_PIPELINE_MAX))
+        {
             first_writes.extend(cluster.run(keys[0].database, |client| {
                 for key in keys {
                     client.put(&[&b"EXISTS"[..], &key.name]);

@@ -1,4 +1,4 @@
-//! Preflight checks (the *survey*) of the source and the cluster: replication roles, clocks, permissions, users and functions.
+//! Preflight checks of the source and the cluster: replication roles, clocks, permissions, users and functions.
 
 use std::time::SystemTime;
 

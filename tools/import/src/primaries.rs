@@ -11,7 +11,7 @@ use dstore_transfer::reply::string;
 
 use crate::client::Client;
 use crate::connection::{Connection, Side, field};
-use crate::layout::{Layout, View};
+use crate::layout::{Layout, NodesView};
 use crate::preflight::offset;
 use crate::slots::Slots;
 use crate::source::Server;
@@ -78,7 +78,7 @@ impl Primary {
         Primary { id: id.to_owned(), server: server.clone(), connection: Connection::to_source(server, patience) }
     }
 
-    pub(crate) fn view(&mut self) -> anyhow::Result<View> {
+    pub(crate) fn view(&mut self) -> anyhow::Result<NodesView> {
         self.connection.run(0, ask_view)
     }
 }
@@ -126,7 +126,7 @@ impl Primaries {
             let layout = Layout::merge(&views);
             let ids = layout.primaries();
             if let Some(id) = ids.iter().find(|id| !servers.contains_key(**id)) {
-                let (server, view) = self.reach(id, layout.addresses(id))?;
+                let (server, view) = self.query_node(id, layout.addresses(id))?;
                 servers.insert(view.id.clone(), server);
                 views.push(view);
                 continue;
@@ -138,7 +138,7 @@ impl Primaries {
     }
 
     /// Fetches CLUSTER NODES from the node `id`, at the first address where that node answers.
-    fn reach(&self, id: &str, addresses: &[String]) -> anyhow::Result<(Server, View)> {
+    fn query_node(&self, id: &str, addresses: &[String]) -> anyhow::Result<(Server, NodesView)> {
         let known = self.members.iter().find(|member| member.id == id).map(|member| &member.server.address);
         let mut last = anyhow!("it has no address");
         for server in known.into_iter().chain(addresses).map(|address| self.server_at(address)) {
@@ -180,7 +180,7 @@ impl Primaries {
     }
 
     /// Sorts the primaries into the order of the node ids in `ids`.
-    pub(crate) fn arrange<'i>(&mut self, ids: impl Iterator<Item = &'i String>) {
+    pub(crate) fn sort_by_ids<'i>(&mut self, ids: impl Iterator<Item = &'i String>) {
         let ids: Vec<&String> = ids.collect();
         self.members.sort_by_key(|member| ids.iter().position(|id| **id == member.id));
     }
@@ -219,7 +219,7 @@ impl Primaries {
         if !self.is_cluster() {
             return Ok(());
         }
-        let views: anyhow::Result<Vec<View>> = self.members.iter_mut().map(Primary::view).collect();
+        let views: anyhow::Result<Vec<NodesView>> = self.members.iter_mut().map(Primary::view).collect();
         let layout = Layout::merge(&views?);
         if layout.primaries() != self.members.iter().map(|member| &member.id[..]).collect::<BTreeSet<_>>() {
             return Err(anyhow!("its primaries have changed").context(Side::Source));
@@ -280,6 +280,6 @@ impl Primaries {
     }
 }
 
-fn ask_view(client: &mut Client) -> anyhow::Result<View> {
-    View::parse(&client.call_text(&["CLUSTER", "NODES"])?)
+fn ask_view(client: &mut Client) -> anyhow::Result<NodesView> {
+    NodesView::parse(&client.call_text(&["CLUSTER", "NODES"])?)
 }

@@ -44,20 +44,20 @@ struct State {
     counts: Counts,
     /// Number of calls of [`Report::refuse`].
     refusals: u64,
-    overwrite_lines: Quota,
-    refusal_lines: Quota,
-    repair_lines: Quota,
-    retry_lines: Quota,
-    source_lines: Quota,
+    overwrite_lines: MessageQuota,
+    refusal_lines: MessageQuota,
+    repair_lines: MessageQuota,
+    retry_lines: MessageQuota,
+    source_lines: MessageQuota,
 }
 
 #[derive(Default)]
-struct Quota {
+struct MessageQuota {
     count: u64,
     printed_at: Option<Instant>,
 }
 
-impl Quota {
+impl MessageQuota {
     fn tell(&mut self, lines_max: u64, observer: &dyn Observer, line: &str) {
         self.count += 1;
         if self.count <= lines_max {
@@ -162,7 +162,7 @@ impl Report {
     }
 
     /// Reports data other than keys and commands, such as a search index, that was not copied.
-    pub(crate) fn lose(&self, line: &str) {
+    pub(crate) fn note_not_copied(&self, line: &str) {
         let mut state = self.state();
         state.refusal_lines.tell(LINES_MAX, &*self.observer, &format!("refused: {line}"));
         state.lost.push(line.to_owned());
@@ -216,7 +216,9 @@ impl Report {
 
     /// Checks which keys of `commands` exist before the import first writes them, for [`Report::note_executed`].
     pub(crate) fn first_writes(&self, commands: &[Command], cluster: &mut Connection) -> anyhow::Result<FirstWrites> {
-        self.overwrites.get().map_or(Ok(FirstWrites::new()), |overwrites| overwrites.look(commands, cluster))
+        self.overwrites
+            .get()
+            .map_or(Ok(FirstWrites::new()), |overwrites| overwrites.check_first_writes(commands, cluster))
     }
 
     /// Notes the keys of the cluster that a command has overwritten.
@@ -231,7 +233,7 @@ impl Report {
     }
 
     /// Notes a key that was left out because the cluster has it. If its command `is_repeated`, the first attempt may have created it.
-    pub(crate) fn keep(&self, key: &Key, is_repeated: bool) {
+    pub(crate) fn note_kept_key(&self, key: &Key, is_repeated: bool) {
         if is_repeated {
             self.state().loaded_or_kept += 1;
         } else {
@@ -258,7 +260,7 @@ impl Report {
         self.state().repair_lines.tell(LINES_MAX, &*self.observer, &format!("repaired: {difference}"));
     }
 
-    /// Notes that the cluster takes no commands at the moment.
+    /// Reports that the cluster is temporarily unavailable.
     pub(crate) fn retry(&self, error: &anyhow::Error) {
         self.state().retry_lines.tell(1, &*self.observer, &format!("waiting for the cluster: {error:#}"));
     }

@@ -47,10 +47,10 @@ const REPLY_BYTES_MAX: usize = 64 << 20;
 pub(crate) const DELIMITER_BYTES: usize = 40;
 
 /// The REPLCONF options of the first attempt to synchronize.
-const PLAIN: &[[&str; 2]] = &[["capa", "psync2"]];
+const REPLCONF_DEFAULT: &[[&str; 2]] = &[["capa", "psync2"]];
 /// The REPLCONF options for a diskless source. Valkey then writes the RDB for the replica's version, and cannot write field expiry for an unknown
 /// version. So this names the newest version whose RDB the import reads.
-const DISKLESS: &[[&str; 2]] = &[["capa", "psync2"], ["capa", "eof"], ["version", "9.2.0"]];
+const REPLCONF_DISKLESS: &[[&str; 2]] = &[["capa", "psync2"], ["capa", "eof"], ["version", "9.2.0"]];
 
 /// A Redis or Valkey server.
 #[derive(Clone)]
@@ -150,7 +150,7 @@ impl End {
 }
 
 /// A replication link, with the thread that receives its data.
-pub(crate) struct Link {
+pub(crate) struct ReplicationLink {
     /// The replication stream: the RDB without its length header, then commands.
     pub(crate) stream: Reader,
     shared: Arc<Shared>,
@@ -164,7 +164,7 @@ struct Shared {
     is_over: AtomicBool,
 }
 
-impl Link {
+impl ReplicationLink {
     /// Connects as a replica, and resumes at `from` if the source's backlog still reaches there. The queue is kept in `directory`.
     ///
     /// # Errors
@@ -174,10 +174,11 @@ impl Link {
         server: &Server,
         from: Option<&Position>,
         directory: &Path,
-    ) -> anyhow::Result<(Link, PsyncReply)> {
+    ) -> anyhow::Result<(ReplicationLink, PsyncReply)> {
         let queue = spool(directory).with_context(|| format!("cannot write to {}", directory.display()));
         let (writer, stream) = queue?;
-        let (connection, begin) = synchronize(server, from, PLAIN).or_else(|_| synchronize(server, from, DISKLESS))?;
+        let (connection, begin) =
+            synchronize(server, from, REPLCONF_DEFAULT).or_else(|_| synchronize(server, from, REPLCONF_DISKLESS))?;
         let (position, snapshot_end) = match (&begin, from) {
             (PsyncReply::Snapshot { end, position }, _) => (position.clone(), end.clone()),
             (PsyncReply::Commands { history }, Some(from)) => {
@@ -201,7 +202,7 @@ impl Link {
             shared: shared.clone(),
         };
         let thread = std::thread::Builder::new().name("source".to_owned()).spawn(move || receiver.run(writer))?;
-        Ok((Link { stream, shared, thread: Some(thread) }, begin))
+        Ok((ReplicationLink { stream, shared, thread: Some(thread) }, begin))
     }
 
     /// Tells the source that the cluster has everything up to this offset.
@@ -210,12 +211,12 @@ impl Link {
     }
 
     /// The source's current replication id.
-    pub(crate) fn history(&self) -> String {
+    pub(crate) fn replication_id(&self) -> String {
         self.shared.history.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 }
 
-impl Drop for Link {
+impl Drop for ReplicationLink {
     fn drop(&mut self) {
         self.shared.is_over.store(true, Ordering::Relaxed);
         if let Some(thread) = self.thread.take() {
@@ -279,7 +280,7 @@ impl Receiver {
     fn reconnect(&mut self) -> anyhow::Result<()> {
         let until = Instant::now() + RECONNECT_MAX;
         loop {
-            match synchronize(&self.server, Some(&self.received), PLAIN) {
+            match synchronize(&self.server, Some(&self.received), REPLCONF_DEFAULT) {
                 Ok((connection, PsyncReply::Commands { history })) => {
                     self.connection = connection;
                     if let Some(history) = history {

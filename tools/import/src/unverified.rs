@@ -6,7 +6,7 @@ use std::path::Path;
 use dstore_transfer::command::Key;
 
 use crate::key_set::KeySet;
-use crate::moves::Moves;
+use crate::moves::SlotMigrations;
 
 /// The keys that the next round compares. Until the cutover begins, only the keys of moved slots are collected.
 pub(crate) struct Unverified {
@@ -14,12 +14,12 @@ pub(crate) struct Unverified {
     /// Whether all keys must be compared.
     pub(crate) is_all: bool,
     /// The tracker of slot migrations; none unless the source is a Redis Cluster.
-    pub(crate) moves: Option<Moves>,
+    pub(crate) moves: Option<SlotMigrations>,
     is_switching: bool,
 }
 
 impl Unverified {
-    pub(crate) fn new(directory: &Path, moves: Option<Moves>) -> anyhow::Result<Unverified> {
+    pub(crate) fn new(directory: &Path, moves: Option<SlotMigrations>) -> anyhow::Result<Unverified> {
         Ok(Unverified { keys: KeySet::new(directory)?, is_all: false, moves, is_switching: false })
     }
 
@@ -57,12 +57,12 @@ impl Unverified {
     pub(crate) fn forget(&mut self) {
         self.is_all = true;
         if let Some(moves) = &mut self.moves {
-            moves.doubt(moves.moved().clone());
+            moves.mark_suspect(moves.moved().clone());
         }
     }
 
     /// Whether a round of comparisons is due before the cutover.
     pub(crate) fn take_due(&mut self) -> bool {
-        self.moves.as_mut().is_some_and(Moves::take_due) || self.is_all
+        self.moves.as_mut().is_some_and(SlotMigrations::take_due) || self.is_all
     }
 }

@@ -8,7 +8,7 @@ use crate::checkpoint::Cursor;
 use crate::moves::is_about_layout;
 use crate::preflight::SENTINEL_CHANNEL;
 use crate::snapshot::READ_BYTES;
-use crate::source::Link;
+use crate::source::ReplicationLink;
 
 /// A Sentinel counts as gone after this time without a hello message. It publishes one every two seconds.
 const SENTINEL_SILENCE: Duration = Duration::from_secs(5);
@@ -17,7 +17,7 @@ const SENTINEL_SILENCE: Duration = Duration::from_secs(5);
 pub(crate) struct Upstream {
     /// The id of the server, as in `Primary`.
     pub(crate) id: String,
-    link: Link,
+    link: ReplicationLink,
     changes: Changes,
     /// The position after the last change that `next` has consumed. Never within a command.
     cursor: Cursor,
@@ -27,7 +27,13 @@ pub(crate) struct Upstream {
 
 impl Upstream {
     /// Begins at `cursor`. `received` are bytes after it that were already read from the link.
-    pub(crate) fn new(id: String, link: Link, cursor: Cursor, received: &[u8], string_bytes_max: usize) -> Upstream {
+    pub(crate) fn new(
+        id: String,
+        link: ReplicationLink,
+        cursor: Cursor,
+        received: &[u8],
+        string_bytes_max: usize,
+    ) -> Upstream {
         let mut changes = Changes::new(cursor.position.offset, cursor.database, string_bytes_max);
         changes.feed(received);
         Upstream { id, link, changes, cursor, heard_at: Instant::now(), sentinel_heard_at: None }
@@ -35,7 +41,7 @@ impl Upstream {
 
     pub(crate) fn cursor(&self) -> Cursor {
         let mut cursor = self.cursor.clone();
-        cursor.position.history = self.link.history();
+        cursor.position.history = self.link.replication_id();
         cursor
     }
 

@@ -67,7 +67,7 @@ impl Value<'_> {
         output: &mut dyn Output,
     ) -> anyhow::Result<Option<Command>> {
         let is_mark = self.key.database == 0 && self.key.name == MARK;
-        if !is_mark && module_value::may_begin(reader.value_bytes(), output.applier().string_bytes_max()) {
+        if !is_mark && module_value::matches_prefix(reader.value_bytes(), output.applier().string_bytes_max()) {
             return self.copy_of_module(reader, feed, output);
         }
         if is_mark || self.kind == Kind::Module {
@@ -126,7 +126,7 @@ impl Value<'_> {
                     if VectorSetReader::recognizes(reader.value_bytes()) {
                         return self.copy_vector_set(reader, feed, output);
                     }
-                    if !module_value::may_begin(reader.value_bytes(), output.applier().string_bytes_max()) {
+                    if !module_value::matches_prefix(reader.value_bytes(), output.applier().string_bytes_max()) {
                         return self.skip(why, reader, feed, output);
                     }
                     feed(reader)?;
@@ -134,7 +134,7 @@ impl Value<'_> {
                 Some(Event::Element(Element::Module(ModuleName::VECTOR_SET))) => {
                     return self.copy_vector_set(reader, feed, output);
                 }
-                Some(Event::Element(Element::Module(name))) => why = foreign(name),
+                Some(Event::Element(Element::Module(name))) => why = unsupported_module_message(name),
                 Some(_) => break,
             }
         }
@@ -169,7 +169,7 @@ impl Value<'_> {
                     elements.feed(reader.value_bytes());
                     continue;
                 }
-                Err(_) => return self.skip(foreign(ModuleName::VECTOR_SET), reader, feed, output),
+                Err(_) => return self.skip(unsupported_module_message(ModuleName::VECTOR_SET), reader, feed, output),
             };
             match batch.get_or_insert_with(|| Batch::new(header, output.applier().value_bytes_max())).add(element) {
                 Some(payload) if is_created => output.put(self.key.command("KV.VRESTORE", &[&payload]))?,
@@ -215,7 +215,7 @@ impl Value<'_> {
         loop {
             match next(reader)? {
                 None => feed(reader)?,
-                Some(Event::Element(Element::Module(name))) => why = foreign(name),
+                Some(Event::Element(Element::Module(name))) => why = unsupported_module_message(name),
                 Some(Event::Element(_)) => {}
                 Some(_) => break,
             }
@@ -254,7 +254,7 @@ impl Value<'_> {
     }
 }
 
-fn foreign(name: ModuleName) -> String {
+fn unsupported_module_message(name: ModuleName) -> String {
     match name {
         ModuleName::JSON => "it is JSON in an unknown binary encoding; copy it with JSON.GET and JSON.SET".to_owned(),
         ModuleName::SUGGESTIONS => "its suggestions are too many, or have an unknown encoding".to_owned(),

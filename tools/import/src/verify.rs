@@ -1,4 +1,4 @@
-//! [`Round`]: compares keys while the source changes, and repairs those that differ.
+//! [`VerifyRound`]: compares keys while the source changes, and repairs those that differ.
 //!
 //! The cluster is never ahead of the source, and nothing is applied while some keys are read on both sides. So:
 //!
@@ -8,7 +8,7 @@
 //! If the source changes nothing during a round, that round has seen every difference. All this also holds for a Redis Cluster, with one
 //! offset for each primary: a key that moves is written by both primaries.
 //!
-//! Vector sets are the exception: Redis 8.8 does not replicate a VADD that replaces an element. So each round of the switch compares them all.
+//! Vector sets are the exception: Redis 8.8 does not replicate a VADD that replaces an element. So each round of the cutover compares them all.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -29,13 +29,13 @@ use crate::connection::Scan;
 use crate::deadlines::Deadlines;
 use crate::follow::Follower;
 use crate::key_set::{BATCH_KEYS, KeySet};
-use crate::moves::Moves;
+use crate::moves::SlotMigrations;
 use crate::progress::{Listing, Operator, Progress};
 use crate::snapshot::READ_BYTES;
 use crate::value::Value;
 
 /// One pass that compares and repairs the unverified keys, or all keys.
-pub(crate) struct Round<'r, 'a> {
+pub(crate) struct VerifyRound<'r, 'a> {
     pub(crate) sides: &'r mut Comparer,
     pub(crate) follower: &'r mut Follower<'a>,
     pub(crate) deadlines: &'r Deadlines,
@@ -46,7 +46,7 @@ pub(crate) struct Round<'r, 'a> {
     pub(crate) repairs: bool,
 }
 
-impl Round<'_, '_> {
+impl VerifyRound<'_, '_> {
     /// Compares the unverified keys. Returns those that still differ.
     pub(crate) fn run(mut self) -> anyhow::Result<Listing> {
         self.sweep()?;
@@ -73,9 +73,10 @@ impl Round<'_, '_> {
         Ok(different)
     }
 
-    /// Marks the cluster's keys as unverified in the doubted slots, where the source may have deleted keys without naming them.
+    /// Marks the cluster's keys as unverified in the suspect slots, where the source may have deleted keys without naming them.
     fn sweep(&mut self) -> anyhow::Result<()> {
-        let slots = self.follower.unverified().moves.as_mut().map(Moves::take_doubted).unwrap_or_default();
+        let slots =
+            self.follower.unverified().moves.as_mut().map(SlotMigrations::take_suspect_slots).unwrap_or_default();
         if slots.is_empty() {
             return Ok(());
         }

@@ -10,13 +10,13 @@ use rustls::ClientConfig;
 use crate::stream::Stream;
 
 /// Time for connecting, and for each step of the greeting.
-const CONNECT_WITHIN: Duration = Duration::from_secs(2);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Pause after no server could be reached.
-const PAUSE: Duration = Duration::from_millis(100);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// A server that did not answer is not tried again for this long, if there are others.
-const AVOIDED_FOR: Duration = Duration::from_secs(5);
+const SERVER_BACKOFF: Duration = Duration::from_secs(5);
 
-/// Where connections go, and how they begin.
+/// The servers under load, and the handshake for a new connection.
 #[derive(Clone, Debug, Default)]
 pub struct Target {
     /// `host:port` of each server. Connections are spread over them.
@@ -30,7 +30,7 @@ pub struct Target {
 /// Opens connections, and remembers which servers did not answer.
 pub(crate) struct Opener {
     target: Target,
-    /// For each server, when it did not answer.
+    /// For each server, the time of its last failure to answer.
     silent: Vec<Option<Instant>>,
 }
 
@@ -42,7 +42,7 @@ impl Opener {
     /// Opens connection number `at`, to its own server or to the next one that answers.
     pub(crate) fn open(&mut self, at: usize) -> anyhow::Result<Stream> {
         let count = self.silent.len();
-        let is_silent = |since: &Option<Instant>| since.is_some_and(|since| since.elapsed() < AVOIDED_FOR);
+        let is_silent = |since: &Option<Instant>| since.is_some_and(|since| since.elapsed() < SERVER_BACKOFF);
         let nobody_answers = self.silent.iter().all(is_silent);
         let mut last = None;
         for place in (at..at + count).map(|place| place % count) {
@@ -50,7 +50,7 @@ impl Opener {
                 continue;
             }
             let address = &self.target.addresses[place];
-            match Stream::connect(address, self.target.tls.as_ref(), &self.target.greeting, CONNECT_WITHIN) {
+            match Stream::connect(address, self.target.tls.as_ref(), &self.target.greeting, CONNECT_TIMEOUT) {
                 Ok(stream) => {
                     self.silent[place] = None;
                     return Ok(stream);
@@ -67,7 +67,7 @@ impl Opener {
 pub(crate) struct Connector {
     lost: Sender<usize>,
     opened: Receiver<(usize, Stream)>,
-    /// Dropped with this; the thread looks at it.
+    /// Dropping this field tells the thread to stop.
     _alive: Arc<()>,
 }
 
@@ -82,11 +82,11 @@ impl Connector {
                 while is_wanted.strong_count() > 0 {
                     match opener.open(at) {
                         Ok(stream) => {
-                            // Nobody takes it if the run has just ended.
+                            // The receiver is gone if the run has just ended.
                             let _ = done.send((at, stream));
                             break;
                         }
-                        Err(_) => std::thread::sleep(PAUSE),
+                        Err(_) => std::thread::sleep(RETRY_INTERVAL),
                     }
                 }
             }
@@ -95,9 +95,9 @@ impl Connector {
         Ok(Connector { lost, opened, _alive: alive })
     }
 
-    /// Asks for connection `at` again.
-    pub(crate) fn want(&self, at: usize) {
-        // The thread ends before this only if it panics; then the run ends without the connection.
+    /// Asks the thread to reopen connection `at`.
+    pub(crate) fn request_reconnect(&self, at: usize) {
+        // The thread ends before the `Connector` only if it panics; then the run ends without the connection.
         let _ = self.lost.send(at);
     }
 

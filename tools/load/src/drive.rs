@@ -1,4 +1,4 @@
-//! [`drive`]: keeps requests under way on many connections, from one thread.
+//! [`drive`]: keeps requests in flight on many connections, from one thread.
 
 use std::io::{self, Read, Write};
 use std::time::{Duration, Instant};
@@ -7,71 +7,76 @@ use anyhow::{bail, ensure};
 use mio::{Events, Interest, Poll, Token};
 
 use crate::connector::{Connector, Opener, Target};
-use crate::replies::Replies;
+use crate::replies::ReplyCounter;
 use crate::stream::Stream;
 
 /// Bytes that are read at once.
 const READ_BYTES: usize = 256 << 10;
 
-/// The player is asked this often whether the run goes on.
-const LOOK_INTERVAL: Duration = Duration::from_millis(50);
+/// The longest wait between two calls of [`LoadGenerator::should_continue`].
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Decides what is asked, and hears what came of it.
-pub trait Player {
-    /// Appends the next requests of a connection, `most` of them at most, and returns their number. After 0, the connection is
+/// Generates the requests of a benchmark, and receives their outcomes.
+pub trait LoadGenerator {
+    /// Appends up to `most` requests for one connection, and returns their number. After 0, the connection is
     /// not used any more.
-    fn ask(&mut self, output: &mut Vec<u8>, most: usize) -> usize;
+    fn next_requests(&mut self, output: &mut Vec<u8>, most: usize) -> usize;
 
-    /// So many requests were sent together, and all of them answered within `took`.
-    fn answered(&mut self, took: Duration, requests: usize);
+    /// Called when a pipelined batch of `requests` is fully answered. `took` is the latency of the batch.
+    fn on_replies(&mut self, took: Duration, requests: usize);
 
-    /// A reply is an error, or [`NOTHING`](crate::NOTHING). It also counts as answered.
+    /// Called for each reply that is an error, or [`NULL_REPLY`](crate::NULL_REPLY). It also counts as answered.
     ///
     /// # Errors
     ///
-    /// The run is worth nothing with it, and ends.
-    fn refused(&mut self, reply: &str) -> anyhow::Result<()>;
+    /// The failure invalidates the benchmark. The run ends with this error.
+    fn on_error_reply(&mut self, reply: &str) -> anyhow::Result<()>;
 
-    /// So many requests get no reply: their connection broke and is opened again, or the run has ended.
+    /// Called for requests that get no reply: their connection broke and is opened again, or the run has ended.
     ///
     /// # Errors
     ///
-    /// The run is worth nothing with it, and ends.
-    fn lost(&mut self, why: anyhow::Error, requests: usize) -> anyhow::Result<()>;
+    /// The failure invalidates the benchmark. The run ends with this error.
+    fn on_requests_lost(&mut self, why: anyhow::Error, requests: usize) -> anyhow::Result<()>;
 
-    /// Asked many times a second, also if no server answers. After `false`, the run ends at once, and requests without a
-    /// reply are [lost](Player::lost).
-    fn goes_on(&mut self) -> bool;
+    /// Polled many times a second, even if no server answers. After `false`, the run ends at once, and requests without a
+    /// reply are [lost](LoadGenerator::on_requests_lost).
+    fn should_continue(&mut self) -> bool;
 }
 
-/// Lets a player use so many connections, each with a pipeline of so many requests. Returns when it has nothing more to ask.
+/// Sends the generator's requests in batches of up to `pipeline` per connection, until it has no more or stops the run.
 ///
 /// # Errors
 ///
-/// The first connections cannot be opened, or the player gives up.
-pub fn drive(target: &Target, connections: usize, pipeline: usize, player: &mut impl Player) -> anyhow::Result<()> {
+/// The first connections cannot be opened, or the generator returns an error.
+pub fn drive(
+    target: &Target,
+    connections: usize,
+    pipeline: usize,
+    generator: &mut impl LoadGenerator,
+) -> anyhow::Result<()> {
     let mut run = Run::begin(target, connections, pipeline)?;
     for at in 0..connections {
-        run.next_group(at, player)?;
+        run.send_next_batch(at, generator)?;
     }
     let mut events = Events::with_capacity(1024);
-    while run.busy > 0 && player.goes_on() {
-        match run.poll.poll(&mut events, Some(LOOK_INTERVAL)) {
+    while run.busy > 0 && generator.should_continue() {
+        match run.poll.poll(&mut events, Some(POLL_INTERVAL)) {
             Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
             polled => polled?,
         }
         for event in &events {
-            run.serve(event.token().0, player)?;
+            run.serve(event.token().0, generator)?;
         }
         while let Some((at, stream)) = run.connector.next() {
             run.busy -= 1;
             run.connections[at] = Some(run.register(at, stream)?);
-            run.next_group(at, player)?;
+            run.send_next_batch(at, generator)?;
         }
     }
-    match run.connections.iter().flatten().map(|connection| connection.owed).sum() {
+    match run.connections.iter().flatten().map(|connection| connection.pending).sum() {
         0 => Ok(()),
-        owed => player.lost(anyhow::anyhow!("no reply in time"), owed),
+        pending => generator.on_requests_lost(anyhow::anyhow!("no reply in time"), pending),
     }
 }
 
@@ -79,9 +84,9 @@ struct Connection {
     stream: Stream,
     output: Vec<u8>,
     sent: usize,
-    replies: Replies,
-    /// Replies that are owed.
-    owed: usize,
+    replies: ReplyCounter,
+    /// The number of replies still expected.
+    pending: usize,
     group: usize,
     begun: Instant,
 }
@@ -113,78 +118,82 @@ impl Run {
 
     fn register(&self, at: usize, mut stream: Stream) -> anyhow::Result<Connection> {
         self.poll.registry().register(&mut stream.socket, Token(at), Interest::READABLE | Interest::WRITABLE)?;
-        let (output, replies) = (Vec::new(), Replies::default());
-        Ok(Connection { stream, output, sent: 0, replies, owed: 0, group: 0, begun: Instant::now() })
+        let (output, replies) = (Vec::new(), ReplyCounter::default());
+        Ok(Connection { stream, output, sent: 0, replies, pending: 0, group: 0, begun: Instant::now() })
     }
 
-    /// Sends the next requests of a connection, if the player has any.
-    fn next_group(&mut self, at: usize, player: &mut impl Player) -> anyhow::Result<()> {
+    /// Sends the next requests of a connection, if the generator has any.
+    fn send_next_batch(&mut self, at: usize, generator: &mut impl LoadGenerator) -> anyhow::Result<()> {
         let Some(connection) = &mut self.connections[at] else { return Ok(()) };
         connection.output.clear();
-        let group = player.ask(&mut connection.output, self.pipeline);
+        let group = generator.next_requests(&mut connection.output, self.pipeline);
         if group == 0 {
             return Ok(());
         }
         (connection.sent, connection.begun) = (0, Instant::now());
-        (connection.owed, connection.group) = (group, group);
+        (connection.pending, connection.group) = (group, group);
         self.busy += 1;
         match connection.send() {
             Ok(()) => Ok(()),
-            Err(error) => self.lose(at, error, player),
+            Err(error) => self.reconnect(at, error, generator),
         }
     }
 
-    fn serve(&mut self, at: usize, player: &mut impl Player) -> anyhow::Result<()> {
+    fn serve(&mut self, at: usize, generator: &mut impl LoadGenerator) -> anyhow::Result<()> {
         let Some(connection) = &mut self.connections[at] else { return Ok(()) };
         let mut refusal = None;
-        let mut odd = |text: &str| {
-            player.refused(text).map_err(|error| {
+        let mut on_error = |text: &str| {
+            generator.on_error_reply(text).map_err(|error| {
                 refusal = Some(error);
                 anyhow::anyhow!("the player gives up")
             })
         };
-        match connection.serve(&mut self.input, &mut odd) {
+        match connection.serve(&mut self.input, &mut on_error) {
             Ok(false) => Ok(()),
             Ok(true) => {
                 self.busy -= 1;
-                player.answered(connection.begun.elapsed(), connection.group);
-                self.next_group(at, player)
+                generator.on_replies(connection.begun.elapsed(), connection.group);
+                self.send_next_batch(at, generator)
             }
             Err(error) => match refusal {
                 Some(refusal) => Err(refusal),
-                None => self.lose(at, error, player),
+                None => self.reconnect(at, error, generator),
             },
         }
     }
 
     /// Drops a broken connection, and has it opened again.
-    fn lose(&mut self, at: usize, why: anyhow::Error, player: &mut impl Player) -> anyhow::Result<()> {
-        let owed = self.connections[at].take().map_or(0, |connection| connection.owed);
-        if owed == 0 {
-            // The player has nothing more to ask on it.
+    fn reconnect(&mut self, at: usize, why: anyhow::Error, generator: &mut impl LoadGenerator) -> anyhow::Result<()> {
+        let pending = self.connections[at].take().map_or(0, |connection| connection.pending);
+        if pending == 0 {
+            // The generator has no more requests for this connection.
             return Ok(());
         }
-        player.lost(anyhow::anyhow!("connection lost: {why:#}"), owed)?;
-        self.connector.want(at);
+        generator.on_requests_lost(anyhow::anyhow!("connection lost: {why:#}"), pending)?;
+        self.connector.request_reconnect(at);
         Ok(())
     }
 }
 
 impl Connection {
     /// Continues to send and to receive. Returns whether the last reply of the group has come.
-    fn serve(&mut self, input: &mut [u8], odd: &mut dyn FnMut(&str) -> anyhow::Result<()>) -> anyhow::Result<bool> {
+    fn serve(
+        &mut self,
+        input: &mut [u8],
+        on_error: &mut dyn FnMut(&str) -> anyhow::Result<()>,
+    ) -> anyhow::Result<bool> {
         self.send()?;
         loop {
             match self.stream.read(input) {
                 Ok(0) => bail!("the server closed the connection"),
                 Ok(length) => {
-                    let whole = self.replies.take(&input[..length], odd)?;
-                    ensure!(whole <= self.owed, "more replies than requests");
-                    self.owed -= whole;
-                    if whole > 0 && self.owed == 0 {
+                    let whole = self.replies.take(&input[..length], on_error)?;
+                    ensure!(whole <= self.pending, "more replies than requests");
+                    self.pending -= whole;
+                    if whole > 0 && self.pending == 0 {
                         return Ok(true);
                     }
-                    if length < input.len() && self.stream.tells_when_empty() {
+                    if length < input.len() && self.stream.short_read_means_drained() {
                         return Ok(false);
                     }
                 }
@@ -220,24 +229,24 @@ mod tests {
         lost: usize,
     }
 
-    impl Player for Impatient {
-        fn ask(&mut self, output: &mut Vec<u8>, most: usize) -> usize {
+    impl LoadGenerator for Impatient {
+        fn next_requests(&mut self, output: &mut Vec<u8>, most: usize) -> usize {
             output.extend(b"PING\r\n".repeat(most));
             most
         }
 
-        fn answered(&mut self, _: Duration, _: usize) {}
+        fn on_replies(&mut self, _: Duration, _: usize) {}
 
-        fn refused(&mut self, reply: &str) -> anyhow::Result<()> {
+        fn on_error_reply(&mut self, reply: &str) -> anyhow::Result<()> {
             bail!("{reply}")
         }
 
-        fn lost(&mut self, _: anyhow::Error, requests: usize) -> anyhow::Result<()> {
+        fn on_requests_lost(&mut self, _: anyhow::Error, requests: usize) -> anyhow::Result<()> {
             self.lost += requests;
             Ok(())
         }
 
-        fn goes_on(&mut self) -> bool {
+        fn should_continue(&mut self) -> bool {
             false
         }
     }
@@ -247,8 +256,8 @@ mod tests {
         let silent = TcpListener::bind("127.0.0.1:0").unwrap();
         let target =
             Target { addresses: vec![silent.local_addr().unwrap().to_string()], tls: None, greeting: Vec::new() };
-        let mut player = Impatient { lost: 0 };
-        drive(&target, 2, 3, &mut player).unwrap();
-        assert_eq!(player.lost, 6);
+        let mut generator = Impatient { lost: 0 };
+        drive(&target, 2, 3, &mut generator).unwrap();
+        assert_eq!(generator.lost, 6);
     }
 }

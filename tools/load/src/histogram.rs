@@ -1,4 +1,4 @@
-//! [`Histogram`]: latencies, to within a hundredth, in constant memory.
+//! [`Histogram`]: latencies, with a precision of 1 %, in constant memory.
 
 use std::time::Duration;
 

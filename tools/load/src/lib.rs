@@ -1,7 +1,7 @@
 //! Drives a Redis server or a cluster with requests over many connections, from one thread, and measures its answers.
 //!
-//! `dstore bench` and the comparisons in `benches/compare` use it. Begin with [`drive()`] and [`Player`]: a player decides what is
-//! asked, and is told what came of it.
+//! `dstore bench` and the comparisons in `benches/compare` use it. Begin with [`drive()`] and [`LoadGenerator`]: a generator produces the
+//! requests, and receives their outcomes.
 //!
 //! Each connection sends a group of requests, waits for all of their replies, and sends the next group. So a server that
 //! stands still gets no more requests, and the percentiles count that pause once for each connection, not for every request that
@@ -15,7 +15,7 @@ mod stream;
 mod zipf;
 
 pub use self::connector::Target;
-pub use self::drive::{Player, drive};
+pub use self::drive::{LoadGenerator, drive};
 pub use self::histogram::Histogram;
-pub use self::replies::{NOTHING, Replies};
+pub use self::replies::{NULL_REPLY, ReplyCounter};
 pub use self::zipf::Zipf;

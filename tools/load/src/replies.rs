@@ -1,16 +1,16 @@
-//! [`Replies`]: counts whole replies in a stream of bytes without keeping them.
+//! [`ReplyCounter`]: counts whole replies in a stream of bytes without keeping them.
 
 use anyhow::{bail, ensure};
 
-/// How a reply without a value is reported.
-pub const NOTHING: &str = "nothing";
+/// The text that stands for a null reply in error reports.
+pub const NULL_REPLY: &str = "nothing";
 
-/// The longest line that is the head of a reply.
+/// Maximum length of a RESP header line.
 const LINE_BYTES_MAX: usize = 512;
 
-/// Where in the stream of replies a connection is.
+/// An incremental RESP parser that counts one connection's replies.
 #[derive(Debug, Default)]
-pub struct Replies {
+pub struct ReplyCounter {
     /// The beginning of a line whose end has not come.
     line: Vec<u8>,
     /// Bytes of a string, with the line end behind it, that are still to come.
@@ -19,14 +19,18 @@ pub struct Replies {
     parts: usize,
 }
 
-impl Replies {
-    /// Takes the next bytes, and tells how many replies ended with them. `odd` gets the text of each reply that is an error, or
-    /// [`NOTHING`]; these count too.
+impl ReplyCounter {
+    /// Takes the next bytes, and tells how many replies ended with them. `on_error` gets the text of each reply that is an error, or
+    /// [`NULL_REPLY`]; these count too.
     ///
     /// # Errors
     ///
-    /// `odd` returns one, or these are no replies.
-    pub fn take(&mut self, mut input: &[u8], odd: &mut dyn FnMut(&str) -> anyhow::Result<()>) -> anyhow::Result<usize> {
+    /// `on_error` returns one, or the input is not valid RESP.
+    pub fn take(
+        &mut self,
+        mut input: &[u8],
+        on_error: &mut dyn FnMut(&str) -> anyhow::Result<()>,
+    ) -> anyhow::Result<usize> {
         let mut whole = 0;
         while !input.is_empty() {
             if self.skip > 0 {
@@ -43,11 +47,11 @@ impl Replies {
                 break;
             };
             let head = if self.line.is_empty() {
-                self.head(&input[..end], odd)?
+                self.parse_header(&input[..end], on_error)?
             } else {
                 let mut line = std::mem::take(&mut self.line);
                 line.extend_from_slice(&input[..end]);
-                self.head(&line, odd)?
+                self.parse_header(&line, on_error)?
             };
             input = &input[end + 1..];
             if head {
@@ -57,8 +61,12 @@ impl Replies {
         Ok(whole)
     }
 
-    /// Reads the head of a reply, and says whether it is all of it.
-    fn head(&mut self, line: &[u8], odd: &mut dyn FnMut(&str) -> anyhow::Result<()>) -> anyhow::Result<bool> {
+    /// Parses a RESP header line. Returns whether it completes a reply.
+    fn parse_header(
+        &mut self,
+        line: &[u8],
+        on_error: &mut dyn FnMut(&str) -> anyhow::Result<()>,
+    ) -> anyhow::Result<bool> {
         let text = String::from_utf8_lossy(line);
         let text = text.trim_end();
         let number = || text.get(1..)?.parse::<usize>().ok();
@@ -74,8 +82,8 @@ impl Replies {
                 self.parts = self.parts.saturating_sub(1) + parts;
                 Ok(false)
             }
-            (Some(b'-'), _) => odd(&text[1..]).map(|()| true),
-            _ if matches!(text, "$-1" | "*-1" | "_") => odd(NOTHING).map(|()| true),
+            (Some(b'-'), _) => on_error(&text[1..]).map(|()| true),
+            _ if matches!(text, "$-1" | "*-1" | "_") => on_error(NULL_REPLY).map(|()| true),
             _ => bail!("the server answered: {text}"),
         }
     }
@@ -97,28 +105,28 @@ mod tests {
     fn replies_are_counted_however_they_are_cut() {
         let stream = b"+OK\r\n$3\r\na\nb\r\n*2\r\n$0\r\n\r\n:7\r\n*0\r\n-ERR no\r\n$-1\r\n+OK\r\n";
         for cut in 0..stream.len() {
-            let mut replies = Replies::default();
+            let mut replies = ReplyCounter::default();
             let mut told = Vec::new();
-            let mut odd = |text: &str| {
+            let mut on_error = |text: &str| {
                 told.push(text.to_owned());
                 Ok(())
             };
-            let first = replies.take(&stream[..cut], &mut odd).unwrap();
-            assert_eq!(first + replies.take(&stream[cut..], &mut odd).unwrap(), 7, "cut at {cut}");
-            assert_eq!(told, ["ERR no", NOTHING]);
+            let first = replies.take(&stream[..cut], &mut on_error).unwrap();
+            assert_eq!(first + replies.take(&stream[cut..], &mut on_error).unwrap(), 7, "cut at {cut}");
+            assert_eq!(told, ["ERR no", NULL_REPLY]);
         }
     }
 
     #[test]
     fn nested_arrays_are_one_reply() {
         let stream = b"*3\r\n*2\r\n:1\r\n*0\r\n:2\r\n*1\r\n:3\r\n+OK\r\n";
-        assert_eq!(Replies::default().take(stream, &mut |_| Ok(())).unwrap(), 2);
+        assert_eq!(ReplyCounter::default().take(stream, &mut |_| Ok(())).unwrap(), 2);
     }
 
     #[test]
     fn other_protocols_are_refused() {
         for answer in ["what\r\n", "HTTP/1.1 400 Bad Request\r\n", "\r\n"] {
-            assert!(Replies::default().take(answer.as_bytes(), &mut |_| Ok(())).is_err(), "{answer}");
+            assert!(ReplyCounter::default().take(answer.as_bytes(), &mut |_| Ok(())).is_err(), "{answer}");
         }
     }
 }

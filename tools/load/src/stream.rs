@@ -61,7 +61,7 @@ impl Stream {
     }
 
     /// Whether a read that returns less than was asked for has emptied the socket.
-    pub(crate) fn tells_when_empty(&self) -> bool {
+    pub(crate) fn short_read_means_drained(&self) -> bool {
         self.tls.is_none()
     }
 }
@@ -127,7 +127,7 @@ impl Write for Stream {
         }
     }
 
-    /// Sends what is encrypted. It must be called again when the socket is writable, if it would block.
+    /// Sends buffered TLS records. It must be called again when the socket is writable, if it would block.
     fn flush(&mut self) -> io::Result<()> {
         let Some(tls) = &mut self.tls else { return Ok(()) };
         while tls.wants_write() {

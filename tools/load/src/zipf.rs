@@ -1,4 +1,4 @@
-//! [`Zipf`]: keys as most data is read, few of them often and most seldom.
+//! [`Zipf`]: a skewed key distribution, with a few hot keys and many cold ones.
 
 /// Zipf's law with exponent 1, near enough: a rank is the exponential of a uniform draw. Ranks are spread over the keys, so
 /// that neighbours in rank are no neighbours in order.
@@ -9,7 +9,7 @@ pub struct Zipf {
 }
 
 impl Zipf {
-    /// For this many keys.
+    /// A distribution over the given number of keys.
     pub fn new(keys: usize) -> Zipf {
         Zipf { keys, log_keys: (keys as f64).ln() }
     }

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use dstore_client::debounce::Lasting;
-use dstore_client::info::{Asked, Member, NodeInfo, RangeInfo};
+use dstore_client::debounce::ProblemDebouncer;
+use dstore_client::info::{Member, NodeInfo, NodeQueryResult, RangeInfo};
 use dstore_client::placement::Placement;
-use dstore_client::stalls::Stalls;
-use dstore_client::status::{ClusterStatus, Verdict, judge, newest_placement};
+use dstore_client::stalls::StallDetector;
+use dstore_client::status::{ClusterStatus, Verdict, evaluate_health, newest_placement};
 use dstore_config::identity::node_text;
 use dstore_driver::ClusterOverview;
 use dstore_node::{
@@ -142,8 +142,8 @@ struct Key {
 #[derive(Default)]
 pub(super) struct Observations {
     pub(super) history: History,
-    stalls: Stalls,
-    lasting: Lasting,
+    stalls: StallDetector,
+    lasting: ProblemDebouncer,
 }
 
 /// A user's request for the page.
@@ -166,7 +166,7 @@ impl Page {
         let Observations { history, stalls, lasting } = observations;
         let Visit { viewer, has_session, query } = visit;
         let asked = asked(cluster);
-        let mut status = judge(&asked);
+        let mut status = evaluate_health(&asked);
         status.note_stalls(surveyed_at, stalls);
         status.placement.iter_mut().for_each(|it| it.crossings.hide_keys(|db, name| viewer.may_see(db, name)));
         let placed = newest_placement(&asked).map_or(&[][..], |overview| &overview.ranges);
@@ -188,7 +188,7 @@ impl Page {
         let mut warnings = warnings(&status, &named, databases, &slow_disks);
         warnings.extend(ages.warnings());
         warnings.sort_by_key(|warning| !warning.is_urgent);
-        lasting.look(surveyed_at, warnings.iter().flat_map(Warning::problems).chain(status.problems()));
+        lasting.record_poll(surveyed_at, warnings.iter().flat_map(Warning::problems).chain(status.problems()));
         Page {
             user: String::from_utf8_lossy(viewer.name()).into_owned(),
             has_session,
@@ -221,7 +221,7 @@ fn parameter<'a>(query: &'a str, name: &str) -> Option<&'a str> {
 }
 
 /// The answers in the form of `dstore cluster status`, whose verdict and words the page shares.
-fn asked(cluster: &ClusterOverview) -> Vec<Asked> {
+fn asked(cluster: &ClusterOverview) -> Vec<NodeQueryResult> {
     let members = || cluster.nodes.values().flatten().flat_map(|overview| &overview.members);
     let one = |(node, answer): (&NodeId, &Result<Overview, String>)| {
         let member =
@@ -231,7 +231,7 @@ fn asked(cluster: &ClusterOverview) -> Vec<Asked> {
             address => address.to_owned(),
         });
         let answer = answer.as_ref().map(|overview| info(cluster, *node, overview)).map_err(Clone::clone);
-        Asked { node: node_text(*node), address: address.unwrap_or_default(), answer }
+        NodeQueryResult { node: node_text(*node), address: address.unwrap_or_default(), answer }
     };
     cluster.nodes.iter().map(one).collect()
 }
@@ -288,7 +288,7 @@ fn info(cluster: &ClusterOverview, node: NodeId, overview: &Overview) -> NodeInf
 fn nodes(
     status: &ClusterStatus,
     cluster: &ClusterOverview,
-    lasting: &Lasting,
+    lasting: &ProblemDebouncer,
     slow_disks: &[SlowDisk<'_>],
 ) -> Vec<Node> {
     let row = |node: &dstore_client::status::NodeStatus| {

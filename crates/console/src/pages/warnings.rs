@@ -1,11 +1,11 @@
 //! What is wrong with a cluster, in words, and what to do about it.
 //!
-//! A warning is shown only once its problem has [lasted](Lasting), unless it says otherwise.
+//! A warning is shown only once its problem has [lasted](ProblemDebouncer), unless it says otherwise.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use dstore_client::debounce::{LASTS_AFTER, Lasting};
+use dstore_client::debounce::{PERSISTENT_AFTER, ProblemDebouncer};
 use dstore_client::info::VOTER;
 use dstore_client::placement::Placement;
 use dstore_client::stalls::STUCK;
@@ -63,7 +63,7 @@ impl Warning {
     }
 
     /// What the page shows of it now.
-    pub(super) fn shown(self, lasting: &Lasting) -> Option<Warning> {
+    pub(super) fn shown(self, lasting: &ProblemDebouncer) -> Option<Warning> {
         if self.problems.iter().any(|problem| lasting.age(problem) >= self.patience) {
             return Some(self);
         }
@@ -78,7 +78,7 @@ pub(super) fn urgent(what: impl Into<String>, advice: impl Into<String>) -> Warn
         problems: vec![what.clone()],
         what,
         advice: advice.into(),
-        patience: LASTS_AFTER,
+        patience: PERSISTENT_AFTER,
         is_announced: false,
     }
 }
@@ -137,7 +137,7 @@ fn silent(status: &ClusterStatus) -> impl Iterator<Item = Warning> {
         );
         let warning = urgent(format!("Node {} does not answer.", name_of(node)), advice);
         // A node tells its address for clients at the end of its first start.
-        let patience = if node.address == node.peer_address { FIRST_START } else { LASTS_AFTER };
+        let patience = if node.address == node.peer_address { FIRST_START } else { PERSISTENT_AFTER };
         Warning { is_announced: true, patience, ..warning.about([format!("node {} is silent", node.node)]) }
     })
 }
@@ -261,10 +261,10 @@ fn of_node(name: &str, overview: &Overview) -> Vec<Warning> {
 
 fn of_placement(placement: &Placement, status: &ClusterStatus) -> Vec<Warning> {
     let shortage = placement
-        .shortage()
+        .under_replication_warning()
         .map(|what| urgent(what + ".", sentence(&placement.repair()) + ".").about(status.shortages()));
     let advice = "It repairs and balances nothing until `dstore cluster placement --resume`.";
-    let crossings = Some(&placement.crossings).filter(|it| it.are_notable()).map(|it| Warning {
+    let crossings = Some(&placement.crossings).filter(|it| it.needs_warning()).map(|it| Warning {
         patience: CROSSINGS_LAST_AFTER,
         ..mild(it.summary(), it.advice()).about(["commands cross ranges".to_owned()])
     });

@@ -22,7 +22,7 @@ mod upload;
 mod write;
 
 pub(crate) use self::points::MultiRangeWriter;
-pub use self::points::Route;
+pub use self::points::ReplayPlan;
 pub(crate) use self::write::ArchiveWriter;
 
 #[cfg(test)]
@@ -38,14 +38,14 @@ mod tests {
     use super::file::{FileEnd, LOG};
     use super::*;
     use crate::error::StoreError;
-    use crate::files::{StorageBackend, Use};
-    use crate::location::Place;
+    use crate::files::{AccessMode, StorageBackend};
+    use crate::location::StoreLocation;
     use crate::manifest::{FORMAT, Manifest, RangeBackup};
     use crate::store::Store;
 
     fn open(path: &Path) -> (Store, Arc<dyn StorageBackend>) {
-        let place = Place::Directory(path.to_owned());
-        (Store::open(&place, Use::Adds).unwrap(), place.open(false).unwrap())
+        let place = StoreLocation::Directory(path.to_owned());
+        (Store::open(&place, AccessMode::Adds).unwrap(), place.open(false).unwrap())
     }
 
     fn entries(indexes: std::ops::Range<u64>) -> Vec<u8> {

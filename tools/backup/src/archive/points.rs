@@ -1,5 +1,5 @@
 //! The log archive of a cluster with several ranges: the entries of all ranges in one sequence, interleaved with
-//! [restore points](Point).
+//! [restore points](RestorePoint).
 //!
 //! Each range's entries are in log order. A new range's entries follow the split that creates it, and an absorbed
 //! range's entries precede the merge. So each key's changes are in order, and the entries up to a complete restore
@@ -37,9 +37,9 @@ use crate::compression::FILE_BYTES_MAX;
 use crate::error::StoreError;
 use crate::files::StorageBackend;
 use crate::manifest::{Manifest, RangeBackup};
-use crate::point::{LogIndexes, Point, advance};
+use crate::point::{LogIndexes, RestorePoint, advance};
 use crate::store::Store;
-use crate::transactions::{Settlement, TransactionTracker};
+use crate::transactions::{TransactionResolution, TransactionTracker};
 
 const POINT_KEY: &[u8] = b"point";
 const DETAILS_KEY: &[u8] = &[u8::MAX; 16];
@@ -75,7 +75,7 @@ impl MultiRangeWriter {
     pub(crate) fn begin_at(
         files: Arc<dyn StorageBackend>,
         cluster: &str,
-        point: &Point,
+        point: &RestorePoint,
     ) -> Result<MultiRangeWriter, StoreError> {
         let archive = ArchiveWriter::multi_range(files, cluster, next_frame_number(0, point.at_ms));
         let mut sequence = MultiRangeWriter { archive, records: Vec::new() };
@@ -90,7 +90,7 @@ impl MultiRangeWriter {
 
     /// Writes the buffered entries and `point` as one frame. The restore point must not be earlier than the previous
     /// point.
-    pub(crate) fn add_point(&mut self, point: &Point) -> Result<(), StoreError> {
+    pub(crate) fn add_point(&mut self, point: &RestorePoint) -> Result<(), StoreError> {
         Records::push(&mut self.records, DETAILS_KEY, &point.encode_details());
         if point.is_complete() {
             Records::push(&mut self.records, POINT_KEY, &point.encode());
@@ -109,12 +109,12 @@ struct Frame {
     number: u64,
     /// The frame's log entries, as ((range id, log index), payload).
     entries: Vec<((u64, u64), Bytes)>,
-    point: Option<Point>,
+    point: Option<RestorePoint>,
 }
 
-/// A replay plan (*route*): the archive files that lead from a backup to a restore point.
+/// The archive files that lead from a backup to a restore point.
 #[derive(Debug, Default)]
-pub struct Route {
+pub struct ReplayPlan {
     /// The segments to replay, in order. Only the last segment may end at a partial restore point.
     segments: Vec<ReplaySegment>,
     /// The name of a file after a gap in the archive: it has later restore points up to the requested time, but does
@@ -129,7 +129,7 @@ struct ReplaySegment {
     /// The replay covers the frame numbers after `from`, up to and including `to`. Both frames have restore points.
     from: u64,
     to: u64,
-    end: Point,
+    end: RestorePoint,
 }
 
 /// Whether one writer's consecutive files can extend a replay plan.
@@ -140,7 +140,7 @@ enum PlanExtension {
     AfterGap,
 }
 
-impl Route {
+impl ReplayPlan {
     /// The time of the replay plan's last restore point, in milliseconds since the Unix epoch; none if there is only
     /// the backup.
     pub fn end_ms(&self) -> Option<u64> {
@@ -152,7 +152,7 @@ impl Route {
         self.last_complete().map(|point| point.at_ms)
     }
 
-    pub(crate) fn last_complete(&self) -> Option<&Point> {
+    pub(crate) fn last_complete(&self) -> Option<&RestorePoint> {
         self.segments.iter().map(|segment| &segment.end).rfind(|end| end.is_complete())
     }
 
@@ -172,7 +172,7 @@ impl Route {
     }
 
     /// The restore point at which the replay plan ends.
-    pub fn end(&self) -> Option<&Point> {
+    pub fn end(&self) -> Option<&RestorePoint> {
         self.segments.last().map(|segment| &segment.end)
     }
 }
@@ -191,7 +191,7 @@ impl Store {
     /// # Errors
     ///
     /// The archive cannot be read, or it has a gap before that time.
-    pub fn route(&self, backup: &Manifest, until_ms: u64) -> Result<Route, StoreError> {
+    pub fn plan_replay(&self, backup: &Manifest, until_ms: u64) -> Result<ReplayPlan, StoreError> {
         let route = self.route_until_gap(backup, until_ms)?;
         let Some(next) = &route.gap else { return Ok(route) };
         // The gap may be spurious. A writer's first restore point has the time of the last write before its backup,
@@ -204,15 +204,15 @@ impl Store {
         Err(StoreError::Interrupted { end_ms, path: self.files().display_path(next) })
     }
 
-    /// As [`Store::route`], but a gap in the archive ends the plan instead of causing an error.
+    /// As [`Store::plan_replay`], but a gap in the archive ends the plan instead of causing an error.
     ///
     /// # Errors
     ///
     /// The archive cannot be read.
-    pub fn route_until_gap(&self, backup: &Manifest, until_ms: u64) -> Result<Route, StoreError> {
+    pub fn route_until_gap(&self, backup: &Manifest, until_ms: u64) -> Result<ReplayPlan, StoreError> {
         let mut files = LogFile::list(self.files(), &points_directory(&backup.cluster))?;
         files.retain(|file| earliest_ms(file) <= until_ms);
-        let (mut route, mut reached, mut runs) = (Route::default(), backup.point(), contiguous_runs(&files));
+        let (mut route, mut reached, mut runs) = (ReplayPlan::default(), backup.point(), contiguous_runs(&files));
         let mut partial_ends = Vec::new();
         loop {
             let (mut segments, now_ms) = (Vec::new(), reached.at_ms.max(backup.state_ms()));
@@ -248,7 +248,7 @@ impl Store {
     fn find_segment(
         &self,
         run: &[LogFile],
-        (state, now_ms): (&Point, u64),
+        (state, now_ms): (&RestorePoint, u64),
         until_ms: u64,
         partial_ends: &mut Vec<ReplaySegment>,
     ) -> Result<PlanExtension, StoreError> {
@@ -257,8 +257,12 @@ impl Store {
         } else if earliest_ms(&run[0]) > now_ms {
             return Ok(PlanExtension::AfterGap);
         }
-        let up_to =
-            |(last, to, end): (usize, u64, Point)| ReplaySegment { files: run[..=last].to_vec(), from: 0, to, end };
+        let up_to = |(last, to, end): (usize, u64, RestorePoint)| ReplaySegment {
+            files: run[..=last].to_vec(),
+            from: 0,
+            to,
+            end,
+        };
         let mut last = self.last_point_in(run, |point| point.at_ms <= until_ms)?.map(up_to);
         if let Some(partial) = last.take_if(|last| !last.end.is_complete() && last.end.at_ms > state.at_ms) {
             last =
@@ -273,7 +277,7 @@ impl Store {
     fn trim_segment(
         &self,
         ReplaySegment { files, to, end, .. }: ReplaySegment,
-        (state, now_ms): (&Point, u64),
+        (state, now_ms): (&RestorePoint, u64),
     ) -> Result<PlanExtension, StoreError> {
         if end.diverges_from(state) {
             return Ok(if end.replaces(state) && end.at_ms > now_ms {
@@ -296,7 +300,7 @@ impl Store {
     fn find_replay_start(
         &self,
         run: &[LogFile],
-        (state, now_ms): (&Point, u64),
+        (state, now_ms): (&RestorePoint, u64),
     ) -> Result<Option<(usize, u64)>, StoreError> {
         let earlier = &run[..run.partition_point(|file| earliest_ms(file) <= now_ms)];
         let start = self.last_point_in(earlier, |point| {
@@ -313,8 +317,8 @@ impl Store {
     fn last_point_in(
         &self,
         run: &[LogFile],
-        fits: impl Fn(&Point) -> bool,
-    ) -> Result<Option<(usize, u64, Point)>, StoreError> {
+        fits: impl Fn(&RestorePoint) -> bool,
+    ) -> Result<Option<(usize, u64, RestorePoint)>, StoreError> {
         for (at, file) in run.iter().enumerate().rev() {
             let mut found = None;
             self.for_each_frame(file, &self.fetch(file, FILE_BYTES_MAX)?, |frame| {
@@ -335,7 +339,7 @@ impl Store {
     /// A file cannot be read, entries are missing, or `take` has failed.
     pub fn replay<E: From<StoreError>>(
         &self,
-        (backup, route): (&Manifest, &Route),
+        (backup, route): (&Manifest, &ReplayPlan),
         mut take: impl FnMut(RangeId, Entry) -> Result<(), E>,
     ) -> Result<(), E> {
         self.replay_indexed((backup, route), |(range, _), entry| take(RangeId(range), entry))
@@ -344,7 +348,7 @@ impl Store {
     /// As [`Store::replay`], with the range and the index of each entry.
     pub(crate) fn replay_indexed<E: From<StoreError>>(
         &self,
-        (backup, route): (&Manifest, &Route),
+        (backup, route): (&Manifest, &ReplayPlan),
         mut take: impl FnMut((u64, u64), Entry) -> Result<(), E>,
     ) -> Result<(), E> {
         self.replay_segments(&backup.point(), &route.segments, |at, _, entry| {
@@ -359,7 +363,10 @@ impl Store {
     /// # Errors
     ///
     /// A file cannot be read, or entries are missing.
-    pub fn settlement(&self, (backup, route): (&Manifest, &Route)) -> Result<Option<Settlement>, StoreError> {
+    pub fn resolve_transactions(
+        &self,
+        (backup, route): (&Manifest, &ReplayPlan),
+    ) -> Result<Option<TransactionResolution>, StoreError> {
         let Some((last, earlier)) = route.segments.split_last() else { return Ok(None) };
         let Some(behind) = &last.end.behind else { return Ok(None) };
         let complete = earlier.last().map_or_else(|| backup.point(), |segment| segment.end.clone());
@@ -379,8 +386,8 @@ impl Store {
     /// Returns the last index of each range.
     pub(crate) fn replay_last_segment<E: From<StoreError>>(
         &self,
-        start: &Point,
-        route: &Route,
+        start: &RestorePoint,
+        route: &ReplayPlan,
         take: impl FnMut((u64, u64), &[u8], Option<Entry>) -> Result<(), E>,
     ) -> Result<LogIndexes, E> {
         self.replay_segments(start, &route.segments[route.segments.len().saturating_sub(1)..], take)
@@ -388,7 +395,7 @@ impl Store {
 
     fn replay_segments<E: From<StoreError>>(
         &self,
-        start: &Point,
+        start: &RestorePoint,
         segments: &[ReplaySegment],
         mut take: impl FnMut((u64, u64), &[u8], Option<Entry>) -> Result<(), E>,
     ) -> Result<LogIndexes, E> {
@@ -436,19 +443,19 @@ impl Store {
             })?;
             let own = backups
                 .iter()
-                .filter(|backup| backup.has_points() && points_directory(&backup.cluster) == directory.name);
+                .filter(|backup| backup.uses_restore_points() && points_directory(&backup.cluster) == directory.name);
             let oldest_ms = own.map(Manifest::state_ms).min().unwrap_or(u64::MAX);
             for run in contiguous_runs(&files).iter().filter(|run| run[0].after > next_frame_number(0, oldest_ms)) {
                 self.check_is_first(&run[0])?;
             }
             count += files.len();
         }
-        for (at, backup) in backups.iter().enumerate().filter(|(_, backup)| backup.has_points()) {
+        for (at, backup) in backups.iter().enumerate().filter(|(_, backup)| backup.uses_restore_points()) {
             let mut later = backups[at + 1..].iter().filter(|later| later.cluster == backup.cluster);
             // A gap between two runs of the archiver is not corruption, since the later run begins with a new backup.
             let route = match later.next() {
                 Some(next) => self.route_until_gap(backup, next.state_ms())?,
-                None => self.route(backup, u64::MAX)?,
+                None => self.plan_replay(backup, u64::MAX)?,
             };
             self.replay::<StoreError>((backup, &route), |_, _| Ok(()))?;
         }
@@ -467,8 +474,9 @@ impl Store {
     /// Removes the files that no backup of their cluster needs.
     pub(super) fn prune_multi_range_archives(&self, backups: &[Manifest]) -> Result<(), StoreError> {
         for directory in self.files().list(POINTS)?.iter().filter(|listed| listed.is_directory) {
-            let is_own =
-                |backup: &&Manifest| backup.has_points() && points_directory(&backup.cluster) == directory.name;
+            let is_own = |backup: &&Manifest| {
+                backup.uses_restore_points() && points_directory(&backup.cluster) == directory.name
+            };
             for run in contiguous_runs(&LogFile::list(self.files(), &directory.name)?) {
                 let needed = backups.iter().filter(is_own).map(|backup| self.first_needed(&run, backup));
                 let needed = match needed.collect::<Result<Vec<usize>, _>>() {
@@ -488,7 +496,7 @@ impl Store {
 
     /// Counts the leading files of one writer's series, `run`, that a restore from `backup` does not need.
     fn first_needed(&self, run: &[LogFile], backup: &Manifest) -> Result<usize, StoreError> {
-        let state @ Point { at_ms, .. } = &backup.point();
+        let state @ RestorePoint { at_ms, .. } = &backup.point();
         let Some(last) = run.last() else { return Ok(0) };
         // In a bucket, only the age of the last file shows that its writer has stopped.
         let has_writer_stopped = is_abandoned(&LogFile { end: None, ..last.clone() });
@@ -534,15 +542,16 @@ impl Frame {
                     return Err("a frame goes on behind its point".to_owned());
                 }
                 _ if key == DETAILS_KEY => {
-                    frame.point = Some(Point::decode_details(covered_ms, value).ok_or("a point is malformed")?)
+                    frame.point = Some(RestorePoint::decode_details(covered_ms, value).ok_or("a point is malformed")?)
                 }
                 (&[range, index], []) => {
                     frame.entries.push(([range, index].map(u64::from_be_bytes).into(), records.slice_ref(value)))
                 }
                 _ => {
-                    let point = Point::decode(covered_ms, value).filter(|_| key == POINT_KEY);
+                    let point = RestorePoint::decode(covered_ms, value).filter(|_| key == POINT_KEY);
                     let terms = frame.point.take().unwrap_or_default().terms;
-                    frame.point = Some(Point { terms, ..point.ok_or("a record is neither an entry nor a point")? });
+                    frame.point =
+                        Some(RestorePoint { terms, ..point.ok_or("a record is neither an entry nor a point")? });
                 }
             }
         }

@@ -15,7 +15,7 @@ use crate::compression::FILE_BYTES_MAX;
 use crate::error::StoreError;
 use crate::files::now_ms;
 use crate::manifest::{Manifest, RangeBackup};
-use crate::point::Point;
+use crate::point::RestorePoint;
 use crate::read_ahead::read_files_in_order;
 use crate::store::Store;
 
@@ -50,7 +50,7 @@ fn coverage<'a>(files: &'a [LogFile], ends: &[FileEnd], index: u64) -> Coverage<
 /// The log indexes of the single-range backups, grouped by the directory of their archived log.
 fn backup_indexes(backups: &[Manifest]) -> BTreeMap<String, Vec<u64>> {
     let mut found: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    for backup in backups.iter().filter(|backup| !backup.has_points()) {
+    for backup in backups.iter().filter(|backup| !backup.uses_restore_points()) {
         for range in &backup.ranges {
             found.entry(directory(&backup.cluster, range.range)).or_default().push(range.index);
         }
@@ -111,7 +111,7 @@ impl Store {
             }
         }
         let of = |backup: &Manifest| {
-            if backup.has_points() {
+            if backup.uses_restore_points() {
                 return Ok(self.route_until_gap(backup, u64::MAX)?.complete_ms().unwrap_or(0));
             }
             let found = |range: &RangeBackup| until[&(directory(&backup.cluster, range.range), range.index)];
@@ -121,16 +121,16 @@ impl Store {
     }
 
     /// The last state of all ranges that the archive after a backup reaches without a gap; none if nothing is archived.
-    pub(crate) fn archive_end(&self, backup: &Manifest) -> Result<Option<Point>, StoreError> {
-        let Some(range) = backup.ranges.first().filter(|_| !backup.has_points()) else {
+    pub(crate) fn archive_end(&self, backup: &Manifest) -> Result<Option<RestorePoint>, StoreError> {
+        let Some(range) = backup.ranges.first().filter(|_| !backup.uses_restore_points()) else {
             return Ok(self.route_until_gap(backup, u64::MAX)?.last_complete().cloned());
         };
         let files = self.files_after((backup, range))?;
         let FileEnd { last, covered_ms } = coverage(&files, &self.ends_of(&files)?, range.index).end;
-        Ok((covered_ms > 0).then(|| Point {
+        Ok((covered_ms > 0).then(|| RestorePoint {
             at_ms: covered_ms,
             indexes: [(range.range, last)].into(),
-            ..Point::default()
+            ..RestorePoint::default()
         }))
     }
 
@@ -196,7 +196,11 @@ impl Store {
             count += files.len();
         }
         Ok(count
-            + if backups.iter().any(Manifest::has_points) { self.verify_multi_range_archives(backups)? } else { 0 })
+            + if backups.iter().any(Manifest::uses_restore_points) {
+                self.verify_multi_range_archives(backups)?
+            } else {
+                0
+            })
     }
 
     /// Removes archived entries that no backup needs.

@@ -33,7 +33,7 @@ use std::time::Duration;
 use self::http::CONCURRENT_REQUESTS_MAX;
 use self::remote::S3Client;
 use crate::error::{StoreError, at};
-use crate::files::{DirEntry, StorageBackend, StoreLock, Use, lock, now_ms, random_id};
+use crate::files::{AccessMode, DirEntry, StorageBackend, StoreLock, lock, now_ms, random_id};
 
 /// The directory of leases: one file for each process that adds or removes files. The process renews its lease by
 /// rewriting the file.
@@ -168,12 +168,12 @@ impl StorageBackend for Bucket {
 
     /// Writes this process's lease file before listing the others. So if two processes race, at least one sees the
     /// conflict.
-    fn acquire_lock(&self, purpose: Use) -> Result<Box<dyn StoreLock>, StoreError> {
+    fn acquire_lock(&self, purpose: AccessMode) -> Result<Box<dyn StoreLock>, StoreError> {
         let kind = match purpose {
             // Readers take no lease. A concurrent removal may make their read fail, but cannot corrupt the store.
-            Use::Reads => return Ok(Box::new(NoLease)),
-            Use::Adds => "adds",
-            Use::Removes => "removes",
+            AccessMode::Reads => return Ok(Box::new(NoLease)),
+            AccessMode::Adds => "adds",
+            AccessMode::Removes => "removes",
         };
         let name = format!("{LEASES_DIR}/{kind}-{:016x}", random_id());
         let claimed = BucketLease::new(self.remote.clone(), self.running.clone(), name.clone())?;
@@ -181,7 +181,7 @@ impl StorageBackend for Bucket {
         let now_ms = claims.iter().find(|claim| claim.name == name).map_or(0, |claim| claim.changed_ms);
         let conflicts = |claim: &DirEntry| {
             let is_unexpired = claim.changed_ms + LEASE_TTL_MS > now_ms;
-            let excludes = purpose == Use::Removes || claim.file_name().starts_with("removes");
+            let excludes = purpose == AccessMode::Removes || claim.file_name().starts_with("removes");
             claim.name != name && is_unexpired && excludes
         };
         if claims.iter().any(conflicts) {

@@ -16,7 +16,7 @@ use crate::follow_ranges::MultiRangeArchiver;
 use crate::log_source::{
     DIVERGED, GONE, LogEnd, NodeLogs, NotYetApplied, check_not_rewritten, commit_position, is_error_reply,
 };
-use crate::point::Point;
+use crate::point::RestorePoint;
 use crate::standby::SpareConnections;
 use crate::take::{BackupSession, CATCH_UP_TIMEOUT, Progress, point};
 
@@ -47,7 +47,7 @@ pub(super) struct MultiRangeState {
     /// No complete restore point is requested before this time.
     retry_at: Instant,
     /// The last restore point of the resumed archive, with the ranges whose logs are not yet checked against it.
-    unconfirmed: Option<Point>,
+    unconfirmed: Option<RestorePoint>,
     /// Whether the archive can go on from a later backup instead. Cleared at the first complete restore point.
     has_fallback: bool,
 }
@@ -65,7 +65,7 @@ impl MultiRangeState {
 
     /// Checks once for each range, as soon as it has a leader, that its log matches the end of the resumed archive.
     fn verify_resume_position(&mut self, client: &mut Client) -> anyhow::Result<()> {
-        let Some(Point { at_ms, indexes, .. }) = &mut self.unconfirmed else { return Ok(()) };
+        let Some(RestorePoint { at_ms, indexes, .. }) = &mut self.unconfirmed else { return Ok(()) };
         for (range, index) in indexes.clone() {
             let end = LogEnd { range, index, term: 0 };
             let tip = commit_position(client, end)?;
@@ -159,7 +159,7 @@ impl BackupSession<'_> {
     fn archive_point(
         &mut self,
         client: &mut Client,
-        (point, is_forced): (&Point, bool),
+        (point, is_forced): (&RestorePoint, bool),
         points: &mut MultiRangeState,
         control: &mut ArchiverControl<'_>,
     ) -> anyhow::Result<()> {

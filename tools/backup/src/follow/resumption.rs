@@ -7,7 +7,7 @@ use std::sync::atomic::AtomicBool;
 
 use super::points::MultiRangeState;
 use super::single_range::SingleRangeArchiver;
-use super::{ArchiverControl, ArchiverState, BACKLOG_BYTES_MAX, CatchUp, Followed, follow_from};
+use super::{ArchiverControl, ArchiverOutcome, ArchiverState, BACKLOG_BYTES_MAX, CatchUp, follow_from};
 use crate::archive::ArchiveWriter;
 use crate::connection::RETRY_INTERVAL;
 use crate::follow_ranges::MultiRangeArchiver;
@@ -73,7 +73,7 @@ impl Resumption {
                 std::thread::sleep(RETRY_INTERVAL);
             }
         };
-        let tail = if backup.has_points() {
+        let tail = if backup.uses_restore_points() {
             ArchiverState::Ranges(Box::new(MultiRangeState::resume(
                 MultiRangeArchiver::resume(store, &backup, make_room)?,
                 !is_last,
@@ -94,7 +94,7 @@ impl Resumption {
         cluster: &Cluster<'_>,
         should_stop: &AtomicBool,
         show: &mut dyn FnMut(&Progress<'_>),
-    ) -> anyhow::Result<Followed> {
+    ) -> anyhow::Result<ArchiverOutcome> {
         if let ArchiverState::Ranges(points) = &self.tail
             && let Some(behind) = points.logs.behind()
         {

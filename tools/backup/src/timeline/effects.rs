@@ -16,7 +16,7 @@ use prost::Message as _;
 
 /// Why a key is gone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Cause {
+pub enum RemovalCause {
     /// A command has deleted or renamed the key, or has removed its last member.
     Deleted,
     /// The key's TTL has expired, or that of its last field.
@@ -36,7 +36,7 @@ pub(super) enum Effect<'a> {
     },
     Removed {
         key: &'a [u8],
-        cause: Cause,
+        cause: RemovalCause,
     },
     SubRecord {
         key: &'a [u8],
@@ -151,9 +151,11 @@ impl<'a> RemovalCauses<'a> {
         Some(match record {
             _ if !sub.is_empty() => Effect::SubRecord { key, sub, is_removed: record.is_none() },
             Some(record) => Effect::Written { key, record },
-            None if eviction.is_some_and(|ops| ops.contains(&at)) => Effect::Removed { key, cause: Cause::Evicted },
-            None if self.expired.contains(key) => Effect::Removed { key, cause: Cause::Expired },
-            None => Effect::Removed { key, cause: Cause::Deleted },
+            None if eviction.is_some_and(|ops| ops.contains(&at)) => {
+                Effect::Removed { key, cause: RemovalCause::Evicted }
+            }
+            None if self.expired.contains(key) => Effect::Removed { key, cause: RemovalCause::Expired },
+            None => Effect::Removed { key, cause: RemovalCause::Deleted },
         })
     }
 }

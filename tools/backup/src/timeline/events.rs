@@ -10,7 +10,7 @@ use dstore_storage::RangeId;
 use dstore_storage::layout::{Stamp, key};
 
 use super::bursts::{Burst, BurstDetector};
-use super::effects::{Cause, Effect, EffectReader};
+use super::effects::{Effect, EffectReader, RemovalCause};
 use super::key_counts::KeyCounts;
 use super::walk::{ArchiveItem, Period, walk};
 use crate::store::Store;
@@ -129,7 +129,7 @@ impl EventSearch {
         let mut flushed = Vec::new();
         for (stamp, effect) in self.effects.of(range, entry)? {
             match effect {
-                Effect::Removed { key, cause: Cause::Deleted } => {
+                Effect::Removed { key, cause: RemovalCause::Deleted } => {
                     let name = key::decode(key)?;
                     if is_wanted(name.db) && filter.pattern.as_ref().is_none_or(|it| glob_matches(it, &name.key)) {
                         self.deletions += u64::from(filter.period.has(stamp.ms()));

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use dstore_storage::layout::head::{Head, Kind};
 use dstore_storage::layout::{Generation, Stamp, key};
 
-use super::effects::{Cause, Effect, EffectReader};
+use super::effects::{Effect, EffectReader, RemovalCause};
 use super::walk::{ArchiveItem, Period, walk};
 use crate::manifest::Manifest;
 use crate::store::Store;
@@ -29,7 +29,7 @@ pub struct KeyChange {
     /// The key's state after the change; none if it was removed.
     pub after: Option<KeyState>,
     /// Why the key was removed, if it was. The same entry may have created it again.
-    pub removal: Option<Cause>,
+    pub removal: Option<RemovalCause>,
     /// Number of sub-records of a large value that were written: members, pages or chunks.
     pub records_written: u64,
     /// Number of sub-records that were removed.
@@ -121,7 +121,7 @@ fn change_of(
             Effect::Written { key, record } if *key == data_key => change.after = Some(KeyState::decode(record)?),
             Effect::Removed { key, cause } if *key == data_key => (change.after, change.removal) = (None, Some(*cause)),
             Effect::Flushed { span, .. } if span.contains(&data_key) && change.after.is_some() => {
-                (change.after, change.removal) = (None, Some(Cause::Flushed));
+                (change.after, change.removal) = (None, Some(RemovalCause::Flushed));
             }
             _ => continue,
         }

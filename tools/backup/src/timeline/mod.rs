@@ -18,8 +18,8 @@ mod tail;
 mod walk;
 
 pub use self::bursts::Burst;
-pub use self::effects::Cause;
+pub use self::effects::RemovalCause;
 pub use self::events::{Event, EventFilter, Events};
 pub use self::history::{KeyChange, KeyHistory, KeyState};
-pub use self::tail::{LaterChange, Tail};
+pub use self::tail::{ChangeReader, LaterChange};
 pub use self::walk::Period;

@@ -1,4 +1,4 @@
-//! [`Tail`] reads a growing archive, so that `dstore undo` learns which keys clients have changed since a timestamp.
+//! [`ChangeReader`] reads a growing archive, so that `dstore undo` learns which keys clients have changed since a timestamp.
 //!
 //! A change may be delivered twice. Periods that the archive lacks are reported as gaps.
 
@@ -9,13 +9,13 @@ use dstore_range::Entry;
 use dstore_storage::layout::{Stamp, tag};
 use dstore_storage::{RangeId, WriteOp};
 
-use super::effects::{Cause, Effect, EffectReader};
+use super::effects::{Effect, EffectReader, RemovalCause};
 use super::walk::Period;
 use crate::error::StoreError;
 use crate::manifest::Manifest;
 use crate::store::Store;
 
-/// A client's change at or after the start timestamp of a `Tail`. Keys are in the engine's encoding.
+/// A client's change at or after the start timestamp of a `ChangeReader`. Keys are in the engine's encoding.
 #[derive(Debug)]
 pub enum LaterChange<'a> {
     /// A key, or one of its members, was written.
@@ -30,7 +30,7 @@ type Sink<'a> = dyn FnMut(LaterChange<'_>) -> anyhow::Result<()> + 'a;
 
 /// Reads the changes from a given timestamp on, while the archive grows.
 #[derive(Debug)]
-pub struct Tail {
+pub struct ChangeReader {
     cluster: String,
     start: Stamp,
     /// The name of the newest backup whose manifest was read.
@@ -43,10 +43,10 @@ pub struct Tail {
     pub gaps: Vec<Period>,
 }
 
-impl Tail {
+impl ChangeReader {
     /// Creates a reader for the changes of the cluster with id `cluster`, from the timestamp `start` on.
-    pub fn new(cluster: &str, start: Stamp) -> Tail {
-        Tail {
+    pub fn new(cluster: &str, start: Stamp) -> ChangeReader {
+        ChangeReader {
             cluster: cluster.to_owned(),
             start,
             last_name: String::new(),
@@ -89,7 +89,7 @@ impl Tail {
         let Some(position) = &mut self.position else { return Ok(()) };
         let (start, mut effects) = (self.start, EffectReader::default());
         let mut take = |range, entry: Entry| changes(&effects.of(range, &entry)?, &entry, start, take);
-        if position.has_points() {
+        if position.uses_restore_points() {
             if position.state_ms() < start.ms() {
                 store.route_until_gap(position, start.ms() - 1)?.advance(position);
             }
@@ -123,7 +123,7 @@ fn changes(effects: &[(Stamp, Effect<'_>)], entry: &Entry, start: Stamp, take: &
             Effect::Written { key, .. } | Effect::SubRecord { key, is_removed: false, .. } => {
                 take(LaterChange::Written(key))?
             }
-            Effect::Removed { key, cause: Cause::Deleted } => take(LaterChange::Deleted(key))?,
+            Effect::Removed { key, cause: RemovalCause::Deleted } => take(LaterChange::Deleted(key))?,
             Effect::Flushed { span, .. } => take(LaterChange::Flushed(span.clone()))?,
             Effect::Removed { .. } | Effect::SubRecord { .. } => {}
         }

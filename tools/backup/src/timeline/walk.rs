@@ -84,7 +84,7 @@ fn replay(
     until_ms: u64,
     take: &mut dyn FnMut(ArchiveItem<'_>) -> anyhow::Result<()>,
 ) -> anyhow::Result<u64> {
-    if backup.has_points() {
+    if backup.uses_restore_points() {
         let route = store.plan_replay_past(backup, until_ms)?;
         store.replay((backup, &route), |range, entry| take(ArchiveItem::Entry(range, entry)))?;
         return Ok(route.complete_ms().unwrap_or(0));

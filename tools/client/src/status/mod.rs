@@ -14,13 +14,13 @@ use dstore_rpc::NodeId;
 use serde::Serialize;
 
 use crate::access::Credentials;
-use crate::debounce::Lasting;
+use crate::debounce::ProblemDebouncer;
 use crate::discovery;
 use crate::gaps::ArchiveGaps;
-use crate::info::{Asked, LEARNER, Member, NodeInfo, RangeInfo, VOTER};
+use crate::info::{LEARNER, Member, NodeInfo, NodeQueryResult, RangeInfo, VOTER};
 use crate::placement::Placement;
 use crate::quorum::{Quorum, describe_unreachable};
-use crate::stalls::{LaggingReplica, STUCK, Stalls};
+use crate::stalls::{LaggingReplica, STUCK, StallDetector};
 use crate::upgrade::Upgrade;
 
 /// A healthy node may be this many entries behind.
@@ -97,17 +97,17 @@ pub struct NodeStatus {
 }
 
 impl NodeStatus {
-    /// The name under which [`Lasting`] tracks the node's problem; none if the node is healthy.
+    /// The name under which [`ProblemDebouncer`] tracks the node's problem; none if the node is healthy.
     fn problem(&self) -> Option<String> {
         (self.state != "ok").then(|| format!("node {} {}", self.node, self.state))
     }
 
     /// Whether the node's state is stable enough to display. An unreachable node is shown at once, and so is a stuck
     /// replica, which was already observed over time.
-    pub fn is_settled(&self, lasting: &Lasting) -> bool {
+    pub fn is_settled(&self, lasting: &ProblemDebouncer) -> bool {
         self.info.is_none()
             || self.state.starts_with(STUCK)
-            || self.problem().is_none_or(|problem| lasting.has(&problem))
+            || self.problem().is_none_or(|problem| lasting.is_persistent(&problem))
     }
 }
 
@@ -119,7 +119,7 @@ impl ClusterStatus {
     /// No node answers.
     pub fn gather(addresses: &[String], credentials: &Credentials) -> anyhow::Result<ClusterStatus> {
         let mut status = ClusterStatus::poll(addresses, credentials)?;
-        let (mut unmoved, mut stalls) = (status.laggards.clone(), Stalls::default());
+        let (mut unmoved, mut stalls) = (status.laggards.clone(), StallDetector::default());
         loop {
             status.note_stalls(Instant::now(), &mut stalls);
             if status.verdict != Verdict::Healthy || unmoved.is_empty() {
@@ -133,7 +133,7 @@ impl ClusterStatus {
 
     /// Passes this status to the stall detector. If a replica is stuck in an otherwise healthy cluster, marks its node
     /// and degrades the verdict.
-    pub fn note_stalls(&mut self, now: Instant, stalls: &mut Stalls) {
+    pub fn note_stalls(&mut self, now: Instant, stalls: &mut StallDetector) {
         let stuck = stalls.stuck(now, &self.laggards);
         if stuck.is_empty() || self.verdict != Verdict::Healthy {
             return;
@@ -149,7 +149,7 @@ impl ClusterStatus {
         self.summary = format!("degraded: {well} of {all} nodes are well; the cluster serves");
     }
 
-    /// The names of all current problems, under which [`Lasting`] tracks their age.
+    /// The names of all current problems, under which [`ProblemDebouncer`] tracks their age.
     pub fn problems(&self) -> Vec<String> {
         self.outages().chain(self.shortages()).chain(self.nodes.iter().filter_map(NodeStatus::problem)).collect()
     }
@@ -166,20 +166,20 @@ impl ClusterStatus {
     }
 
     /// Whether the verdict is stable: the cluster is healthy, or a problem behind the verdict has persisted.
-    pub fn is_settled(&self, lasting: &Lasting) -> bool {
+    pub fn is_settled(&self, lasting: &ProblemDebouncer) -> bool {
         match self.verdict {
             Verdict::Healthy => true,
-            Verdict::NoQuorum => self.outages().any(|outage| lasting.has(&outage)),
+            Verdict::NoQuorum => self.outages().any(|outage| lasting.is_persistent(&outage)),
             Verdict::Degraded | Verdict::Unknown => {
                 self.nodes.iter().any(|node| node.problem().is_some() && node.is_settled(lasting))
-                    || self.shortages().any(|shortage| lasting.has(&shortage))
+                    || self.shortages().any(|shortage| lasting.is_persistent(&shortage))
             }
         }
     }
 
     /// Queries the cluster's status, and polls again for a few seconds while its problems may be transient.
     fn poll(addresses: &[String], credentials: &Credentials) -> anyhow::Result<ClusterStatus> {
-        let (begun, mut lasting, mut is_confirmed) = (Instant::now(), Lasting::default(), false);
+        let (begun, mut lasting, mut is_confirmed) = (Instant::now(), ProblemDebouncer::default(), false);
         loop {
             let discovery = discovery::gather(addresses, credentials);
             if discovery.nodes.is_empty() {
@@ -189,8 +189,8 @@ impl ClusterStatus {
                 }
                 bail!("no node answers; name one with --connect HOST:PORT: {why}");
             }
-            let status = judge(&discovery.nodes);
-            lasting.look(Instant::now(), status.problems());
+            let status = evaluate_health(&discovery.nodes);
+            lasting.record_poll(Instant::now(), status.problems());
             if status.is_inferred && !std::mem::replace(&mut is_confirmed, true) {
                 std::thread::sleep(CONFIRM_AFTER);
                 continue;
@@ -323,7 +323,7 @@ impl ClusterStatus {
 }
 
 /// Evaluates the answers of a cluster's nodes. The worst range decides the verdict, and the state of each node.
-pub fn judge(asked: &[Asked]) -> ClusterStatus {
+pub fn evaluate_health(asked: &[NodeQueryResult]) -> ClusterStatus {
     let replicas = Replicas::of(asked);
     // Begin with the range that every node replicates: the metadata range, or an unsplit cluster's only range.
     let core = Vec::from_iter(asked.iter().map(|asked| match replicas.get(METADATA_RANGE.0, &asked.node) {
@@ -356,8 +356,9 @@ pub fn judge(asked: &[Asked]) -> ClusterStatus {
         for node in status.nodes.iter_mut().filter(|node| node.part == LEARNER && voters.contains(&node.node)) {
             VOTER.clone_into(&mut node.overall_part);
         }
-        let is_member =
-            |asked: &&Asked| voters.is_empty() || voters.contains(&asked.node) || learners.contains(&asked.node);
+        let is_member = |asked: &&NodeQueryResult| {
+            voters.is_empty() || voters.contains(&asked.node) || learners.contains(&asked.node)
+        };
         let members = Vec::from_iter(asked.iter().filter(is_member));
         if range != USER_RANGE.0 && replicas.is_being_created_or_removed(range, &members, placed.get(&range).copied()) {
             continue;
@@ -375,7 +376,7 @@ pub fn judge(asked: &[Asked]) -> ClusterStatus {
     }
     status.upgrade = Upgrade::of(&Vec::from_iter(asked.iter().filter(|asked| view.is_listed(asked))));
     status.placement = overview.map(Placement::of);
-    if let Some(shortage) = status.placement.as_ref().and_then(Placement::shortage)
+    if let Some(shortage) = status.placement.as_ref().and_then(Placement::under_replication_warning)
         && status.verdict == Verdict::Healthy
     {
         (status.verdict, status.summary) = (Verdict::Degraded, format!("degraded: {shortage}; the cluster serves"));
@@ -385,7 +386,7 @@ pub fn judge(asked: &[Asked]) -> ClusterStatus {
 
 /// Picks the most up-to-date placement report. Ties go to the node that sees the most live peers, since a partitioned
 /// node reports all others as down.
-pub fn newest_placement(asked: &[Asked]) -> Option<&PlacementOverview> {
+pub fn newest_placement(asked: &[NodeQueryResult]) -> Option<&PlacementOverview> {
     asked.iter().flat_map(|asked| &asked.answer).flat_map(|info| &info.placement).max_by_key(|overview| {
         let live_nodes = overview.nodes.iter().filter(|node| node.silent_ms.is_none()).count();
         (overview.system_index, live_nodes, overview.ranges.iter().filter(|range| range.leader != 0).count())
@@ -396,7 +397,7 @@ pub fn newest_placement(asked: &[Asked]) -> Option<&PlacementOverview> {
 struct Replicas<'a>(BTreeMap<u64, BTreeMap<&'a str, &'a RangeInfo>>);
 
 impl<'a> Replicas<'a> {
-    fn of(asked: &'a [Asked]) -> Replicas<'a> {
+    fn of(asked: &'a [NodeQueryResult]) -> Replicas<'a> {
         let mut all: BTreeMap<u64, BTreeMap<_, _>> = BTreeMap::new();
         for info in asked.iter().flat_map(|asked| &asked.answer) {
             for replica in &info.ranges {
@@ -433,7 +434,12 @@ impl<'a> Replicas<'a> {
 
     /// Whether a split is creating the range, or a merge is removing it. Nodes apply either at different times, so some
     /// may lack a replica.
-    fn is_being_created_or_removed(&self, range: u64, members: &[&Asked], placed: Option<&PlacedRange>) -> bool {
+    fn is_being_created_or_removed(
+        &self,
+        range: u64,
+        members: &[&NodeQueryResult],
+        placed: Option<&PlacedRange>,
+    ) -> bool {
         let is = |range, state: RangeState| self.of_range(range).any(|replica| replica.state == state.name());
         let is_missing = members.iter().any(|asked| asked.answer.is_ok() && self.get(range, &asked.node).is_none());
         let is_merging =
@@ -445,7 +451,7 @@ impl<'a> Replicas<'a> {
 }
 
 /// Copies a node's reply, with the top-level Raft fields replaced by those of `replica`.
-fn reply_for_replica(asked: &Asked, replica: Option<&RangeInfo>) -> Asked {
+fn reply_for_replica(asked: &NodeQueryResult, replica: Option<&RangeInfo>) -> NodeQueryResult {
     let RangeInfo { role, term, leader, commit, applied, .. } = replica.cloned().unwrap_or_default();
     let answer = asked.answer.as_ref().map_err(Clone::clone).map(|info| NodeInfo {
         node: info.node.clone(),
@@ -460,13 +466,17 @@ fn reply_for_replica(asked: &Asked, replica: Option<&RangeInfo>) -> Asked {
         removed: info.removed.clone(),
         ..NodeInfo::default()
     });
-    Asked { node: asked.node.clone(), address: asked.address.clone(), answer }
+    NodeQueryResult { node: asked.node.clone(), address: asked.address.clone(), answer }
 }
 
 /// Evaluates the health of one range. `live_nodes` has the ids of the nodes that are alive according to their peers.
-fn evaluate_range(asked: &[Asked], view: &MembershipView<'_>, live_nodes: &BTreeSet<String>) -> ClusterStatus {
-    let nodes: Vec<&Asked> = asked.iter().filter(|asked| view.is_listed(asked)).collect();
-    let voters: Vec<&Asked> = nodes.iter().copied().filter(|asked| view.is_voter(&asked.node)).collect();
+fn evaluate_range(
+    asked: &[NodeQueryResult],
+    view: &MembershipView<'_>,
+    live_nodes: &BTreeSet<String>,
+) -> ClusterStatus {
+    let nodes: Vec<&NodeQueryResult> = asked.iter().filter(|asked| view.is_listed(asked)).collect();
+    let voters: Vec<&NodeQueryResult> = nodes.iter().copied().filter(|asked| view.is_voter(&asked.node)).collect();
     let (quorum, majority) = (Quorum::of(&voters, live_nodes), voters.len() / 2 + 1);
     let nodes: Vec<NodeStatus> = nodes.iter().map(|asked| view.status(asked, quorum.leader())).collect();
 
@@ -535,7 +545,7 @@ struct MembershipView<'a> {
 }
 
 impl<'a> MembershipView<'a> {
-    fn of(asked: &'a [Asked]) -> MembershipView<'a> {
+    fn of(asked: &'a [NodeQueryResult]) -> MembershipView<'a> {
         let answers = || asked.iter().filter_map(|asked| asked.answer.as_ref().ok());
         MembershipView {
             best: answers().max_by_key(|info| (info.role == "leader", info.term, info.applied)),
@@ -546,7 +556,7 @@ impl<'a> MembershipView<'a> {
     }
 
     /// Whether to list a node. Removed nodes are listed only while they still run.
-    fn is_listed(&self, asked: &Asked) -> bool {
+    fn is_listed(&self, asked: &NodeQueryResult) -> bool {
         asked.answer.is_ok() || !self.removed.contains(&*asked.node)
     }
 
@@ -572,7 +582,7 @@ impl<'a> MembershipView<'a> {
         }
     }
 
-    fn status(&self, asked: &Asked, leader: Option<&(u64, String)>) -> NodeStatus {
+    fn status(&self, asked: &NodeQueryResult, leader: Option<&(u64, String)>) -> NodeStatus {
         let lag = asked.answer.as_ref().ok().map(|info| self.commit.saturating_sub(info.applied));
         let member = self.member(&asked.node);
         let part = self.membership(&asked.node);

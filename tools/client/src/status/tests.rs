@@ -7,14 +7,14 @@ use crate::info::tests::text;
 type NodeReply = Option<(&'static str, Option<u64>, u64)>;
 
 /// The answers of nodes 1 to 3.
-fn cluster(nodes: [NodeReply; 3]) -> Vec<Asked> {
+fn cluster(nodes: [NodeReply; 3]) -> Vec<NodeQueryResult> {
     let asked = |(place, node): (usize, NodeReply)| {
         let id = place as u64 + 1;
         let answer = match node {
             Some((role, leader, applied)) => Ok(NodeInfo::parse(&text(id, role, leader, applied)).unwrap()),
             None => Err("Connection refused".to_owned()),
         };
-        Asked { node: format!("{id:016x}"), address: format!("h{id}:7001"), answer }
+        NodeQueryResult { node: format!("{id:016x}"), address: format!("h{id}:7001"), answer }
     };
     nodes.into_iter().enumerate().map(asked).collect()
 }
@@ -25,7 +25,7 @@ const CANDIDATE: NodeReply = Some(("candidate", None, 5000));
 
 #[test]
 fn three_of_three_are_healthy() {
-    let status = judge(&cluster([LEADER, FOLLOWER, FOLLOWER]));
+    let status = evaluate_health(&cluster([LEADER, FOLLOWER, FOLLOWER]));
     assert_eq!(status.verdict, Verdict::Healthy);
     let expected = "\
 node              address  peers    part   role      term  commit  applied  lag  state
@@ -50,7 +50,7 @@ fn a_range_that_comes_or_goes_is_no_trouble_but_one_that_a_node_lacks_is() {
             let ids = [1, 9].into_iter().chain((place == 0).then_some(range));
             info.ranges = ids.map(|range| RangeInfo { range, ..replica.clone() }).collect();
         }
-        judge(&asked).verdict
+        evaluate_health(&asked).verdict
     };
     assert_eq!([verdict(10, "splitting"), verdict(5, "merging")], [Verdict::Healthy; 2]);
     assert_eq!([verdict(5, "active"), verdict(10, "active")], [Verdict::NoQuorum; 2]);
@@ -62,7 +62,7 @@ fn a_range_may_wait_for_its_nodes_to_join() {
     let ranges = vec![PlacedRange { range: 3, voters: vec![9], ..PlacedRange::default() }];
     asked[0].answer.as_mut().unwrap().placement =
         Some(PlacementOverview { ranges, copies: 1, ..PlacementOverview::default() });
-    let status = judge(&asked);
+    let status = evaluate_health(&asked);
     assert_eq!(status.summary, "no quorum: the range's nodes have not joined, or are unknown (range 3)");
     assert!(status.table().contains("has no live copy; the nodes of range 3 have not joined"));
 }
@@ -76,7 +76,7 @@ fn the_worst_range_decides() {
             let leader = Some(leader.to_owned()).filter(|leader| !leader.is_empty());
             asked.answer.as_mut().unwrap().ranges.push(RangeInfo { range: 3, role, leader, ..RangeInfo::default() });
         }
-        judge(&asked)
+        evaluate_health(&asked)
     };
     let second = "0000000000000002";
     assert_eq!(with_leaders([second; 3]).verdict, Verdict::Healthy);
@@ -86,16 +86,16 @@ fn the_worst_range_decides() {
 
 #[test]
 fn a_majority_that_works_is_degraded() {
-    let status = judge(&cluster([LEADER, FOLLOWER, None]));
+    let status = evaluate_health(&cluster([LEADER, FOLLOWER, None]));
     assert_eq!(status.verdict, Verdict::Degraded);
     assert_eq!(status.summary, "degraded: 2 of 3 nodes are well; the cluster serves");
     assert_eq!(status.nodes[2].state, "does not answer: Connection refused");
-    let slow = judge(&cluster([LEADER, FOLLOWER, Some(("follower", Some(1), 100))]));
+    let slow = evaluate_health(&cluster([LEADER, FOLLOWER, Some(("follower", Some(1), 100))]));
     assert_eq!(
         (slow.verdict, &*slow.nodes[2].state, slow.nodes[2].lag),
         (Verdict::Degraded, "catching up", Some(4900))
     );
-    let lost = judge(&cluster([LEADER, FOLLOWER, Some(("candidate", None, 5000))]));
+    let lost = evaluate_health(&cluster([LEADER, FOLLOWER, Some(("candidate", None, 5000))]));
     assert_eq!((lost.verdict, &*lost.nodes[2].state), (Verdict::Degraded, "knows no leader"));
 }
 
@@ -104,7 +104,7 @@ fn a_node_whose_disk_is_not_well_is_not_well() {
     let with = |change: fn(&mut NodeInfo)| {
         let mut asked = cluster([LEADER, FOLLOWER, FOLLOWER]);
         change(asked[1].answer.as_mut().unwrap());
-        let status = judge(&asked);
+        let status = evaluate_health(&asked);
         (status.verdict, status.nodes[1].state.clone())
     };
     let degraded = |state: &str| (Verdict::Degraded, state.to_owned());
@@ -119,7 +119,7 @@ fn with_third(third: NodeReply, is: &str, removed: &str) -> ClusterStatus {
     let said = text(1, "leader", Some(1), 5000).replace("client=h3:7001", &format!("client=h3:7001{is}"));
     let mut asked = cluster([LEADER, FOLLOWER, third]);
     asked[0].answer = NodeInfo::parse(&format!("{said}raft_removed:{removed}\r\n")).map_err(|error| error.to_string());
-    judge(&asked)
+    evaluate_health(&asked)
 }
 
 #[test]
@@ -132,7 +132,7 @@ fn learners_stand_by_and_do_not_count_for_a_majority() {
     // The learner still names the leader, which has stepped down.
     let said = text(1, "candidate", None, 5000).replace("client=h3:7001", "client=h3:7001,part=learner");
     asked[0].answer = NodeInfo::parse(&said).map_err(|error| error.to_string());
-    assert_eq!(judge(&asked).summary, "no quorum: 1 of 2 voters answer, 2 are needed");
+    assert_eq!(evaluate_health(&asked).summary, "no quorum: 1 of 2 voters answer, 2 are needed");
 }
 
 #[test]
@@ -140,11 +140,11 @@ fn a_node_that_votes_in_any_range_is_shown_as_a_voter() {
     let mut asked = cluster([LEADER, FOLLOWER, FOLLOWER]);
     let third = asked[2].node.clone();
     LEARNER.clone_into(&mut asked[0].answer.as_mut().unwrap().members[2].part);
-    assert_eq!(judge(&asked).nodes[2].overall_part, LEARNER);
+    assert_eq!(evaluate_health(&asked).nodes[2].overall_part, LEARNER);
     let (role, leader, voters) = ("leader".to_owned(), Some(third.clone()), vec![third]);
     asked[2].answer.as_mut().unwrap().ranges =
         vec![RangeInfo { range: 3, role, leader, voters, ..RangeInfo::default() }];
-    let status = judge(&asked);
+    let status = evaluate_health(&asked);
     assert!(status.table().contains("h3:7101  voter"), "{}", status.table());
     let json = &serde_json::to_value(&status).unwrap()["nodes"][2];
     assert_eq!((&json["part"], &json["overall_part"]), (&LEARNER.into(), &VOTER.into()));
@@ -169,7 +169,7 @@ fn a_removed_node_is_shown_only_while_it_runs() {
         let info = asked[0].answer.as_mut().unwrap();
         info.members.pop();
         info.removed = vec!["0000000000000003".to_owned()];
-        judge(&asked)
+        evaluate_health(&asked)
     };
     assert_eq!(gone(None).summary, "healthy: 2 of 2");
     assert_eq!(gone(FOLLOWER).nodes[2].state, "removed");
@@ -177,9 +177,9 @@ fn a_removed_node_is_shown_only_while_it_runs() {
 
 #[test]
 fn a_replica_that_lacks_one_entry_for_good_is_not_healthy() {
-    let mut status = judge(&cluster([LEADER, Some(("follower", Some(1), 5000)), FOLLOWER]));
+    let mut status = evaluate_health(&cluster([LEADER, Some(("follower", Some(1), 5000)), FOLLOWER]));
     assert_eq!((status.verdict, status.laggards.len()), (Verdict::Healthy, 1));
-    let (mut stalls, now) = (Stalls::default(), Instant::now());
+    let (mut stalls, now) = (StallDetector::default(), Instant::now());
     status.note_stalls(now, &mut stalls);
     assert_eq!(status.verdict, Verdict::Healthy);
     status.note_stalls(now + Duration::from_secs(2), &mut stalls);
@@ -189,38 +189,38 @@ fn a_replica_that_lacks_one_entry_for_good_is_not_healthy() {
 
 #[test]
 fn a_node_that_cannot_be_reached_does_not_count_against_the_word_of_the_others() {
-    let status = judge(&cluster([None, FOLLOWER, FOLLOWER]));
+    let status = evaluate_health(&cluster([None, FOLLOWER, FOLLOWER]));
     assert_eq!(
         status.summary,
         "degraded: cannot reach node 0000000000000001 at h1:7001; the others say that node 0000000000000001 leads"
     );
     for nodes in [[LEADER, None, None], [None, FOLLOWER, None], [None, FOLLOWER, CANDIDATE]] {
-        let status = judge(&cluster(nodes));
+        let status = evaluate_health(&cluster(nodes));
         assert_eq!((status.verdict, status.is_inferred), (Verdict::Degraded, true), "{nodes:?}");
     }
     // The only reachable node may itself be partitioned from the others.
     let mut asked = cluster([None, None, CANDIDATE]);
     asked[0].answer = Err("ERR max number of clients reached".to_owned());
-    assert_eq!(judge(&asked).verdict, Verdict::NoQuorum);
+    assert_eq!(evaluate_health(&asked).verdict, Verdict::NoQuorum);
     asked[1].answer = Err("the TLS handshake failed: invalid peer certificate".to_owned());
-    assert_eq!(judge(&asked).verdict, Verdict::Unknown);
+    assert_eq!(evaluate_health(&asked).verdict, Verdict::Unknown);
 }
 
 #[test]
 fn without_a_majority_behind_a_leader_there_is_no_quorum() {
-    let status = judge(&cluster([CANDIDATE, None, None]));
+    let status = evaluate_health(&cluster([CANDIDATE, None, None]));
     assert_eq!(status.summary, "no quorum: 1 of 3 nodes answer, 2 are needed");
-    let headless = judge(&cluster([None, CANDIDATE, CANDIDATE]));
+    let headless = evaluate_health(&cluster([None, CANDIDATE, CANDIDATE]));
     assert_eq!(headless.verdict, Verdict::NoQuorum);
     assert_eq!(headless.summary, "no quorum: 2 of 3 nodes answer, but no majority follows one leader");
     // A node believes that it leads, but the others do not follow it.
-    let deposed = judge(&cluster([LEADER, Some(("candidate", None, 1)), Some(("candidate", None, 1))]));
+    let deposed = evaluate_health(&cluster([LEADER, Some(("candidate", None, 1)), Some(("candidate", None, 1))]));
     assert_eq!((deposed.verdict, deposed.leader), (Verdict::NoQuorum, None));
 }
 
 #[test]
 fn the_json_says_what_the_table_says() {
-    let status = judge(&cluster([LEADER, FOLLOWER, None]));
+    let status = evaluate_health(&cluster([LEADER, FOLLOWER, None]));
     let json: serde_json::Value = serde_json::to_value(&status).unwrap();
     assert_eq!(json["verdict"], "degraded");
     assert_eq!(json["leader"], "0000000000000001");

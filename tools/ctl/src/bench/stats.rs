@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use dstore_config::terminal::{aligned, say};
-use dstore_load::{Histogram, NOTHING};
+use dstore_load::{Histogram, NULL_REPLY};
 use indicatif::HumanCount;
 
 /// The interval between progress lines.
@@ -35,7 +35,7 @@ impl Stats {
     }
 
     fn add(&mut self, error: &str, times: usize) {
-        let error = if error == NOTHING { "a key was not there" } else { error };
+        let error = if error == NULL_REPLY { "a key was not there" } else { error };
         let error = error.split(" (os error").next().unwrap_or(error);
         let error: String = error.chars().take(ERROR_CHARS_MAX).collect();
         let is_known = self.errors.contains_key(&error) || self.errors.len() < ERRORS_MAX;
@@ -67,7 +67,7 @@ impl LiveStats {
         LiveStats { begun: now, since: now, second: Stats::default(), whole: Stats::default() }
     }
 
-    pub(super) fn answered(&mut self, took: Duration, requests: usize) {
+    pub(super) fn on_replies(&mut self, took: Duration, requests: usize) {
         self.second.latencies.add(took, requests as u64);
     }
 
@@ -137,7 +137,7 @@ mod tests {
         for at in 0..1000 {
             stats.add(&format!("ERR {at} {}", "x".repeat(1000)), 2);
         }
-        stats.add(NOTHING, 1);
+        stats.add(NULL_REPLY, 1);
         stats.add("ERR 0 ", 1);
         assert_eq!(stats.errors.len(), ERRORS_MAX + 1);
         assert_eq!(stats.errors["other errors"], 2 * 980 + 2);
@@ -148,9 +148,9 @@ mod tests {
     fn the_whole_has_every_second() {
         let now = Instant::now();
         let mut live = LiveStats::new(now);
-        live.answered(Duration::from_millis(1), 300);
+        live.on_replies(Duration::from_millis(1), 300);
         live.print_if_due(now + Duration::from_secs(1));
-        live.answered(Duration::from_millis(9), 100);
+        live.on_replies(Duration::from_millis(9), 100);
         live.failed("ERR no", 3);
         let stats = live.end(now + Duration::from_secs(2));
         assert_eq!(stats.cells(), ["200", "1.00", "9.04", "9.04", "9.04", "3"].map(str::to_owned));

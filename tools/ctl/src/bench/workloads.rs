@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::bail;
 use clap::ValueEnum;
 use dstore_config::random;
-use dstore_load::{Player, Zipf};
+use dstore_load::{LoadGenerator, Zipf};
 use dstore_resp::encode_request;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
@@ -159,8 +159,8 @@ impl WorkloadRun {
     }
 }
 
-impl Player for WorkloadRun {
-    fn ask(&mut self, output: &mut Vec<u8>, most: usize) -> usize {
+impl LoadGenerator for WorkloadRun {
+    fn next_requests(&mut self, output: &mut Vec<u8>, most: usize) -> usize {
         if self.stop_flag.load(Ordering::Relaxed) || Instant::now() >= self.until {
             return 0;
         }
@@ -168,21 +168,21 @@ impl Player for WorkloadRun {
         most
     }
 
-    fn answered(&mut self, took: Duration, requests: usize) {
-        self.live.answered(took, requests);
+    fn on_replies(&mut self, took: Duration, requests: usize) {
+        self.live.on_replies(took, requests);
     }
 
-    fn refused(&mut self, reply: &str) -> anyhow::Result<()> {
+    fn on_error_reply(&mut self, reply: &str) -> anyhow::Result<()> {
         self.live.failed(reply, 1);
         Ok(())
     }
 
-    fn lost(&mut self, why: anyhow::Error, requests: usize) -> anyhow::Result<()> {
+    fn on_requests_lost(&mut self, why: anyhow::Error, requests: usize) -> anyhow::Result<()> {
         self.live.failed(&why.to_string(), requests);
         Ok(())
     }
 
-    fn goes_on(&mut self) -> bool {
+    fn should_continue(&mut self) -> bool {
         let now = Instant::now();
         self.live.print_if_due(now);
         // Wait for outstanding replies even after Ctrl-C: a SET in flight could recreate its key after the cleanup.
@@ -269,8 +269,8 @@ impl BulkKeyJob {
     }
 }
 
-impl Player for BulkKeyJob {
-    fn ask(&mut self, output: &mut Vec<u8>, most: usize) -> usize {
+impl LoadGenerator for BulkKeyJob {
+    fn next_requests(&mut self, output: &mut Vec<u8>, most: usize) -> usize {
         let mut asked = 0;
         while asked < most && self.next < self.count && !self.is_stopped() {
             self.next = self.request(output);
@@ -279,20 +279,20 @@ impl Player for BulkKeyJob {
         asked
     }
 
-    fn answered(&mut self, _: Duration, _: usize) {
+    fn on_replies(&mut self, _: Duration, _: usize) {
         self.last_reply_at = Instant::now();
     }
 
-    fn refused(&mut self, reply: &str) -> anyhow::Result<()> {
+    fn on_error_reply(&mut self, reply: &str) -> anyhow::Result<()> {
         bail!("the server answered: {reply}")
     }
 
-    fn lost(&mut self, _: anyhow::Error, _: usize) -> anyhow::Result<()> {
+    fn on_requests_lost(&mut self, _: anyhow::Error, _: usize) -> anyhow::Result<()> {
         self.has_lost_connection = true;
         Ok(())
     }
 
-    fn goes_on(&mut self) -> bool {
+    fn should_continue(&mut self) -> bool {
         !self.has_timed_out()
     }
 }
@@ -305,11 +305,11 @@ mod tests {
     fn a_stopped_fill_waits_for_its_replies_and_notices_lost_ones() {
         let (keys, stop_flag) = (KeySet { prefix: "k".to_owned(), count: 9 }, Arc::<AtomicBool>::default());
         let mut fill = BulkKeyJob::fill(Workload::Cache, &keys, 1, stop_flag.clone()).unwrap();
-        assert_eq!(fill.ask(&mut Vec::new(), 2), 2);
+        assert_eq!(fill.next_requests(&mut Vec::new(), 2), 2);
         stop_flag.store(true, Ordering::Relaxed);
-        assert_eq!(fill.ask(&mut Vec::new(), 2), 0);
-        assert!(fill.goes_on() && !fill.is_abandoned());
-        fill.lost(anyhow::anyhow!("no reply"), 2).unwrap();
+        assert_eq!(fill.next_requests(&mut Vec::new(), 2), 0);
+        assert!(fill.should_continue() && !fill.is_abandoned());
+        fill.on_requests_lost(anyhow::anyhow!("no reply"), 2).unwrap();
         assert!(fill.is_abandoned());
     }
 
@@ -320,7 +320,7 @@ mod tests {
         let keys = KeySet { prefix: PREFIX.to_owned(), count: 1234 };
         let count = |mut job: BulkKeyJob| {
             let mut output = Vec::new();
-            while job.ask(&mut output, 7) > 0 {}
+            while job.next_requests(&mut output, 7) > 0 {}
             assert!(job.is_done());
             let text = String::from_utf8(output).unwrap();
             let mut names: Vec<String> =

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::bail;
 use bytes::Bytes;
-use dstore_client::link::Link;
+use dstore_client::link::ClusterConnection;
 use dstore_config::non_member::{NonMember, Silence};
 use dstore_config::terminal::{complain, printable};
 use dstore_config::token::JoinToken;
@@ -105,7 +105,7 @@ struct NoReply {
 pub(crate) struct AdminClient(Transport);
 
 enum Transport {
-    User(Box<Link>),
+    User(Box<ClusterConnection>),
     Secret(Box<PeerClient>),
 }
 
@@ -140,7 +140,7 @@ impl AdminClient {
     }
 
     /// Creates a client that sends its requests over RESP, with the permissions of the link's ACL user.
-    pub(crate) fn over_resp(link: Link) -> AdminClient {
+    pub(crate) fn over_resp(link: ClusterConnection) -> AdminClient {
         AdminClient(Transport::User(Box::new(link)))
     }
 
@@ -416,7 +416,7 @@ impl AdminClient {
                     on_pending(answer, &mut request)?;
                 }
                 (Err(error), None) => return Err(error),
-                // `Link` has already retried the request.
+                // `ClusterConnection` has already retried the request.
                 (Err(error), _) if matches!(self.0, Transport::User(_)) => return Err(error),
                 (Err(_), Some(rounds)) if rounds < FAILED_POLLS_MAX => silent = Some(rounds + 1),
                 (Err(error), Some(_)) if !relay::continues_without_polling(&request) => {

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use clap::builder::{OsStringValueParser, TypedValueParser};
 use clap::{Args, Subcommand};
 use dstore_client::access::{ConnectArgs, Credentials};
-use dstore_client::link::Link;
+use dstore_client::link::ClusterConnection;
 use dstore_client::status::{ClusterStatus, Verdict};
 use dstore_config::Period;
 use dstore_config::terminal::{complain, printable, say};
@@ -467,7 +467,7 @@ impl Access {
             (Some(secret), Some(peers)) => {
                 AdminClient::new(peers.iter().map(|peer| peer.parse()).collect::<Result<_, _>>()?, secret)
             }
-            _ => Ok(AdminClient::over_resp(Link::connect(self.connect.target_tolerating_loading()?)?)),
+            _ => Ok(AdminClient::over_resp(ClusterConnection::connect(self.connect.target_tolerating_loading()?)?)),
         }
     }
 }

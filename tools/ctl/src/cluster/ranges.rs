@@ -8,7 +8,7 @@ use std::fmt::Write as _;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, bail};
-use dstore_client::link::{Link, RETRY_TIMEOUT};
+use dstore_client::link::{ClusterConnection, RETRY_TIMEOUT};
 use dstore_client::placement::abbreviate_node_ids;
 use dstore_config::terminal::{aligned, printable};
 use dstore_import::Target;
@@ -194,7 +194,7 @@ pub(crate) fn table(ranges: &[Range], addresses: &BTreeMap<String, String>) -> S
 
 /// A client for `KV.SHARDING`, which lists, splits and merges ranges.
 pub(crate) struct ShardingClient {
-    link: Link,
+    link: ClusterConnection,
 }
 
 impl ShardingClient {
@@ -204,11 +204,11 @@ impl ShardingClient {
     ///
     /// No node is reachable, or authentication fails.
     pub(crate) fn connect(target: Target) -> anyhow::Result<ShardingClient> {
-        Ok(ShardingClient { link: Link::connect(target)? })
+        Ok(ShardingClient { link: ClusterConnection::connect(target)? })
     }
 
     /// The underlying connection, for commands other than `KV.SHARDING`.
-    pub(crate) fn link(&mut self) -> &mut Link {
+    pub(crate) fn link(&mut self) -> &mut ClusterConnection {
         &mut self.link
     }
 

@@ -2,7 +2,7 @@
 //! the cluster's secret. Any node forwards the command to the responsible leader.
 
 use anyhow::{Context, bail};
-use dstore_client::link::Link;
+use dstore_client::link::ClusterConnection;
 use dstore_node::{Administer, Administered};
 use dstore_resp::Reply;
 use prost::Message as _;
@@ -12,7 +12,7 @@ pub(super) fn continues_without_polling(request: &Administer) -> bool {
     request.check.is_none() && request.operations.is_none() && request.recover.is_none()
 }
 
-pub(super) fn ask(link: &mut Link, request: &Administer) -> anyhow::Result<Administered> {
+pub(super) fn ask(link: &mut ClusterConnection, request: &Administer) -> anyhow::Result<Administered> {
     let (operation, body) = match request {
         Administer { check: Some(it), .. } => ("CHECK", it.encode_to_vec()),
         Administer { invite: Some(it), .. } => ("INVITE", it.encode_to_vec()),

@@ -21,7 +21,7 @@ use crate::target::Target;
 pub const TEMPORARY_PREFIX: &str = "dstore:undo:";
 
 /// The options of an undo, which decide the keys that it may change.
-pub struct Rules {
+pub struct UndoOptions {
     /// Whether keys that have changed are overwritten with their old values.
     pub overwrites: bool,
     /// Whether this is a dry run, which writes nothing.
@@ -36,7 +36,7 @@ pub struct Rules {
     pub is_stopped: Arc<AtomicBool>,
 }
 
-impl Rules {
+impl UndoOptions {
     fn check_interrupt(&self) -> anyhow::Result<()> {
         anyhow::ensure!(!self.is_stopped.load(Ordering::Relaxed), "interrupted");
         Ok(())
@@ -56,7 +56,7 @@ pub enum KeyOutcome {
     Same,
     /// The old value has expired by now, so the key is left alone.
     Expired,
-    /// The key has changed, and [`Rules::overwrites`] is off.
+    /// The key has changed, and [`UndoOptions::overwrites`] is off.
     Differs,
     /// The key is left alone, because a newer write or deletion must be kept.
     Protected,

@@ -9,7 +9,7 @@ use dstore_transfer::command::{Command, Key, number};
 use dstore_transfer::old_value::{OldValue, STRING_BYTES_MAX, VALUE_BYTES_MIN};
 use dstore_transfer::reply::{array, strings};
 
-use super::{BackupReader, KeyOutcome, OldKey, Rules, TEMPORARY_PREFIX};
+use super::{BackupReader, KeyOutcome, OldKey, TEMPORARY_PREFIX, UndoOptions};
 use crate::compare::{KeyDigest, read_cluster_digests};
 use crate::conditional::{self, Attempt};
 use crate::connection::Connection;
@@ -24,7 +24,7 @@ const PAYLOAD_BYTES_MAX: usize = 4 << 20;
 pub struct Writer<'a> {
     cluster: Connection,
     past: &'a dyn BackupReader,
-    rules: &'a Rules,
+    rules: &'a UndoOptions,
     /// The longest argument that the cluster accepts; none if CONFIG GET does not return it.
     value_bytes_max: Option<usize>,
 }
@@ -50,7 +50,7 @@ impl Task {
     }
 
     /// The key's outcome if it needs no write; none if it must be written.
-    fn decide(&self, rules: &Rules, now_ms: i64) -> Option<KeyOutcome> {
+    fn decide(&self, rules: &UndoOptions, now_ms: i64) -> Option<KeyOutcome> {
         let is_protected = self.old.is_some_and(|old| old.is_protected);
         if self.has_expired(now_ms) {
             Some(KeyOutcome::Expired)
@@ -87,13 +87,13 @@ impl<'a> Writer<'a> {
     /// # Errors
     ///
     /// The cluster cannot be reached for minutes.
-    pub fn new(target: &Target, past: &'a dyn BackupReader, rules: &'a Rules) -> anyhow::Result<Writer<'a>> {
+    pub fn new(target: &Target, past: &'a dyn BackupReader, rules: &'a UndoOptions) -> anyhow::Result<Writer<'a>> {
         let mut cluster = Connection::to_cluster(target);
         let value_bytes_max = cluster.setting("proto-max-bulk-len")?.and_then(|limit| number(&limit));
         Ok(Writer { cluster, past, rules, value_bytes_max })
     }
 
-    /// Restores keys to their old state as far as the rules allow; a key without an old state is deleted. `report` gets each known outcome, even if
+    /// Restores keys to their old state as far as the `UndoOptions` allow; a key without an old state is deleted. `report` gets each known outcome, even if
     /// this call fails.
     ///
     /// # Errors
@@ -121,7 +121,8 @@ impl<'a> Writer<'a> {
                 ensure!(since.elapsed() < PATIENCE, "the cluster does not take the key {}", tasks[0].key);
                 std::thread::sleep(RETRY_INTERVAL);
             }
-            let result = self.look(database, &mut tasks, failed_at.is_none()).and_then(|()| self.write(&mut tasks));
+            let result =
+                self.compare_keys(database, &mut tasks, failed_at.is_none()).and_then(|()| self.write(&mut tasks));
             tasks.retain_mut(|task| task.fate.take().map(|fate| report(&task.key.name, fate)).is_none());
             result?;
             failed_at = failed_at.or(Some(Instant::now()));
@@ -134,7 +135,7 @@ impl<'a> Writer<'a> {
     }
 
     /// Reads the keys' versions, compares values where these differ, and sets the outcome of the keys that need no write.
-    fn look(&mut self, database: u64, tasks: &mut [Task], is_first: bool) -> anyhow::Result<()> {
+    fn compare_keys(&mut self, database: u64, tasks: &mut [Task], is_first: bool) -> anyhow::Result<()> {
         let names = Vec::from_iter(tasks.iter().map(|task| &task.key.name));
         let (versions, mut now_ms) = self
             .cluster

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dstore_backup::{Gap, Gaps, Manifest, Point, Store, StoreError};
+use dstore_backup::{Gap, Gaps, Manifest, RestorePoint, Store, StoreError};
 use dstore_config::terminal::{complain, say};
 use dstore_storage::date::time;
 use indicatif::{HumanBytes, HumanCount};
@@ -47,7 +47,8 @@ pub(super) fn list(store: &Store) -> anyhow::Result<()> {
         let from_ms = manifest.state_ms();
         // Backups whose archives end at the same point share one note.
         let is_last = archived.as_ref().is_ok_and(|until| until[at] == 0 || until.get(at + 1) != Some(&until[at]));
-        let partial = (is_last && manifest.has_points()).then(|| describe_inconsistent_end(store, manifest)).flatten();
+        let partial =
+            (is_last && manifest.uses_restore_points()).then(|| describe_inconsistent_end(store, manifest)).flatten();
         let times = match archived.as_ref().map(|until| until[at]) {
             Ok(until_ms) if until_ms >= from_ms => {
                 format!("restorable from {} to {} UTC", time(from_ms), time(until_ms))
@@ -69,7 +70,7 @@ pub(super) fn list(store: &Store) -> anyhow::Result<()> {
 /// Describes the end of a backup's log archive if the ranges' logs end at different times there. None if they end at a consistent snapshot.
 fn describe_inconsistent_end(store: &Store, backup: &Manifest) -> Option<String> {
     let route = store.route_until_gap(backup, u64::MAX).ok()?;
-    let Point { at_ms, behind, .. } = route.end()?;
+    let RestorePoint { at_ms, behind, .. } = route.end()?;
     Some(format!("the archive goes on until {} UTC, but {}", time(*at_ms), describe_lag(behind.as_ref()?)))
 }
 

@@ -14,8 +14,8 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use clap::{Args, Subcommand};
 use dstore_backup::{
-    Cluster, Followed, Gaps, Look, Manifest, Place, Progress, Reporter, Resumption, Spool, Store, StoreError, Taken,
-    Use, follow, take,
+    AccessMode, ArchiverOutcome, Cluster, ClusterMembers, Gaps, Manifest, NewBackup, Progress, Reporter, Resumption,
+    Spool, Store, StoreError, StoreLocation, follow, take,
 };
 use dstore_client::access::ConnectArgs;
 use dstore_client::info::{NodeInfo, VOTER};
@@ -56,7 +56,7 @@ pub struct Backup {
 struct TakeBackupArgs {
     /// Where to keep backups: a directory, which is created if it does not exist, or s3://BUCKET/PREFIX
     #[arg(value_name = "PLACE", required = true)]
-    place: Option<Place>,
+    place: Option<StoreLocation>,
 
     #[command(flatten)]
     connect: ConnectArgs,
@@ -79,7 +79,7 @@ enum BackupSubcommand {
     /// List the backups in a directory or bucket, and the times that can be restored
     List {
         /// Directory or s3://BUCKET/PREFIX with backups
-        place: Place,
+        place: StoreLocation,
     },
     /// List the flushes and the bursts of deletions in the archive, each with the command that undoes it
     Events(ListEvents),
@@ -88,12 +88,12 @@ enum BackupSubcommand {
     /// Read all backups in a directory or bucket, check every byte, and name the gaps in the archive
     Verify {
         /// Directory or s3://BUCKET/PREFIX with backups
-        place: Place,
+        place: StoreLocation,
     },
     /// Remove a backup, and free the space that no other one needs
     Remove {
         /// Directory or s3://BUCKET/PREFIX with backups
-        place: Place,
+        place: StoreLocation,
         /// Its name, as `dstore backup list` shows it
         name: String,
     },
@@ -107,12 +107,12 @@ impl Backup {
     /// The backup store cannot be read or written, a backup is damaged, or the cluster refuses or does not answer.
     pub fn run(self) -> anyhow::Result<ExitCode> {
         match self.command {
-            Some(BackupSubcommand::List { place }) => list(&Store::open(&place, Use::Reads)?)?,
+            Some(BackupSubcommand::List { place }) => list(&Store::open(&place, AccessMode::Reads)?)?,
             Some(BackupSubcommand::Events(events)) => events.run()?,
             Some(BackupSubcommand::History(history)) => history.run()?,
-            Some(BackupSubcommand::Verify { place }) => verify(&Store::open(&place, Use::Reads)?)?,
+            Some(BackupSubcommand::Verify { place }) => verify(&Store::open(&place, AccessMode::Reads)?)?,
             Some(BackupSubcommand::Remove { place, name }) => {
-                let freed = Store::open(&place, Use::Removes)?.remove(std::slice::from_ref(&name))?;
+                let freed = Store::open(&place, AccessMode::Removes)?.remove(std::slice::from_ref(&name))?;
                 say(&format!("{name} is removed, {} are free\n", HumanBytes(freed)));
             }
             None => self.take_args.run()?,
@@ -198,11 +198,11 @@ fn spool_file() -> std::io::Result<(std::fs::File, u64)> {
 /// Resumes log archiving from an existing backup whose later log entries the nodes still have. Returns why archiving ended, or none if there is no
 /// backup to resume from.
 fn resume(
-    place: &Place,
+    place: &StoreLocation,
     cluster: &Cluster<'_>,
     is_stopped: &AtomicBool,
     ends_at_once: &AtomicBool,
-) -> anyhow::Result<Option<Followed>> {
+) -> anyhow::Result<Option<ArchiverOutcome>> {
     let (mut line, mut followed) = (ProgressLine::new(), None);
     let names =
         read_with_retries(place, |store| Resumption::candidates(store, cluster, &mut |it| show(&mut line, it)))?;
@@ -220,7 +220,8 @@ fn resume(
             show(&mut line, progress);
         })?);
         ends_at_once.store(true, Ordering::Relaxed);
-        if has_resumed || matches!(followed, Some(Followed::Stopped { .. } | Followed::Incomplete { .. })) {
+        if has_resumed || matches!(followed, Some(ArchiverOutcome::Stopped { .. } | ArchiverOutcome::Incomplete { .. }))
+        {
             break;
         }
     }
@@ -229,9 +230,12 @@ fn resume(
 
 /// Runs `step` on the backup store, and retries transient errors: giving up would force a new backup and leave a gap in the log archive. None if the
 /// archive is damaged.
-fn read_with_retries<T>(place: &Place, mut step: impl FnMut(&Store) -> anyhow::Result<T>) -> anyhow::Result<Option<T>> {
+fn read_with_retries<T>(
+    place: &StoreLocation,
+    mut step: impl FnMut(&Store) -> anyhow::Result<T>,
+) -> anyhow::Result<Option<T>> {
     loop {
-        let opened = Store::open(place, Use::Adds);
+        let opened = Store::open(place, AccessMode::Adds);
         let is_open = opened.is_ok();
         let error = match opened.map_err(anyhow::Error::from).and_then(|store| step(&store)) {
             Ok(done) => return Ok(Some(done)),
@@ -250,36 +254,36 @@ fn read_with_retries<T>(place: &Place, mut step: impl FnMut(&Store) -> anyhow::R
 }
 
 /// Finds the log archive's gaps, for the cluster's backup metrics. None if `place` has no archive, since the cluster may be archived elsewhere.
-fn find_gaps(place: &Place, backup: &Manifest) -> Option<Gaps> {
-    let gaps = Store::open(place, Use::Reads).and_then(|store| store.gaps(backup.cluster_id()));
+fn find_gaps(place: &StoreLocation, backup: &Manifest) -> Option<Gaps> {
+    let gaps = Store::open(place, AccessMode::Reads).and_then(|store| store.gaps(backup.cluster_id()));
     let gaps = gaps.inspect_err(|error| complain(&format!("note: the archive was not checked for gaps: {error}")));
     gaps.ok().filter(|gaps| gaps.has_archive)
 }
 
 /// Prints why log archiving has ended. Returns `Continue` if a new backup must be taken.
-fn report_end(followed: Followed) -> anyhow::Result<ControlFlow<()>> {
+fn report_end(followed: ArchiverOutcome) -> anyhow::Result<ControlFlow<()>> {
     let why = match followed {
-        Followed::Stopped { covered_ms } => {
+        ArchiverOutcome::Stopped { covered_ms } => {
             say(&format!("stopped: everything until {} UTC is archived\n", time(covered_ms)));
             return Ok(ControlFlow::Break(()));
         }
-        Followed::Incomplete { covered_ms } => {
+        ArchiverOutcome::Incomplete { covered_ms } => {
             bail!("stopped without the last writes: those after {} UTC may not be archived", time(covered_ms))
         }
-        Followed::Lost => "the cluster does not have the next part of its log any more",
-        Followed::Diverged => "a range was recovered or set back, and its log may not continue the archive",
-        Followed::Sharded => "the cluster has several ranges now",
+        ArchiverOutcome::Lost => "the cluster does not have the next part of its log any more",
+        ArchiverOutcome::Diverged => "a range was recovered or set back, and its log may not continue the archive",
+        ArchiverOutcome::Sharded => "the cluster has several ranges now",
     };
     say(&format!("{why}: a new backup follows\n"));
     Ok(ControlFlow::Continue(()))
 }
 
 /// Whether `--follow` retries after this error. Before the first backup is complete, a locked store or an I/O error counts as a misconfiguration.
-fn is_transient(error: &anyhow::Error, place: &Place, is_first: bool) -> bool {
+fn is_transient(error: &anyhow::Error, place: &StoreLocation, is_first: bool) -> bool {
     match error.downcast_ref() {
-        Some(StoreError::Unavailable { .. } | StoreError::Unclaimed { .. }) => true,
+        Some(StoreError::Unavailable { .. } | StoreError::LeaseExpired { .. }) => true,
         Some(StoreError::InUse { .. }) => !is_first,
-        Some(StoreError::Io { .. }) => !is_first && matches!(place, Place::Bucket { .. }),
+        Some(StoreError::Io { .. }) => !is_first && matches!(place, StoreLocation::Bucket { .. }),
         _ => false,
     }
 }
@@ -295,18 +299,18 @@ pub(crate) fn low_priority_cluster(target: Target, rate: ByteSize) -> Cluster<'s
 /// # Errors
 ///
 /// The place cannot be written, or the cluster refuses or does not answer.
-pub(crate) fn back_up(place: &Place, cluster: &Cluster<'_>) -> anyhow::Result<(String, Taken)> {
+pub(crate) fn back_up(place: &StoreLocation, cluster: &Cluster<'_>) -> anyhow::Result<(String, NewBackup)> {
     complete_or_back_up(place, cluster, false, &mut None)
 }
 
 /// Takes a backup, or completes `unconfirmed`: an earlier attempt whose manifest write failed, but may have reached the store.
 fn complete_or_back_up(
-    place: &Place,
+    place: &StoreLocation,
     cluster: &Cluster<'_>,
     begins_archive: bool,
-    unconfirmed: &mut Option<(String, Taken)>,
-) -> anyhow::Result<(String, Taken)> {
-    let store = Arc::new(Store::open(place, Use::Adds)?);
+    unconfirmed: &mut Option<(String, NewBackup)>,
+) -> anyhow::Result<(String, NewBackup)> {
+    let store = Arc::new(Store::open(place, AccessMode::Adds)?);
     if let Some((name, taken)) = unconfirmed
         && store.names()?.contains(name)
     {
@@ -334,12 +338,12 @@ fn name(began_ms: u64) -> String {
 }
 
 /// Parses a node's INFO into the cluster's id and its nodes' addresses. Followers come first, so that backups put no load on the leader.
-fn look(info: &str) -> anyhow::Result<Look> {
+fn look(info: &str) -> anyhow::Result<ClusterMembers> {
     let info = NodeInfo::parse(info)?;
     let mut members = info.members;
     members.sort_by_key(|member| (member.part != VOTER, info.leader.as_ref() == Some(&member.node)));
     let nodes = members.iter().filter_map(|member| member.address()).collect();
-    Ok(Look { cluster: info.cluster, nodes })
+    Ok(ClusterMembers { cluster: info.cluster, nodes })
 }
 
 fn show(line: &mut ProgressLine, progress: &Progress<'_>) {
@@ -369,8 +373,8 @@ fn show(line: &mut ProgressLine, progress: &Progress<'_>) {
     }
 }
 
-fn report(name: &str, taken: &Taken) {
-    let Taken { manifest, written_bytes } = taken;
+fn report(name: &str, taken: &NewBackup) {
+    let NewBackup { manifest, written_bytes } = taken;
     say(&format!(
         "{name}: {} keys, {}; the backups grew by {}\n",
         HumanCount(manifest.keys()),

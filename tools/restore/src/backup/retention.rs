@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
-use dstore_backup::{Place, Store, StoreError, Use};
+use dstore_backup::{AccessMode, Store, StoreError, StoreLocation};
 use dstore_config::Period;
 use dstore_config::terminal::say;
 
@@ -37,11 +37,11 @@ impl Retention {
     }
 
     /// Removes the backups that no rule keeps, after a backup of the time `now_ms`.
-    pub(super) fn apply(&self, place: &Place, now_ms: u64, follows: bool) -> anyhow::Result<()> {
+    pub(super) fn apply(&self, place: &StoreLocation, now_ms: u64, follows: bool) -> anyhow::Result<()> {
         if !self.is_given() {
             return Ok(());
         }
-        let store = Store::open(place, Use::Reads)?;
+        let store = Store::open(place, AccessMode::Reads)?;
         let (names, mut backups) = (store.names()?, Vec::new());
         // Several clusters may share a store. Keep each cluster's last backup before the retention period, as the base for its log replay.
         let mut bases = BTreeMap::new();
@@ -62,7 +62,7 @@ impl Retention {
         let old = &names[..self.first_kept(&backups, now_ms, follows)];
         let names = Vec::from_iter(old.iter().filter(|name| bases.values().all(|base| base != name)).cloned());
         if !names.is_empty() {
-            Store::open(place, Use::Removes)?.remove(&names)?;
+            Store::open(place, AccessMode::Removes)?.remove(&names)?;
             say(&format!("removed: {}\n", names.join(", ")));
         }
         Ok(())

@@ -6,7 +6,9 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 
 use anyhow::ensure;
 use clap::Args;
-use dstore_backup::{Burst, Cause, Event, EventFilter, KeyChange, KeyHistory, KeyState, Period, Place, Store, Use};
+use dstore_backup::{
+    AccessMode, Burst, Event, EventFilter, KeyChange, KeyHistory, KeyState, Period, RemovalCause, Store, StoreLocation,
+};
 use dstore_config::terminal::{printable, say};
 use dstore_node::DATABASES;
 use dstore_storage::date::time;
@@ -25,7 +27,7 @@ const VALUE_BYTES_SHOWN: usize = 40;
 #[derive(Args)]
 struct Archive {
     /// Directory or s3://BUCKET/PREFIX with backups
-    place: Place,
+    place: StoreLocation,
 
     /// Begin at this time, in UTC unless it has an offset [default: at the oldest backup]
     #[arg(long, value_name = "TIME")]
@@ -76,7 +78,7 @@ impl Archive {
         let period =
             Period { from_ms: self.since.map_or(0, Cutoff::ms), to_ms: self.until.map_or(u64::MAX, Cutoff::ms) };
         ensure!(period.from_ms <= period.to_ms, "--since is later than --until");
-        Ok((Store::open(&self.place, Use::Reads)?, period))
+        Ok((Store::open(&self.place, AccessMode::Reads)?, period))
     }
 
     /// The `dstore undo` command line that restores keys to their state just before the timestamp `stamp`.
@@ -133,7 +135,7 @@ impl ListHistory {
         drop(line);
         say(&format!("{}; {} changes in database {}\n", describe_search(searched), HumanCount(changes), self.db));
         // Suggest no undo for an expired key: its restored expiry time would be in the past.
-        if let Some(last) = last.filter(|last| last.before.is_some() && last.removal != Some(Cause::Expired)) {
+        if let Some(last) = last.filter(|last| last.before.is_some() && last.removal != Some(RemovalCause::Expired)) {
             let undo = self.archive.undo(last.stamp, Some(self.db), Some(&literal_pattern(name)));
             say(&format!(
                 "to undo the last one:\n  {undo}{}\n",
@@ -192,10 +194,10 @@ fn undo_pattern(prefix: &[u8], given: Option<&[u8]>) -> Vec<u8> {
 
 fn describe_change(change: &KeyChange) -> String {
     let removal = change.removal.map(|cause| match cause {
-        Cause::Deleted => "deleted",
-        Cause::Expired => "expired",
-        Cause::Evicted => "evicted",
-        Cause::Flushed => "flushed",
+        RemovalCause::Deleted => "deleted",
+        RemovalCause::Expired => "expired",
+        RemovalCause::Evicted => "evicted",
+        RemovalCause::Flushed => "flushed",
     });
     let Some(after) = &change.after else { return removal.unwrap_or_default().to_owned() };
     let before = change.before.as_ref().filter(|_| removal.is_none());

@@ -18,18 +18,18 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// # Errors
 ///
 /// The system provides no random numbers.
-pub(crate) fn living(addresses: &[PeerAddress]) -> anyhow::Result<Vec<PeerAddress>> {
+pub(crate) fn running_nodes(addresses: &[PeerAddress]) -> anyhow::Result<Vec<PeerAddress>> {
     let non_member = &NonMember::new(secrets::draw()?)?;
-    let answers: Vec<bool> = std::thread::scope(|scope| {
-        let ask = |address| scope.spawn(move || answers(non_member, address));
+    let responds: Vec<bool> = std::thread::scope(|scope| {
+        let ask = |address| scope.spawn(move || responds(non_member, address));
         let asked: Vec<_> = addresses.iter().map(ask).collect();
         // If a thread has panicked, the result is unknown: treat the node as running.
         asked.into_iter().map(|thread| thread.join().unwrap_or(true)).collect()
     });
-    Ok(addresses.iter().zip(answers).filter(|(_, answers)| *answers).map(|(address, _)| address.clone()).collect())
+    Ok(addresses.iter().zip(responds).filter(|(_, responds)| *responds).map(|(address, _)| address.clone()).collect())
 }
 
-fn answers(non_member: &NonMember, address: &PeerAddress) -> bool {
+fn responds(non_member: &NonMember, address: &PeerAddress) -> bool {
     let found = address.look_up().unwrap_or_default();
     if !found.iter().any(|address| TcpStream::connect_timeout(address, CONNECT_TIMEOUT).is_ok()) {
         return false;
@@ -58,7 +58,7 @@ mod tests {
                 let _ = std::io::copy(&mut stream, &mut std::io::sink());
             }
         });
-        assert_eq!(living(&addresses).unwrap(), [at(&silent)]);
+        assert_eq!(running_nodes(&addresses).unwrap(), [at(&silent)]);
         talks.join().unwrap();
     }
 }

@@ -25,7 +25,7 @@ use dstore_storage::log::inspect::{Inspection, inspect};
 use dstore_storage::{Engine, EngineError, Log, LogOp, SegmentLog, SegmentOptions, WriteOp};
 use dstore_storage_rocksdb::{RocksEngine, RocksOptions};
 
-use super::probe::living;
+use super::probe::running_nodes;
 use super::{Directory, data, describe, survivors};
 
 /// Delay before a write batch is retried after a RocksDB write stall.
@@ -162,7 +162,7 @@ impl RecoverOptions {
     /// Whether the operator has given the confirmation flags that this recovery needs. If not, prints the command line with them. `nodes` has the ids
     /// and addresses of the old cluster.
     fn is_confirmed(&self, survivor: &Survivor, nodes: BTreeSet<(u64, &str)>) -> anyhow::Result<bool> {
-        let living = self.living(nodes, &survivor.plan)?;
+        let living = self.report_running_nodes(nodes, &survivor.plan)?;
         if self.i_know_that_writes_may_be_lost && (!living || self.i_know_that_two_clusters_will_diverge) {
             return Ok(true);
         }
@@ -177,7 +177,7 @@ impl RecoverOptions {
     }
 
     /// Probes the old cluster's nodes, prints those that still answer, and returns whether there are any.
-    fn living(&self, recorded: BTreeSet<(u64, &str)>, plan: &Plan) -> anyhow::Result<bool> {
+    fn report_running_nodes(&self, recorded: BTreeSet<(u64, &str)>, plan: &Plan) -> anyhow::Result<bool> {
         let mut nodes = Vec::new();
         for (node, address) in recorded {
             // If a node has never announced an address, use its address from the cluster's bootstrap.
@@ -187,7 +187,7 @@ impl RecoverOptions {
             }
         }
         let addresses: Vec<PeerAddress> = nodes.iter().map(|(_, address)| address.clone()).collect();
-        let living = living(&addresses)?;
+        let living = running_nodes(&addresses)?;
         let mut text = String::new();
         for (node, address) in nodes.iter().filter(|(_, address)| living.contains(address)) {
             let _ = writeln!(text, "STILL ANSWERS: node {} at {address}", describe::node(*node)); // writing to a `String` cannot fail

@@ -13,9 +13,9 @@ use std::process::ExitCode;
 
 use anyhow::{Context as _, bail, ensure};
 use clap::{Args, ValueEnum};
-use dstore_backup::Place;
+use dstore_backup::StoreLocation;
 use dstore_client::access::ConnectArgs;
-use dstore_client::link::Link;
+use dstore_client::link::ClusterConnection;
 use dstore_config::ByteSize;
 use dstore_config::data_dir::sync_parent;
 use dstore_config::terminal::say;
@@ -38,7 +38,7 @@ use crate::restore::{Restored, Source};
 pub struct Export {
     /// The file to write from the running cluster; or a directory or s3://BUCKET/PREFIX with backups
     #[arg(value_name = "FILE.rdb|PLACE")]
-    first: Place,
+    first: StoreLocation,
 
     /// The file to write from these backups
     #[arg(value_name = "FILE.rdb", conflicts_with = "connect")]
@@ -86,7 +86,7 @@ impl Export {
     pub fn run(self) -> anyhow::Result<ExitCode> {
         let (backups, file) = match (&self.first, &self.file) {
             (place, Some(file)) => (Some(place), file),
-            (Place::Directory(file), None) if !file.is_dir() => (None, file),
+            (StoreLocation::Directory(file), None) if !file.is_dir() => (None, file),
             (place, None) => bail!("name the file to write: dstore export {place} FILE.rdb"),
         };
         ensure!(file != Path::new("-"), "an export cannot go to standard output: name a file");
@@ -104,12 +104,12 @@ impl Export {
         exported.and_then(|code| removed.map(|()| code))
     }
 
-    fn export(&self, backups: Option<&Place>, scratch: &Path, file: &Path) -> anyhow::Result<ExitCode> {
-        let own = Place::Directory(scratch.join("backup"));
+    fn export(&self, backups: Option<&StoreLocation>, scratch: &Path, file: &Path) -> anyhow::Result<ExitCode> {
+        let own = StoreLocation::Directory(scratch.join("backup"));
         if backups.is_none() {
             let target = self.connect.target()?;
             // Fail fast on a wrong address, which the backup would retry for a minute.
-            Link::connect(target.clone())?.ask(&[b"PING"], false)?;
+            ClusterConnection::connect(target.clone())?.ask(&[b"PING"], false)?;
             back_up(&own, &low_priority_cluster(target, self.rate))?;
         }
         let (store, choice) = self.source.open(backups.unwrap_or(&own))?;

@@ -22,7 +22,8 @@ use anyhow::{Context, bail, ensure};
 use bytes::Bytes;
 use clap::Args;
 use dstore_backup::{
-    Manifest, Place, Point, Prefixes, RangeBackup, Route, Settlement, Store, StoreError, Use, in_parallel,
+    AccessMode, LogPrefixes, Manifest, RangeBackup, ReplayPlan, RestorePoint, Store, StoreError, StoreLocation,
+    TransactionResolution, in_parallel,
 };
 use dstore_config::data_dir::DataDir;
 use dstore_config::identity::{Identity, Membership, Plan, node_text, plan_alone};
@@ -49,7 +50,7 @@ use crate::progress::ProgressLine;
 pub struct Restore {
     /// Directory or s3://BUCKET/PREFIX with backups
     #[arg(value_name = "PLACE")]
-    place: Place,
+    place: StoreLocation,
 
     #[command(flatten)]
     source: Source,
@@ -116,8 +117,8 @@ enum Replay {
     ToTime(u64),
     /// For a cluster with several ranges: replay up to an archived restore point. If that is not a consistent snapshot, the second field resolves its
     /// open transactions.
-    ToPoint(Route, Option<Settlement>),
-    BetweenPoints(Box<Prefixes>),
+    ToPoint(ReplayPlan, Option<TransactionResolution>),
+    BetweenPoints(Box<LogPrefixes>),
 }
 
 /// The time of the restored state, and the number of log entries that were replayed.
@@ -132,12 +133,12 @@ pub(crate) struct Restored {
 impl RestorePlan {
     fn new(store: &Store, name: String, manifest: Manifest, until_ms: Option<u64>) -> anyhow::Result<RestorePlan> {
         let replay = match until_ms {
-            Some(ms) if manifest.has_points() => {
-                let route = store.route(&manifest, ms)?;
+            Some(ms) if manifest.uses_restore_points() => {
+                let route = store.plan_replay(&manifest, ms)?;
                 if let Some(prefixes) = store.prefixes((&manifest, &route), ms)? {
                     Replay::BetweenPoints(Box::new(prefixes))
                 } else {
-                    let settlement = store.settlement((&manifest, &route))?;
+                    let settlement = store.resolve_transactions((&manifest, &route))?;
                     Replay::ToPoint(route, settlement)
                 }
             }
@@ -148,7 +149,7 @@ impl RestorePlan {
     }
 
     /// The lagging ranges and unresolved transactions, if the state to restore is not a consistent snapshot.
-    fn inconsistency(&self) -> Option<&Settlement> {
+    fn inconsistency(&self) -> Option<&TransactionResolution> {
         match &self.replay {
             Replay::ToPoint(_, settlement) => settlement.as_ref(),
             Replay::BetweenPoints(prefixes) => Some(&prefixes.settlement)
@@ -169,7 +170,7 @@ impl RestorePlan {
         line: &mut ProgressLine,
     ) -> anyhow::Result<Restored> {
         let manifest = &self.manifest;
-        if !manifest.has_points() {
+        if !manifest.uses_restore_points() {
             let [range] = &manifest.ranges[..] else { bail!("the backup is damaged: it does not have one range") };
             let mut restoring = SingleRangeRestore::new(store, (manifest, range), engine)?;
             let entries = restoring.run(&self.replay, line)?;
@@ -212,7 +213,7 @@ impl RestorePlan {
     }
 
     /// The log positions at which the replay of a multi-range backup ends. None for a single range, or without replay.
-    fn point(&self) -> Option<&Point> {
+    fn point(&self) -> Option<&RestorePoint> {
         match &self.replay {
             Replay::ToPoint(route, _) => route.end(),
             Replay::BetweenPoints(prefixes) => Some(&prefixes.end),
@@ -301,7 +302,7 @@ impl Restore {
     }
 
     fn restore_part(&self, path: &Path, part: &Part) -> anyhow::Result<()> {
-        let (store, (name, point_ms)) = (Store::open(&self.place, Use::Reads)?, part.state());
+        let (store, (name, point_ms)) = (Store::open(&self.place, AccessMode::Reads)?, part.state());
         let choice = RestorePlan::new(&store, name.to_owned(), store.manifest(name)?, point_ms)?;
         let (all, node) = (part.ranges(&choice.manifest)?, part.node());
         ensure!(
@@ -396,8 +397,8 @@ impl Source {
     /// # Errors
     ///
     /// No backup matches, its manifest is damaged, or the state has incomplete transactions that the user has not accepted.
-    pub(crate) fn open(&self, place: &Place) -> anyhow::Result<(Store, RestorePlan)> {
-        let store = Store::open(place, Use::Reads)?;
+    pub(crate) fn open(&self, place: &StoreLocation) -> anyhow::Result<(Store, RestorePlan)> {
+        let store = Store::open(place, AccessMode::Reads)?;
         let choice = self.choose(&store)?;
         if let Some(settlement) = choice.inconsistency() {
             partial::check(settlement, self.i_know_that_transactions_are_torn)?;
@@ -459,7 +460,7 @@ pub(crate) fn backup_named(store: &Store, beginning: &str) -> anyhow::Result<(St
 /// Checks that the archived log goes on until a time, before anything is written. `resumes_ms` is the time of the next backup.
 fn check_archived(store: &Store, manifest: &Manifest, until_ms: u64, resumes_ms: Option<u64>) -> anyhow::Result<()> {
     let resumes = resumes_ms.map(|ms| format!("; the archive resumes at {} UTC", time(ms))).unwrap_or_default();
-    if manifest.has_points() {
+    if manifest.uses_restore_points() {
         let end_ms = store.route_until_gap(manifest, u64::MAX)?.end_ms().unwrap_or(0).max(manifest.state_ms());
         ensure!(
             end_ms >= until_ms,

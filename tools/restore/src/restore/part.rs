@@ -8,7 +8,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use anyhow::ensure;
-use dstore_backup::{Manifest, Point};
+use dstore_backup::{Manifest, RestorePoint};
 use dstore_config::random;
 use dstore_node::offline::NewRange;
 use dstore_node::{METADATA_RANGE, Shape};
@@ -35,7 +35,7 @@ impl Part {
     pub(super) fn all(
         count: u16,
         (backup, manifest): (&str, &Manifest),
-        point: Option<&Point>,
+        point: Option<&RestorePoint>,
     ) -> anyhow::Result<Vec<Part>> {
         check_ranges(count, manifest)?;
         let (nonce, point_ms) = (random::nonzero_u64()?, point.map_or(0, |point| point.at_ms));
@@ -51,7 +51,7 @@ impl Part {
         self.number == 1
     }
 
-    pub(super) fn cluster(&self, manifest: &Manifest, point: Option<&Point>) -> ClusterId {
+    pub(super) fn cluster(&self, manifest: &Manifest, point: Option<&RestorePoint>) -> ClusterId {
         let ranges = manifest.ranges.iter().flat_map(|range| [range.range, range.index, range.crc32c.into()]);
         let point = point.iter().flat_map(|point| &point.indexes).flat_map(|(range, index)| [*range, *index]);
         let numbers = [self.nonce, self.count.into()].into_iter().chain(ranges).chain(point);
@@ -86,7 +86,10 @@ impl Part {
 }
 
 fn check_ranges(count: u16, manifest: &Manifest) -> anyhow::Result<()> {
-    ensure!(manifest.has_points(), "the backup has one range: restore it onto one node, with --data-dir alone");
+    ensure!(
+        manifest.uses_restore_points(),
+        "the backup has one range: restore it onto one node, with --data-dir alone"
+    );
     let most = manifest.ranges.len().saturating_sub(1);
     ensure!(
         usize::from(count) <= most,

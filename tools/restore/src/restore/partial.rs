@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use anyhow::ensure;
 use bytes::Bytes;
-use dstore_backup::{OpenTransaction, Settlement};
+use dstore_backup::{OpenTransaction, TransactionResolution};
 use dstore_node::METADATA_RANGE;
 use dstore_storage::RangeId;
 use dstore_storage::date::time;
@@ -16,7 +16,10 @@ use super::merge::MultiRangeRestore;
 use crate::debug::describe;
 
 /// Rolls forward the committed transactions that are still only prepared in some ranges.
-pub(super) fn finish(settlement: &Settlement, merged: &mut MultiRangeRestore<'_>) -> Result<(), RestoreError> {
+pub(super) fn finish(
+    settlement: &TransactionResolution,
+    merged: &mut MultiRangeRestore<'_>,
+) -> Result<(), RestoreError> {
     for (range, part) in &settlement.unfinished {
         let staged_at = (part.portions > 0).then(|| Stamp::from_u64(part.assumptions.stamp));
         for change in &part.changes {
@@ -29,7 +32,7 @@ pub(super) fn finish(settlement: &Settlement, merged: &mut MultiRangeRestore<'_>
 }
 
 /// Fails if a committed transaction would be restored in only some of its ranges, unless the user accepts that.
-pub(crate) fn check(settlement: &Settlement, accepts_torn: bool) -> anyhow::Result<()> {
+pub(crate) fn check(settlement: &TransactionResolution, accepts_torn: bool) -> anyhow::Result<()> {
     ensure!(
         accepts_torn || settlement.torn.is_empty(),
         "the archive has only a part of at least one transaction, so nothing was restored.\n{}\n\
@@ -40,7 +43,7 @@ pub(crate) fn check(settlement: &Settlement, accepts_torn: bool) -> anyhow::Resu
 }
 
 /// Describes the lagging ranges and incomplete transactions of a restore. `span_of` gives a range's key span, if it is known.
-pub(crate) fn report(settlement: &Settlement, span_of: impl Fn(RangeId) -> Option<Range<Bytes>>) -> String {
+pub(crate) fn report(settlement: &TransactionResolution, span_of: impl Fn(RangeId) -> Option<Range<Bytes>>) -> String {
     let mut lines = vec!["The ranges of this state do not end at one moment.".to_owned()];
     for (&range, &end_ms) in &settlement.behind {
         let keys = match span_of(RangeId(range)) {
@@ -89,7 +92,8 @@ mod tests {
 
     #[test]
     fn a_torn_transaction_is_named_and_needs_consent() {
-        let mut settlement = Settlement { complete_ms: 1000, behind: [(4, 2000)].into(), ..Settlement::default() };
+        let mut settlement =
+            TransactionResolution { complete_ms: 1000, behind: [(4, 2000)].into(), ..TransactionResolution::default() };
         check(&settlement, false).unwrap();
         let keys = [Bytes::copy_from_slice(&key::encode(0, b"account"))].into();
         settlement.torn.push(OpenTransaction { id: Default::default(), keys, missing: vec![4] });

@@ -11,7 +11,7 @@ use anyhow::ensure;
 use bytes::Bytes;
 use dstore_config::terminal::say;
 use dstore_import::Target;
-use dstore_import::undo::{KeyOutcome, OldKey, Rules, Writer};
+use dstore_import::undo::{KeyOutcome, OldKey, UndoOptions, Writer};
 use dstore_storage::layout::library::catalog;
 use indicatif::HumanCount;
 
@@ -39,7 +39,7 @@ pub(super) struct WritePhase<'a> {
     pub(super) target: &'a Target,
     pub(super) state: &'a OldState,
     pub(super) scope: &'a Scope,
-    pub(super) rules: &'a Rules,
+    pub(super) rules: &'a UndoOptions,
     pub(super) connections: usize,
     pub(super) tally: &'a Mutex<OutcomeCounts>,
 }

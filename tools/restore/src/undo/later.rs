@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
-use dstore_backup::{Store, Tail};
+use dstore_backup::{ChangeReader, Store};
 use dstore_config::terminal::say;
 use dstore_storage::date::time;
 
@@ -21,7 +21,7 @@ pub(super) struct ArchiveWatcher<'a> {
     pub(super) store: &'a Store,
     pub(super) state: &'a OldState,
     /// A reader of the running cluster's log archive, and a second reader if the backup is of another cluster.
-    pub(super) tails: Vec<Tail>,
+    pub(super) tails: Vec<ChangeReader>,
 }
 
 impl ArchiveWatcher<'_> {

@@ -24,12 +24,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use anyhow::{Context as _, bail, ensure};
 use clap::Args;
-use dstore_backup::{Manifest, Place, Store, Tail, Use, hash};
+use dstore_backup::{AccessMode, ChangeReader, Manifest, Store, StoreLocation, hash};
 use dstore_client::access::ConnectArgs;
-use dstore_client::link::Link;
+use dstore_client::link::ClusterConnection;
 use dstore_config::terminal::say;
 use dstore_import::Target;
-use dstore_import::undo::{Rules, evicts, identify};
+use dstore_import::undo::{UndoOptions, evicts, identify};
 use dstore_node::DATABASES;
 use dstore_storage::layout::Stamp;
 use dstore_storage_rocksdb::{RocksEngine, RocksOptions};
@@ -50,7 +50,7 @@ use crate::restore::{Cutoff, backup_before, backup_named, partial};
 pub struct Undo {
     /// Directory or s3://BUCKET/PREFIX with backups
     #[arg(value_name = "PLACE")]
-    place: Place,
+    place: StoreLocation,
 
     /// Bring keys back as they were at this time, in UTC unless it has an offset. `dstore backup events` prints exact values
     #[arg(long, value_name = "YYYY-MM-DD HH:MM:SS", required_unless_present = "at")]
@@ -143,7 +143,7 @@ impl Undo {
     pub fn run(self) -> anyhow::Result<ExitCode> {
         let target = self.connect.target()?;
         // Fail fast on a wrong address or password, which later steps would retry for minutes.
-        Link::connect(target.clone())?.ask(&[b"PING"], false)?;
+        ClusterConnection::connect(target.clone())?.ask(&[b"PING"], false)?;
         let (cluster, now_ms) = identify(&target)?;
         let origin = self.origin(&cluster)?;
         let scope = Scope::new(self.db, self.pattern.clone().map(OsString::into_vec));
@@ -155,7 +155,7 @@ impl Undo {
 
         let now = end_of_millisecond(now_ms);
         let keep_after = self.begin(&work, now)?;
-        let rules = Rules {
+        let rules = UndoOptions {
             overwrites: self.overwrite,
             is_dry: self.dry_run,
             protected_version: keep_after.end.as_u64(),
@@ -168,7 +168,7 @@ impl Undo {
         let state = OldState::new(engine, origin.moment, Stamp::from_ms(now.ms()), is_same_cluster);
         self.load(&origin, Loader::new(&origin.store, &scope, &rules.is_stopped), &state)?;
         let clusters = BTreeSet::from([&cluster[..], origin.backup.cluster_id()]);
-        let tails = clusters.into_iter().map(|cluster| Tail::new(cluster, keep_after.end)).collect();
+        let tails = clusters.into_iter().map(|cluster| ChangeReader::new(cluster, keep_after.end)).collect();
         self.apply(&target, &scope, ArchiveWatcher { store: &origin.store, state: &state, tails }, &rules)
             .inspect_err(|_| {
                 say(&format!(
@@ -195,7 +195,7 @@ impl Undo {
     }
 
     fn origin(&self, cluster: &str) -> anyhow::Result<UndoSource> {
-        let store = Store::open(&self.place, Use::Reads)?;
+        let store = Store::open(&self.place, AccessMode::Reads)?;
         let (name, backup) = match self.to {
             Some(moment) => {
                 let is_earlier =
@@ -240,7 +240,13 @@ impl Undo {
         Ok(())
     }
 
-    fn apply(&self, target: &Target, scope: &Scope, later: ArchiveWatcher<'_>, rules: &Rules) -> anyhow::Result<()> {
+    fn apply(
+        &self,
+        target: &Target,
+        scope: &Scope,
+        later: ArchiveWatcher<'_>,
+        rules: &UndoOptions,
+    ) -> anyhow::Result<()> {
         let (state, mut old_keys) = (later.state, 0);
         for db in scope.databases.clone() {
             let before = old_keys;

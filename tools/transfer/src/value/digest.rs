@@ -8,9 +8,9 @@ use dstore_rdb::{Element, Kind, RdbError, StreamPart};
 use crate::types::vector_set::VectorSetDecoder;
 
 /// Fields that expire within this time of a comparison may be gone on one side only.
-const SOON_MS: i64 = 600_000;
-/// Fields that expire within `SOON_MS` are summed in time buckets of this width, which bounds the size of a digest.
-const STEP_MS: i64 = 100;
+const EXPIRES_SOON_MS: i64 = 600_000;
+/// Fields that expire within `EXPIRES_SOON_MS` are summed in time buckets of this width, which bounds the size of a digest.
+const EXPIRY_BUCKET_MS: i64 = 100;
 
 /// An incremental hash of a value's elements.
 #[derive(Clone, Debug)]
@@ -23,7 +23,7 @@ pub struct Digest {
     sum: u64,
     /// The sums of the hashes of fields that expire soon, by the start of their time bucket.
     expiring: BTreeMap<i64, u64>,
-    /// The reference time for `SOON_MS`. It must be equal in digests that are compared.
+    /// The reference time for `EXPIRES_SOON_MS`. It must be equal in digests that are compared.
     now_ms: i64,
     /// Maps a field's stored expiry time to the time that is hashed.
     deadline: fn(i64) -> i64,
@@ -32,7 +32,7 @@ pub struct Digest {
     consumer: Option<u64>,
     vectors: u64,
     /// The first element of a vector set, as long as no element has attributes.
-    bare_element: Option<Vec<u8>>,
+    element_without_attributes: Option<Vec<u8>>,
 }
 
 impl Digest {
@@ -48,7 +48,7 @@ impl Digest {
             group: 0,
             consumer: None,
             vectors: 0,
-            bare_element: None,
+            element_without_attributes: None,
         }
     }
 
@@ -80,8 +80,11 @@ impl Digest {
             }
             Element::Field { name, value, deadline_ms } => {
                 let deadline_ms = deadline_ms.map(|ms| (self.deadline)(ms.cast_signed()));
-                let sum = match deadline_ms.filter(|ms| *ms < self.now_ms + SOON_MS) {
-                    Some(ms) => self.expiring.entry(ms.max(self.now_ms - SOON_MS) / STEP_MS * STEP_MS).or_default(),
+                let sum = match deadline_ms.filter(|ms| *ms < self.now_ms + EXPIRES_SOON_MS) {
+                    Some(ms) => self
+                        .expiring
+                        .entry(ms.max(self.now_ms - EXPIRES_SOON_MS) / EXPIRY_BUCKET_MS * EXPIRY_BUCKET_MS)
+                        .or_default(),
                     None => &mut self.sum,
                 };
                 *sum = sum.wrapping_add(hash((&*name.text(), &*value.text(), deadline_ms)));
@@ -103,10 +106,10 @@ impl Digest {
         while let Some((header, element)) = elements.next_element()? {
             if self.vectors == 0 {
                 self.add_ordered(Kind::String, header);
-                self.bare_element = Some(element.name.clone());
+                self.element_without_attributes = Some(element.name.clone());
             }
             if !element.attributes.is_empty() {
-                self.bare_element = None;
+                self.element_without_attributes = None;
             }
             self.vectors += 1;
             let scales = [element.norm, element.range].map(f32::to_bits);
@@ -121,8 +124,8 @@ impl Digest {
     }
 
     /// The name of an element, if the value is a vector set without any attributes.
-    pub fn bare_element(&self) -> Option<&[u8]> {
-        self.bare_element.as_deref()
+    pub fn element_without_attributes(&self) -> Option<&[u8]> {
+        self.element_without_attributes.as_deref()
     }
 
     /// Adds a field of an entry of a stream.

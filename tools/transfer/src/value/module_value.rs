@@ -26,8 +26,8 @@ pub type Decoded = Result<Option<Box<dyn ModuleValue>>, RdbError>;
 
 /// Decodes the values of one module's type.
 pub(crate) struct ModuleDecoder {
-    /// Whether a value that begins with these bytes can have the type.
-    pub(crate) may_begin: fn(&[u8]) -> bool,
+    /// Whether a value that begins with these bytes can be of this decoder's module type.
+    pub(crate) matches_prefix: fn(&[u8]) -> bool,
     /// Decodes a whole value, with a limit on the length of its strings.
     pub(crate) read: fn(&[u8], usize) -> Decoded,
 }
@@ -36,11 +36,11 @@ fn decoder_for(start: &[u8]) -> Option<&'static ModuleDecoder> {
     head::Kind::ALL
         .iter()
         .filter_map(|kind| types::transfer_of(*kind).module.as_ref())
-        .find(|decoder| (decoder.may_begin)(start))
+        .find(|decoder| (decoder.matches_prefix)(start))
 }
 
 /// Whether a value that begins with these bytes has to be kept for [`read`].
-pub fn may_begin(start: &[u8], string_bytes_max: usize) -> bool {
+pub fn matches_prefix(start: &[u8], string_bytes_max: usize) -> bool {
     start.len() <= string_bytes_max + FRAME_BYTES && decoder_for(start).is_some()
 }
 

@@ -88,7 +88,7 @@ impl CommandBuilder {
         sink(std::mem::replace(&mut self.open, self.key.command(name, args)))
     }
 
-    /// Adds arguments to the open command if it has this name and stays short, else begins another one.
+    /// Appends arguments to the pending command if it has this name and stays within the size limits. Otherwise starts a new command.
     fn extend(&mut self, name: &str, args: &[&[u8]], sink: &mut Sink<'_>) -> anyhow::Result<()> {
         self.open_bytes += args.iter().map(|arg| arg.len()).sum::<usize>();
         if !self.open.is(&[name]) || self.open.args.len() >= ARGS_MAX || self.open_bytes > BYTES_MAX {

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use anyhow::bail;
-use dstore_load::{Histogram, NOTHING, Player, Target, drive};
+use dstore_load::{Histogram, LoadGenerator, NULL_REPLY, Target, drive};
 use dstore_testkit::client::pack;
 use dstore_testkit::powerloss::{Choose, Seeded};
 use dstore_testkit::process::PATIENCE;
@@ -143,8 +143,8 @@ struct Play<'a, F> {
     heard: Instant,
 }
 
-impl<F: FnMut() -> bool> Player for Play<'_, F> {
-    fn ask(&mut self, output: &mut Vec<u8>, commands: usize) -> usize {
+impl<F: FnMut() -> bool> LoadGenerator for Play<'_, F> {
+    fn next_requests(&mut self, output: &mut Vec<u8>, commands: usize) -> usize {
         if !(self.goes_on)() {
             return 0;
         }
@@ -152,20 +152,20 @@ impl<F: FnMut() -> bool> Player for Play<'_, F> {
         commands
     }
 
-    fn answered(&mut self, took: Duration, _: usize) {
+    fn on_replies(&mut self, took: Duration, _: usize) {
         self.heard = Instant::now();
         self.latencies.add(took, 1);
     }
 
-    fn refused(&mut self, reply: &str) -> anyhow::Result<()> {
-        if reply == NOTHING { Ok(()) } else { bail!("{}: dstore answered: {reply}", self.shape.name) }
+    fn on_error_reply(&mut self, reply: &str) -> anyhow::Result<()> {
+        if reply == NULL_REPLY { Ok(()) } else { bail!("{}: dstore answered: {reply}", self.shape.name) }
     }
 
-    fn lost(&mut self, why: anyhow::Error, _: usize) -> anyhow::Result<()> {
+    fn on_requests_lost(&mut self, why: anyhow::Error, _: usize) -> anyhow::Result<()> {
         Err(why)
     }
 
-    fn goes_on(&mut self) -> bool {
+    fn should_continue(&mut self) -> bool {
         self.heard.elapsed() < PATIENCE
     }
 }

@@ -10,10 +10,10 @@ use dstore_storage::WriteOp;
 use dstore_storage::layout::{local, tag};
 
 use super::*;
-use crate::files::Use;
+use crate::files::AccessMode;
 use crate::follow_ranges::MultiRangeArchiver;
 use crate::hash::hash;
-use crate::location::Place;
+use crate::location::StoreLocation;
 use crate::log_source::{CommitPosition, LogEnd, LogSource};
 use crate::manifest::{FORMAT_MULTI_RANGE, RangeBackup};
 
@@ -147,9 +147,9 @@ struct TestStore {
 impl TestStore {
     fn new() -> TestStore {
         let scratch = tempfile::tempdir().unwrap();
-        let place = Place::Directory(scratch.path().to_owned());
+        let place = StoreLocation::Directory(scratch.path().to_owned());
         TestStore {
-            store: Store::open(&place, Use::Adds).unwrap(),
+            store: Store::open(&place, AccessMode::Adds).unwrap(),
             files: place.open(false).unwrap(),
             _scratch: scratch,
         }
@@ -164,7 +164,7 @@ impl TestStore {
     }
 
     fn restore(&self, backup: &Manifest, until_ms: u64) -> Result<(Option<u64>, History), StoreError> {
-        let (route, mut history) = (self.store.route(backup, until_ms)?, History::new());
+        let (route, mut history) = (self.store.plan_replay(backup, until_ms)?, History::new());
         self.store.replay::<StoreError>((backup, &route), |_, entry| {
             let key = entry.ops[0].key().filter(|key| key[0] == tag::USER).cloned();
             key.into_iter().for_each(|key| history.entry(key).or_default().push(entry.stamp.ms()));

@@ -21,7 +21,7 @@ pub(super) const TRANSFER: Transfer = Transfer {
 
 fn digest_pages(pages: &mut PageReader<'_>, key: &Key, digest: &mut Digest) -> anyhow::Result<()> {
     while let Some(pairs) = pages.scan("HSCAN")? {
-        let deadlines = pages.call(&ask_deadlines(key, &pairs))?;
+        let deadlines = pages.call(&field_expiry_command(key, &pairs))?;
         for (pair, deadline) in pairs.chunks_exact(2).zip(array(&deadlines)?) {
             // -1 is no deadline, and -2 a field that has expired meanwhile.
             let deadline_ms = Some(integer(deadline)?).filter(|ms| *ms != -1).map(|ms| ms.max(1).cast_unsigned());
@@ -32,7 +32,7 @@ fn digest_pages(pages: &mut PageReader<'_>, key: &Key, digest: &mut Digest) -> a
 }
 
 /// The HPEXPIRETIME for the fields in a page of HSCAN.
-pub fn ask_deadlines(key: &Key, pairs: &[Bytes]) -> Command {
+pub fn field_expiry_command(key: &Key, pairs: &[Bytes]) -> Command {
     let mut command = key.command("HPEXPIRETIME", &[b"FIELDS", (pairs.len() / 2).to_string().as_bytes()]);
     command.args.extend(pairs.iter().step_by(2).cloned());
     command

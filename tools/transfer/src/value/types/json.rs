@@ -12,7 +12,7 @@ use crate::pieces::Sink;
 use crate::reply::string;
 
 pub(super) const TRANSFER: Transfer = Transfer {
-    module: Some(ModuleDecoder { may_begin: may_be_json, read }),
+    module: Some(ModuleDecoder { matches_prefix: may_be_json, read }),
     has_pages: true,
     digest_pages,
     digest_old: |value, digest| value.digest_module(digest),

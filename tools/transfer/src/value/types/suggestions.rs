@@ -11,7 +11,7 @@ use crate::pieces::Sink;
 const MODULE_TYPE: u8 = 7;
 
 pub(super) const TRANSFER: Transfer = Transfer {
-    module: Some(ModuleDecoder { may_begin: |start| suggestion_parts(start, 0).is_some(), read }),
+    module: Some(ModuleDecoder { matches_prefix: |start| suggestion_parts(start, 0).is_some(), read }),
     has_pages: false,
     // Only DUMP reads all suggestions. Without it, the dictionary must compare as different, and never as a missing key.
     digest_pages: |_, _, digest| {

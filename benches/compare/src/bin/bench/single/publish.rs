@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{bail, ensure};
 use dstore_bench::load::Figures;
-use dstore_load::{Histogram, Replies};
+use dstore_load::{Histogram, ReplyCounter};
 use dstore_testkit::client::{Client, pack};
 use mio::net::TcpStream;
 use mio::{Events, Interest, Poll, Token};
@@ -20,7 +20,7 @@ const PATIENCE: Duration = Duration::from_secs(30);
 
 struct Subscriber {
     stream: TcpStream,
-    replies: Replies,
+    replies: ReplyCounter,
     got: usize,
 }
 
@@ -40,7 +40,7 @@ pub(super) fn run(servers: &[SocketAddr]) -> anyhow::Result<Figures> {
         stream.set_nonblocking(true)?;
         let mut stream = TcpStream::from_std(stream);
         poll.registry().register(&mut stream, Token(at), Interest::READABLE)?;
-        subscribers.push(Subscriber { stream, replies: Replies::default(), got: 0 });
+        subscribers.push(Subscriber { stream, replies: ReplyCounter::default(), got: 0 });
     }
     // Each is told that it listens.
     take(&mut poll, &mut subscribers, 1)?;

@@ -122,8 +122,8 @@ impl LogSource for Cluster {
 }
 
 impl TestStore {
-    fn settlement(&self, backup: &Manifest, until_ms: u64) -> Option<Settlement> {
-        self.store.settlement((backup, &self.store.route(backup, until_ms).unwrap())).unwrap()
+    fn resolve_transactions(&self, backup: &Manifest, until_ms: u64) -> Option<TransactionResolution> {
+        self.store.resolve_transactions((backup, &self.store.plan_replay(backup, until_ms).unwrap())).unwrap()
     }
 
     fn written(&self, backup: &Manifest, until_ms: u64) -> Vec<u8> {
@@ -131,7 +131,7 @@ impl TestStore {
     }
 }
 
-fn unfinished(settlement: &Settlement) -> Vec<(u64, u8)> {
+fn unfinished(settlement: &TransactionResolution) -> Vec<(u64, u8)> {
     settlement.unfinished.iter().map(|(range, part)| (range.0, part.changes[0].key[2])).collect()
 }
 
@@ -147,9 +147,9 @@ fn healthy_ranges_go_on_and_the_other_one_catches_up() {
     cluster.partial(&mut logs);
     cluster.write(1, 3);
     let partial_ms = cluster.partial(&mut logs);
-    let settlement = kept.settlement(&backup, u64::MAX).unwrap();
+    let settlement = kept.resolve_transactions(&backup, u64::MAX).unwrap();
     assert_eq!((settlement.complete_ms, settlement.behind), (complete_ms, [(3, complete_ms)].into()));
-    assert_eq!(kept.settlement(&later, u64::MAX).unwrap().behind, [(3, later.began_ms)].into());
+    assert_eq!(kept.resolve_transactions(&later, u64::MAX).unwrap().behind, [(3, later.began_ms)].into());
     assert_eq!(kept.written(&later, u64::MAX), [3]);
     assert_eq!(kept.store.archived_until(std::slice::from_ref(&backup)).unwrap(), [complete_ms]);
     assert_eq!(logs.sequence.archive.upload_status().covered_ms, complete_ms);
@@ -158,7 +158,7 @@ fn healthy_ranges_go_on_and_the_other_one_catches_up() {
     cluster.complete(&mut logs).unwrap();
     for (ms, keys) in [(complete_ms, &[1][..]), (partial_ms, &[1, 3]), (u64::MAX, &[1, 2, 3])] {
         assert_eq!(kept.written(&backup, ms), keys);
-        assert_eq!(kept.settlement(&backup, ms).is_some(), ms == partial_ms);
+        assert_eq!(kept.resolve_transactions(&backup, ms).is_some(), ms == partial_ms);
     }
     kept.store.verify_logs(&[backup, later]).unwrap();
 }
@@ -181,7 +181,7 @@ fn only_a_finish_proves_a_commit() {
     cluster.record(&[1], (6, [1, 3]), true);
     cluster.down = Some(3);
     cluster.partial(&mut logs);
-    let settlement = kept.settlement(&backup, u64::MAX).unwrap();
+    let settlement = kept.resolve_transactions(&backup, u64::MAX).unwrap();
     assert_eq!(unfinished(&settlement), [(2, forgotten.0), (1, begun.0), (2, begun.0)]);
     assert_eq!(Vec::from_iter(settlement.undecided.iter().map(|open| open.id.number as u8)), [prepared.0, revoked.0]);
     let [OpenTransaction { keys, missing, .. }] = &settlement.torn[..] else { panic!("{settlement:?}") };
@@ -198,7 +198,7 @@ fn a_log_is_read_on_just_until_it_has_its_parts_of_finished_transactions() {
     }
     cluster.first_tips = [(1, 1), (2, 1)].into();
     cluster.partial(&mut logs);
-    let settlement = kept.settlement(&backup, u64::MAX).unwrap();
+    let settlement = kept.resolve_transactions(&backup, u64::MAX).unwrap();
     assert_eq!((unfinished(&settlement), settlement.torn), (vec![(1, 1), (2, 2)], vec![]));
 }
 
@@ -251,7 +251,7 @@ fn later_runs_continue_a_partial_archive_with_what_only_that_has() {
             cluster.write(1, number);
             logs = MultiRangeArchiver::resume(&kept.store, &backup, |_| {}).unwrap();
             times.push(cluster.partial(&mut logs));
-            assert_eq!(kept.settlement(&backup, u64::MAX).unwrap().behind, [(3, times[0])].into());
+            assert_eq!(kept.resolve_transactions(&backup, u64::MAX).unwrap().behind, [(3, times[0])].into());
         }
         cluster.down = None;
         cluster.write(3, 5);
@@ -281,7 +281,7 @@ fn a_time_between_points_has_a_transaction_only_if_all_its_prepares_are_earlier(
     cluster.record(&[2], early, false);
     cluster.record(&[1, 2], early, true);
     cluster.complete(&mut logs).unwrap();
-    let prefixes = kept.store.prefixes((&backup, &Route::default()), at_ms).unwrap().unwrap();
+    let prefixes = kept.store.prefixes((&backup, &ReplayPlan::default()), at_ms).unwrap().unwrap();
     assert_eq!(prefixes.end.indexes, LogIndexes::from([(1, 4), (2, 2), (3, 1)]));
     assert_eq!(unfinished(&prefixes.settlement), [(1, early.0), (2, early.0)]);
 }
