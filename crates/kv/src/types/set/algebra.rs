@@ -3,6 +3,7 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
+use dstore_call::ArgumentReader;
 use dstore_resp::Reply;
 use indexmap::IndexSet;
 
@@ -72,7 +73,7 @@ pub(crate) fn sintercard(evaluation: &mut Evaluation<'_>, command: Command<'_>) 
 /// The options of SINTERCARD and ZINTERCARD; 0 for no limit.
 pub(crate) fn parse_limit(options: &[Bytes]) -> Result<u64, Stop> {
     let mut limit = 0;
-    let mut options = options.iter();
+    let mut options = ArgumentReader::new(options);
     while let Some(option) = options.next() {
         let value = options.next().filter(|_| option.eq_ignore_ascii_case(b"LIMIT"));
         let value = value.ok_or_else(|| Stop::error(errors::SYNTAX))?;

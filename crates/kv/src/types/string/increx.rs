@@ -1,9 +1,11 @@
 //! INCREX: adds to a number within bounds, and sets its expiry.
 
 use bytes::Bytes;
+use dstore_call::ArgumentReader;
 use dstore_resp::Reply;
 use dstore_storage::layout::head::Kind;
 
+use crate::eval::arguments::OptionValues;
 use crate::eval::deadline::TimeForm;
 use crate::eval::errors;
 use crate::eval::evaluation::{Command, Evaluation};
@@ -105,9 +107,9 @@ struct Options<'a> {
 
 impl<'a> Options<'a> {
     fn parse(args: &'a [Bytes]) -> Result<Options<'a>, Stop> {
-        let (mut options, mut rest) = (Options::default(), args.iter());
+        let (mut options, mut rest) = (Options::default(), ArgumentReader::new(args));
         while let Some(option) = rest.next() {
-            let mut value = || rest.next().ok_or_else(|| Stop::error(errors::SYNTAX));
+            let mut value = || rest.value();
             let (lacks_increment, lacks_ttl) = (options.increment.is_none(), options.ttl == TtlOption::Unsaid);
             match (option.to_ascii_uppercase().as_slice(), TimeForm::named(option)) {
                 (b"BYINT", _) if lacks_increment => {

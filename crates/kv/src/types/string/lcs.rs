@@ -5,9 +5,11 @@
 //! longest subsequences the same one is found.
 
 use bytes::Bytes;
+use dstore_call::ArgumentReader;
 use dstore_resp::Reply;
 use dstore_storage::layout::head::Kind;
 
+use crate::eval::arguments::OptionValues;
 use crate::eval::errors;
 use crate::eval::evaluation::{Command, Evaluation};
 use crate::eval::number::parse_i64;
@@ -28,14 +30,14 @@ struct Options {
 impl Options {
     fn parse(args: &[Bytes]) -> Result<Options, Stop> {
         let mut options = Options::default();
-        let mut rest = args.iter();
+        let mut rest = ArgumentReader::new(args);
         while let Some(option) = rest.next() {
             match option.to_ascii_uppercase().as_slice() {
                 b"IDX" => options.index = true,
                 b"LEN" => options.len = true,
                 b"WITHMATCHLEN" => options.match_len = true,
                 b"MINMATCHLEN" => {
-                    let len = rest.next().ok_or_else(|| Stop::error(errors::SYNTAX))?;
+                    let len = rest.value()?;
                     let len = parse_i64(len).ok_or_else(|| Stop::error(errors::NOT_AN_INTEGER))?;
                     options.match_len_min = usize::try_from(len.max(0)).expect("not negative");
                 }

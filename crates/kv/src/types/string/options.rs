@@ -1,8 +1,10 @@
 //! The options of SET and GETEX.
 
 use bytes::Bytes;
+use dstore_call::ArgumentReader;
 use dstore_resp::CommandSpec;
 
+use crate::eval::arguments::OptionValues;
 use crate::eval::deadline::{TimeForm, invalid_expire_time};
 use crate::eval::errors;
 use crate::eval::evaluation::Evaluation;
@@ -39,7 +41,7 @@ impl<'a> SetOptions<'a> {
     /// Parses everything after `SET key value`.
     pub(crate) fn parse(args: &'a [Bytes]) -> Result<SetOptions<'a>, Stop> {
         let mut options = SetOptions::default();
-        let mut rest = args.iter();
+        let mut rest = ArgumentReader::new(args);
         while let Some(option) = rest.next() {
             let is = |name: &[u8]| option.eq_ignore_ascii_case(name);
             if is(b"NX") && !options.if_present {
@@ -50,7 +52,7 @@ impl<'a> SetOptions<'a> {
                 && !(options.if_absent || options.if_present)
                 && options.comparison.is_none_or(|(earlier, _)| earlier == comparison)
             {
-                options.comparison = Some((comparison, rest.next().ok_or_else(|| Stop::error(errors::SYNTAX))?));
+                options.comparison = Some((comparison, rest.value()?));
             } else if is(b"GET") {
                 options.get = true;
             } else if is(b"KEEPTTL") && matches!(options.ttl, TtlOption::Unsaid | TtlOption::Keep) {
@@ -66,7 +68,7 @@ impl<'a> SetOptions<'a> {
 /// Parses everything after `GETEX key`.
 pub(crate) fn parse_getex(args: &[Bytes]) -> Result<TtlOption<'_>, Stop> {
     let mut ttl = TtlOption::Unsaid;
-    let mut rest = args.iter();
+    let mut rest = ArgumentReader::new(args);
     while let Some(option) = rest.next() {
         if option.eq_ignore_ascii_case(b"PERSIST") && matches!(ttl, TtlOption::Unsaid | TtlOption::Persist) {
             ttl = TtlOption::Persist;

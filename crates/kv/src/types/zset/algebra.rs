@@ -3,6 +3,7 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
+use dstore_call::ArgumentReader;
 use dstore_resp::Reply;
 use dstore_storage::Direction;
 use dstore_storage::layout::head::Kind;
@@ -155,17 +156,17 @@ impl<'a> Request<'a> {
         let sources = keys.iter().map(|key| Source::open(evaluation, key)).collect::<Result<Vec<_>, Stop>>()?;
         let mut request = Request { sources, aggregate: Aggregate::default(), with_scores: false };
         let (weighs, tells) = (operation != Operation::Difference, at == 1);
-        let mut rest = options.iter();
-        while let Some(option) = rest.next() {
+        let mut reader = ArgumentReader::new(options);
+        while let Some(option) = reader.next() {
             match option.to_ascii_uppercase().as_slice() {
-                b"WEIGHTS" if weighs && rest.len() >= keys.len() => {
-                    for (source, weight) in request.sources.iter_mut().zip(rest.by_ref()) {
+                b"WEIGHTS" if weighs && reader.rest().len() >= keys.len() => {
+                    for (source, weight) in request.sources.iter_mut().zip(reader.by_ref()) {
                         let weight = parse_score(weight);
                         source.weight = weight.ok_or_else(|| Stop::error("ERR weight value is not a float"))?;
                     }
                 }
                 b"AGGREGATE" if weighs => {
-                    request.aggregate = match rest.next().map(|word| word.to_ascii_uppercase()).as_deref() {
+                    request.aggregate = match reader.next().map(|word| word.to_ascii_uppercase()).as_deref() {
                         Some(b"SUM") => Aggregate::Sum,
                         Some(b"MIN") => Aggregate::Min,
                         Some(b"MAX") => Aggregate::Max,

@@ -1,11 +1,13 @@
 //! ZRANGE, ZCOUNT, ZREMRANGEBYSCORE and related commands on ranges.
 
 use bytes::Bytes;
+use dstore_call::ArgumentReader;
 use dstore_resp::Reply;
 
 use super::algebra::{replace, replace_with_many};
 use super::bounds::{Range, Span};
 use super::{Members, SortedSet};
+use crate::eval::arguments::OptionValues;
 use crate::eval::errors;
 use crate::eval::evaluation::{Command, Evaluation, ReplyRoom};
 use crate::eval::number::parse_i64;
@@ -39,13 +41,13 @@ impl Query {
 
     /// Parses the options after the bounds. For ZRANGE they include the type of the bounds.
     fn parse(mut self, options: &[Bytes], is_zrange: bool) -> Result<Query, Stop> {
-        let mut rest = options.iter();
-        while let Some(option) = rest.next() {
+        let mut reader = ArgumentReader::new(options);
+        while let Some(option) = reader.next() {
             match option.to_ascii_uppercase().as_slice() {
                 b"WITHSCORES" if !self.stores => self.with_scores = true,
-                b"LIMIT" if rest.len() >= 2 => {
+                b"LIMIT" if reader.rest().len() >= 2 => {
                     let mut number = || {
-                        let text = rest.next().ok_or_else(|| Stop::error(errors::SYNTAX))?;
+                        let text = reader.value()?;
                         parse_i64(text).ok_or_else(|| Stop::error(errors::NOT_AN_INTEGER))
                     };
                     self.limit = Some((number()?, number()?));
