@@ -8,6 +8,7 @@ use dstore_raft::Time;
 use rustix::time::{ClockId, clock_gettime};
 
 /// The current time. A date before 1970 counts as 1970: stamps never decrease, so they stand still until the clock is set.
+#[inline]
 pub fn now() -> Now {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let boot = clock_gettime(ClockId::Boottime);
