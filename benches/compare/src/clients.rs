@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::bail;
-use dstore_load::{Histogram, LoadGenerator, Target, drive};
+use dstore_load::{Histogram, LoadGenerator, Target, run_load};
 use dstore_testkit::client::pack;
 use dstore_testkit::process::PATIENCE;
 
@@ -31,7 +31,7 @@ impl Clients {
             pack(&mut target.greeting, &Vec::from_iter(line.split(' ').map(str::as_bytes)));
         }
         let mut run = Run { request, latencies: Histogram::default(), heard: Instant::now() };
-        drive(&target, self.connections, self.pipeline, &mut run)?;
+        run_load(&target, self.connections, self.pipeline, &mut run)?;
         Ok(run.latencies)
     }
 }

@@ -9,7 +9,7 @@ use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 use anyhow::bail;
-use dstore_load::{Histogram, LoadGenerator, Target, Zipf, drive};
+use dstore_load::{Histogram, LoadGenerator, Target, Zipf, run_load};
 use dstore_testkit::client::pack;
 use dstore_testkit::powerloss::{Choose, Seeded};
 use dstore_testkit::process::Server;
@@ -107,7 +107,7 @@ impl Figures {
     /// The figures of a run with these latencies, which took so long.
     pub fn of(latencies: &Histogram, took: Duration) -> Figures {
         let (requests, [p50_ms, p99_ms, p999_ms]) =
-            (latencies.total(), [0.5, 0.99, 0.999].map(|part| latencies.at(part)));
+            (latencies.sample_count(), [0.5, 0.99, 0.999].map(|part| latencies.quantile_ms(part)));
         Figures { requests, rate: requests as f64 / took.as_secs_f64(), p50_ms, p99_ms, p999_ms }
     }
 }
@@ -151,7 +151,7 @@ impl Load {
     pub fn record(&self, server: SocketAddr, during: Duration, seed: u64) -> anyhow::Result<(Figures, Histogram)> {
         let target = Target { addresses: vec![server.to_string()], tls: None, greeting: Vec::new() };
         let mut run = Run::new(*self, during, seed);
-        drive(&target, self.connections, self.pipeline, &mut run)?;
+        run_load(&target, self.connections, self.pipeline, &mut run)?;
         let Run { latencies, begun, .. } = run;
         Ok((Figures::of(&latencies, begun.map_or(Duration::ZERO, |begun| begun.elapsed())), latencies))
     }
@@ -214,7 +214,7 @@ impl Run {
             Verb::Set(_) => pack(output, &[b"SET", random_key().as_bytes(), &self.value]),
             Verb::Get => pack(output, &[b"GET", random_key().as_bytes()]),
             Verb::GetZipf => {
-                let number = self.zipf.draw(self.random.next_u64());
+                let number = self.zipf.sample_key_index(self.random.next_u64());
                 pack(output, &[b"GET", key(number).as_bytes()]);
             }
             Verb::Fill(_) => pack(output, &[b"SET", key(number).as_bytes(), &self.value]),
@@ -286,7 +286,7 @@ fn text(bytes: usize) -> Vec<u8> {
     let mut word = || Vec::from_iter((0..2 + random.choose(8)).map(|_| LETTERS[random.choose(LETTERS.len())]));
     let words = Vec::from_iter((0..WORDS).map(|_| word()));
     while text.len() < bytes {
-        text.extend_from_slice(&words[zipf.draw(random.next_u64())]);
+        text.extend_from_slice(&words[zipf.sample_key_index(random.next_u64())]);
         text.push(b' ');
     }
     text

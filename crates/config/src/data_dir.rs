@@ -25,7 +25,7 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
 
-use dstore_node::{AUTOMATIC_MAX, LEVEL, next_incarnation};
+use dstore_node::{AUTO_UPGRADE_LEVEL_MAX, LEVEL_MAX, next_incarnation};
 use dstore_rpc::{Incarnation, KeyPair, NodeId};
 
 use crate::identity::{Identity, IdentityError, Membership};
@@ -116,7 +116,7 @@ pub enum DataDirError {
     },
     /// A newer version has finalized an upgrade on it.
     #[error(
-        "data directory {path} needs feature level {found}, and this binary knows no more than level {LEVEL}: run the version that the \
+        "data directory {path} needs feature level {found}, and this binary knows no more than level {LEVEL_MAX}: run the version that the \
          cluster was upgraded to",
         path = path.display()
     )]
@@ -200,7 +200,7 @@ impl DataDir {
     }
 
     /// Durably makes programs below a feature level refuse the directory at `path`, which this process has open. Returns the level that
-    /// the directory needs now. Levels up to [`AUTOMATIC_MAX`] are recorded only in the data.
+    /// the directory needs now. Levels up to [`AUTO_UPGRADE_LEVEL_MAX`] are recorded only in the data.
     ///
     /// # Errors
     ///
@@ -208,7 +208,7 @@ impl DataDir {
     pub fn fence(path: &Path, level: u32) -> Result<u32, DataDirError> {
         let (identity, before) =
             read_identity(path)?.ok_or_else(|| DataDirError::Foreign { path: path.to_path_buf() })?;
-        if level > before.max(AUTOMATIC_MAX) {
+        if level > before.max(AUTO_UPGRADE_LEVEL_MAX) {
             write_identity(path, &identity, level)?;
         }
         Ok(level.max(before))

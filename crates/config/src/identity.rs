@@ -20,7 +20,7 @@
 //! The server's `bootstrap` module describes the transitions between standings.
 
 pub use dstore_driver::node_text;
-use dstore_node::{AUTOMATIC_MAX, LEVEL};
+use dstore_node::{AUTO_UPGRADE_LEVEL_MAX, LEVEL_MAX};
 use dstore_rpc::{ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
 
@@ -29,7 +29,7 @@ use crate::random;
 /// The format of a data directory that needs this feature level. Programs up to level 14 read only format 2, so they refuse a
 /// directory with a higher level before they open its data.
 pub fn format_for(level: u32) -> u32 {
-    if level > AUTOMATIC_MAX { 3 } else { 2 }
+    if level > AUTO_UPGRADE_LEVEL_MAX { 3 } else { 2 }
 }
 
 /// Creates the ids of a new node and a new cluster with only this founder.
@@ -115,7 +115,7 @@ impl Identity {
         };
         let form = Form {
             format: format_for(level),
-            level: (level > AUTOMATIC_MAX).then_some(level),
+            level: (level > AUTO_UPGRADE_LEVEL_MAX).then_some(level),
             membership,
             node_id: node_text(self.node),
             cluster_id: cluster.map(|cluster| cluster.to_string()),
@@ -137,7 +137,7 @@ impl Identity {
         // Check the format and the level first: a newer file may have fields that this version does not know.
         let number = |name: &str| table.get(name).and_then(toml::Value::as_integer);
         match (number("format"), number("level")) {
-            (Some(3), Some(level)) if level > i64::from(LEVEL) => return Err(IdentityError::Level(level)),
+            (Some(3), Some(level)) if level > i64::from(LEVEL_MAX) => return Err(IdentityError::Level(level)),
             (Some(2), None) | (Some(3), Some(_)) => {}
             (Some(2 | 3), _) => return Err(damaged("format and level contradict each other")),
             (Some(format), _) => return Err(IdentityError::Format(format)),
@@ -289,7 +289,7 @@ mod tests {
         ]);
         for membership in memberships {
             let identity = Identity { node: NodeId(1), membership };
-            for level in [0, LEVEL] {
+            for level in [0, LEVEL_MAX] {
                 let text = identity.encode(level);
                 assert_eq!(Identity::decode(&text), Ok((identity.clone(), level)), "{text}");
             }

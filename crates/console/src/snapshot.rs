@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use dstore_client::placement::Placement;
+use dstore_client::placement::PlacementSummary;
 use dstore_config::identity::node_text;
 use dstore_driver::DriverStatus;
 use dstore_node::{
@@ -136,7 +136,7 @@ pub struct Snapshot {
     /// The nodes of the cluster.
     pub members: Vec<MemberSnapshot>,
     /// Balance, moves and missing copies in the whole cluster; none until sharding is allowed.
-    pub placement: Option<Placement>,
+    pub placement: Option<PlacementSummary>,
 }
 
 /// The state of a range's replica at one moment.
@@ -197,7 +197,7 @@ impl Snapshot {
     /// The snapshot for a node's status. `version` is the version of the program.
     pub fn of(driver: &DriverStatus, version: &'static str) -> Snapshot {
         // It is served without a password.
-        let mut placement = driver.placement.as_ref().map(Placement::of);
+        let mut placement = driver.placement.as_ref().map(PlacementSummary::from_overview);
         placement.iter_mut().for_each(|placement| placement.crossings.hide_keys(|_, _| false));
         let own = Snapshot {
             version,
@@ -454,7 +454,7 @@ pub fn sample() -> Snapshot {
         disk_free_bytes: Some(5 << 30),
         ranges: vec![range(0, false), range(1, true)],
         members: vec![member(1), member(2), member(3)],
-        placement: Some(Placement::default()),
+        placement: Some(PlacementSummary::default()),
         ..Snapshot::default()
     }
 }

@@ -33,7 +33,7 @@ pub struct Route {
 
 /// A range's span and applied timestamp, as this node's transactions see them.
 #[derive(Debug, Default)]
-pub(crate) struct ReadState {
+pub(crate) struct RangeReadState {
     /// The span of the local replica, which may lag behind a split or a merge; or the last known span of a remote range.
     pub(crate) span: Range<Bytes>,
     /// The timestamp that the local replica has applied; none for a remote range.
@@ -53,7 +53,7 @@ struct Entry {
     span: Option<Range<Bytes>>,
     route: Route,
     /// The span and timestamps that transactions read. None while the range can take part in no transaction.
-    state: Option<ReadState>,
+    state: Option<RangeReadState>,
 }
 
 /// The span, generation and leader of each range, as far as this node knows them.
@@ -64,7 +64,7 @@ pub struct RangeCache {
     owners: Vec<RangeId>,
     /// The start key of each range in `owners`, ascending from the empty key.
     starts: Vec<Bytes>,
-    /// The ranges that were added, resized or removed since the last `take_changed`.
+    /// The ranges that were added, resized or removed since the last `take_changed_ranges`.
     changed: Vec<RangeId>,
     /// The ranges that were removed or replaced since the last `take_successors`, each with its first key.
     absorbed: Vec<(RangeId, Bytes)>,
@@ -85,7 +85,7 @@ impl RangeCache {
     }
 
     /// Records a range's span in `generation`, unless the cache has newer information. An empty `end` means no upper bound.
-    pub fn learn(&mut self, range: RangeId, (start, end): (&Bytes, &Bytes), generation: u64) {
+    pub fn update_span(&mut self, range: RangeId, (start, end): (&Bytes, &Bytes), generation: u64) {
         // Ignore a range that was never split: its descriptor has a generation, but its replicas have none to compare with.
         let is_unsplit = start.is_empty() && end.is_empty();
         if is_unsplit || self.generation(range) >= generation {
@@ -93,7 +93,8 @@ impl RangeCache {
         }
         let start = if start[..] == [tag::USER] { Bytes::new() } else { start.clone() };
         let is_below = |key: &Bytes, end: &[u8]| end.is_empty() || key[..] < *end;
-        let overlaps = |at: &usize| is_below(&self.starts[*at], end) && is_below(&start, self.end_of(self.owners[*at]));
+        let overlaps =
+            |at: &usize| is_below(&self.starts[*at], end) && is_below(&start, self.end_key(self.owners[*at]));
         let overlapped = Vec::from_iter((0..self.owners.len()).filter(overlaps));
         if overlapped.iter().any(|at| self.generation(self.owners[*at]) >= generation) {
             return;
@@ -118,7 +119,7 @@ impl RangeCache {
 
     /// The ranges that were added, resized or removed since the last call, if any. The caller must set their routes again.
     #[inline]
-    pub fn take_changed(&mut self) -> Option<Vec<RangeId>> {
+    pub fn take_changed_ranges(&mut self) -> Option<Vec<RangeId>> {
         (!self.changed.is_empty()).then(|| std::mem::take(&mut self.changed))
     }
 
@@ -126,7 +127,7 @@ impl RangeCache {
     pub(crate) fn take_successors(&mut self) -> BTreeMap<RangeId, RangeId> {
         let absorbed = std::mem::take(&mut self.absorbed).into_iter();
         absorbed
-            .map(|(range, start)| (range, self.range_at(&start)))
+            .map(|(range, start)| (range, self.target_range_for_key(&start)))
             .filter(|(range, successor)| range != successor)
             .collect()
     }
@@ -143,12 +144,12 @@ impl RangeCache {
         std::mem::replace(&mut entry.route, route)
     }
 
-    pub(crate) fn state_or_default(&mut self, range: RangeId) -> &mut ReadState {
+    pub(crate) fn read_state_or_default(&mut self, range: RangeId) -> &mut RangeReadState {
         self.entries.get_or_default(range).state.get_or_insert_default()
     }
 
-    /// Drops the `ReadState` of a range that has no local replica and no known span. Returns whether it had one.
-    pub(crate) fn forget(&mut self, range: RangeId) -> bool {
+    /// Drops the `RangeReadState` of a range that has no local replica and no known span. Returns whether it had one.
+    pub(crate) fn remove_read_state(&mut self, range: RangeId) -> bool {
         let had_state = self.entries.get_mut(range).and_then(|entry| entry.state.take()).is_some();
         if !self.owners.contains(&range) {
             self.entries.remove(range);
@@ -158,12 +159,12 @@ impl RangeCache {
 
     /// The ranges that own keys, in the order of their keys.
     #[inline]
-    pub fn ids(&self) -> &[RangeId] {
+    pub fn ids_in_key_order(&self) -> &[RangeId] {
         &self.owners
     }
 
     /// The first encoded key and the id of each range that owns keys, in key order.
-    pub fn starts(&self) -> impl Iterator<Item = (&Bytes, &RangeId)> {
+    pub fn start_keys(&self) -> impl Iterator<Item = (&Bytes, &RangeId)> {
         self.starts.iter().zip(&self.owners)
     }
 
@@ -181,35 +182,35 @@ impl RangeCache {
     /// The keys that a range is known to own; none before the first split.
     pub fn span(&self, range: RangeId) -> Option<Range<Bytes>> {
         let Range { start, end } = self.entries.get(range)?.span.as_ref().filter(|span| !span.end.is_empty())?;
-        let end = self.starts.get(self.position_at(start) + 1).map_or(end, |next| end.min(next)).clone();
+        let end = self.starts.get(self.position_for_key(start) + 1).map_or(end, |next| end.min(next)).clone();
         Some(if start.is_empty() { Bytes::from_static(&[tag::USER]) } else { start.clone() }..end)
     }
 
-    fn end_of(&self, range: RangeId) -> &[u8] {
+    fn end_key(&self, range: RangeId) -> &[u8] {
         self.entries.get(range).and_then(|entry| entry.span.as_ref()).map_or(&[], |span| &span.end)
     }
 
-    /// The position in [`RangeCache::ids`] of the range that gets the requests for an encoded key.
-    pub(crate) fn position_at(&self, data_key: &[u8]) -> usize {
+    /// The position in [`RangeCache::ids_in_key_order`] of the range that gets the requests for an encoded key.
+    pub(crate) fn position_for_key(&self, data_key: &[u8]) -> usize {
         self.starts.partition_point(|start| start[..] <= *data_key) - 1
     }
 
     /// The position in `ids` of the range that covers all cached spans of a search index, if there is such a range and it has a leader.
-    pub(crate) fn position_of_index(&self, name: &[u8]) -> Option<usize> {
+    pub(crate) fn position_for_search_index(&self, name: &[u8]) -> Option<usize> {
         let spans = self.indexes.spans(name)?.spans();
-        let at = self.position_at(spans.iter().map(|span| &span.start).min()?);
+        let at = self.position_for_key(spans.iter().map(|span| &span.start).min()?);
         let has_all = self.starts.get(at + 1).is_none_or(|next| spans.iter().all(|span| span.end <= *next));
         (has_all && self.leader(self.owners[at]).is_some()).then_some(at)
     }
 
     /// The range that gets the requests for an encoded key.
-    pub fn range_at(&self, data_key: &[u8]) -> RangeId {
-        self.owners[self.position_at(data_key)]
+    pub fn target_range_for_key(&self, data_key: &[u8]) -> RangeId {
+        self.owners[self.position_for_key(data_key)]
     }
 
     /// The range of an encoded key; none if the key lies in a gap between the known spans.
     pub(crate) fn owner_of(&self, data_key: &[u8]) -> Option<RangeId> {
-        Some(self.range_at(data_key)).filter(|range| data_key < self.end_of(*range))
+        Some(self.target_range_for_key(data_key)).filter(|range| data_key < self.end_key(*range))
     }
 
     #[inline]
@@ -223,7 +224,7 @@ impl RangeCache {
     }
 
     /// The ranges that are [down](Route::is_down).
-    pub(crate) fn down(&self) -> impl Iterator<Item = RangeId> {
+    pub(crate) fn down_ranges(&self) -> impl Iterator<Item = RangeId> {
         self.entries.iter().filter(|(_, entry)| entry.route.is_down).map(|(range, _)| range)
     }
 
@@ -233,22 +234,22 @@ impl RangeCache {
         Some(Participant { range, term })
     }
 
-    pub(crate) fn state(&self, range: RangeId) -> Option<&ReadState> {
+    pub(crate) fn read_state(&self, range: RangeId) -> Option<&RangeReadState> {
         self.entries.get(range)?.state.as_ref()
     }
 
-    pub(crate) fn state_mut(&mut self, range: RangeId) -> Option<&mut ReadState> {
+    pub(crate) fn read_state_mut(&mut self, range: RangeId) -> Option<&mut RangeReadState> {
         self.entries.get_mut(range)?.state.as_mut()
     }
 
     /// The ranges that transactions can read, in the order of their ids.
-    pub(crate) fn states(&self) -> impl Iterator<Item = (RangeId, &ReadState)> + Clone {
+    pub(crate) fn read_states(&self) -> impl Iterator<Item = (RangeId, &RangeReadState)> + Clone {
         self.entries.iter().filter_map(|(range, entry)| Some((range, entry.state.as_ref()?)))
     }
 
     /// Whether some user keys are covered by no readable range, as in the middle of a split or a merge.
-    pub(crate) fn has_gap(&self) -> bool {
-        let (all, spans) = (key::user_span(), self.states().map(|(_, state)| &state.span));
+    pub(crate) fn has_key_space_gap(&self) -> bool {
+        let (all, spans) = (key::user_span(), self.read_states().map(|(_, state)| &state.span));
         let is_continued = |end: &Bytes| *end >= all.end || spans.clone().any(|span| span.contains(end));
         !is_continued(&all.start.clone().into())
             || !spans.clone().filter(|span| !span.is_empty()).all(|span| is_continued(&span.end))
@@ -256,13 +257,13 @@ impl RangeCache {
 
     /// The timestamp that this node's replica has applied. None for a remote range, whose leader delays a fetch until
     /// it has the required timestamp.
-    pub(crate) fn applied(&self, range: RangeId) -> Option<u64> {
-        self.state(range).map_or(Some(0), |state| state.applied.map(Stamp::as_u64))
+    pub(crate) fn local_applied_timestamp(&self, range: RangeId) -> Option<u64> {
+        self.read_state(range).map_or(Some(0), |state| state.applied.map(Stamp::as_u64))
     }
 
     /// The highest timestamp that a range is known to have applied.
-    pub(crate) fn known_stamp(&self, range: RangeId) -> u64 {
-        self.state(range).map_or(0, |state| state.heard.max(state.applied.map_or(0, Stamp::as_u64)))
+    pub(crate) fn known_applied_timestamp(&self, range: RangeId) -> u64 {
+        self.read_state(range).map_or(0, |state| state.heard.max(state.applied.map_or(0, Stamp::as_u64)))
     }
 }
 
@@ -273,22 +274,22 @@ mod tests {
     fn learned(reports: &[(u64, &'static str, &'static str, u64)]) -> RangeCache {
         let mut cache = RangeCache::new(RangeId(1));
         for (range, start, end, generation) in reports {
-            cache.learn(RangeId(*range), (&Bytes::from(*start), &Bytes::from(*end)), *generation);
+            cache.update_span(RangeId(*range), (&Bytes::from(*start), &Bytes::from(*end)), *generation);
         }
-        cache.take_changed().unwrap();
+        cache.take_changed_ranges().unwrap();
         cache
     }
 
     /// Feeds these range reports into a new cache, and formats each resulting range's start key and id.
     fn after(reports: &[(u64, &'static str, &'static str, u64)]) -> String {
-        learned(reports).starts().map(|(start, range)| format!("{}{range} ", start.escape_ascii())).collect()
+        learned(reports).start_keys().map(|(start, range)| format!("{}{range} ", start.escape_ascii())).collect()
     }
 
     #[test]
     fn a_key_in_a_gap_has_no_owner_and_goes_to_the_range_before_it() {
         let cache = learned(&[(1, "", "m", 4)]);
         assert_eq!(
-            (cache.owner_of(b"a"), cache.owner_of(b"m"), cache.range_at(b"m")),
+            (cache.owner_of(b"a"), cache.owner_of(b"m"), cache.target_range_for_key(b"m")),
             (Some(RangeId(1)), None, RangeId(1))
         );
     }

@@ -36,7 +36,7 @@ pub(crate) struct DividedCommand {
 }
 
 /// Splits a read command by range. None if the command cannot be split, or `locate` knows no range for one of its keys.
-pub(crate) fn divide(item: &Item, locate: impl Fn(&[u8]) -> Option<usize>) -> Option<DividedCommand> {
+pub(crate) fn split_read_by_range(item: &Item, locate: impl Fn(&[u8]) -> Option<usize>) -> Option<DividedCommand> {
     let Work::One(command) = &item.work else { return None };
     if !command.names_all_keys() || command.user.is_some() {
         return None;
@@ -52,7 +52,7 @@ pub(crate) fn divide(item: &Item, locate: impl Fn(&[u8]) -> Option<usize>) -> Op
         return Some(DividedCommand { merge: ReplyMerge::Whole, shares, order: Vec::new() });
     }
     let (merge, mut shares, mut order) =
-        (merge_of(command)?, Vec::<RangeRead>::new(), Vec::with_capacity(command.args.len()));
+        (reply_merge_strategy(command)?, Vec::<RangeRead>::new(), Vec::with_capacity(command.args.len()));
     for (name, key) in command.keys().zip(command.data_keys()) {
         let range = locate(&key)?;
         let at = shares.iter().position(|share| share.range == range).unwrap_or_else(|| {
@@ -66,7 +66,7 @@ pub(crate) fn divide(item: &Item, locate: impl Fn(&[u8]) -> Option<usize>) -> Op
 }
 
 /// How a command's per-range replies merge. None unless the command table allows dividing it and all its arguments are keys.
-fn merge_of(command: &Command) -> Option<ReplyMerge> {
+fn reply_merge_strategy(command: &Command) -> Option<ReplyMerge> {
     let tip = |prefix| command.spec.tips.iter().find_map(|tip| tip.strip_prefix(prefix));
     let has_only_keys = command.keys().count() + 1 == command.args.len();
     match (tip("request_policy:"), tip("response_policy:")) {
@@ -77,7 +77,7 @@ fn merge_of(command: &Command) -> Option<ReplyMerge> {
 }
 
 /// Merges the RESP-encoded reply fragments of all ranges. None if they do not have the shape that the command should return.
-pub(crate) fn merge(merge: ReplyMerge, order: &[usize], shares: &[&[Bytes]]) -> Option<Reply> {
+pub(crate) fn merge_replies(merge: ReplyMerge, order: &[usize], shares: &[&[Bytes]]) -> Option<Reply> {
     match merge {
         ReplyMerge::Whole => shares.first()?.first().cloned().map(Reply::Encoded),
         ReplyMerge::Sum => {

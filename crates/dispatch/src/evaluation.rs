@@ -21,7 +21,7 @@ pub(crate) struct EvaluationRequest {
     /// The work of an unbatched request, or of a batch's first request.
     pub(crate) batch: Arc<Batch>,
     /// The requests, if several are evaluated as one transaction.
-    pub(crate) members: Option<Arc<Members>>,
+    pub(crate) members: Option<Arc<BatchRequests>>,
     /// For an unbatched request that a leader has forwarded: that leader's range, and the request.
     pub(crate) forwarded: Option<(RangeId, Member)>,
     /// Whether the request is already known to be too expensive for the event loop.
@@ -53,7 +53,7 @@ pub(crate) enum SnapshotUse {
 
 /// The requests of a batch, with the coordinator's state that their evaluation needs.
 #[derive(Debug)]
-pub(crate) struct Members {
+pub(crate) struct BatchRequests {
     /// The requests, in the order of their arrival.
     pub(crate) all: Vec<Member>,
     /// The range in whose contention queue the requests have waited, if any.
@@ -71,7 +71,7 @@ impl EvaluationRequest {
 }
 
 /// Whether a batch is `KV.BACKUP POINT`: a read of all keys, whose result is the log positions of the ranges.
-pub(crate) fn is_backup_point(batch: &Batch) -> bool {
+pub(crate) fn is_restore_point_request(batch: &Batch) -> bool {
     matches!(&batch.items[0].work, Work::One(command) if command.spec.id == CommandId::KvBackup)
 }
 
@@ -85,7 +85,7 @@ pub(crate) fn feed_cursor(work: &Work) -> Option<u64> {
 
 /// The result or the progress of an [`EvaluationRequest`].
 #[derive(Debug)]
-pub(crate) enum Evaluated {
+pub(crate) enum EvaluationStatus {
     /// The commands are long-running, and have begun on a snapshot that includes the ranges of
     /// [`EvaluationRequest::at_least`]. The result follows.
     Frozen(Assumptions),
@@ -133,7 +133,7 @@ pub(crate) struct Evaluation {
     pub(crate) locked_keys: Vec<Bytes>,
     /// The scripts, functions and indexes that the evaluation has read.
     pub(crate) used_code: KeySet,
-    /// Whether the evaluation is a [backup point](is_backup_point). The node's data stays as evaluated until the node handles further input.
+    /// Whether the evaluation is a [backup point](is_restore_point_request). The node's data stays as evaluated until the node handles further input.
     pub(crate) is_point: bool,
     /// The messages to publish once the evaluation is committed.
     pub(crate) messages: Vec<Outgoing>,
@@ -195,12 +195,12 @@ impl Evaluation {
     }
 
     /// Whether the evaluation is read-only and valid at timestamp `stamp`. A fetch may have raised its own timestamp beyond that.
-    pub(crate) fn is_read_at(&self, stamp: u64) -> bool {
-        !self.writes()
+    pub(crate) fn is_read_only_at(&self, stamp: u64) -> bool {
+        !self.has_writes()
             && self.parts.values().all(|(_, part)| !part.assumptions.needs_time || part.assumptions.stamp <= stamp)
     }
 
-    pub(crate) fn writes(&self) -> bool {
+    pub(crate) fn has_writes(&self) -> bool {
         self.parts.values().any(|(locks, part)| !locks.writes.is_empty() || !part.forwarded_requests.is_empty())
     }
 }

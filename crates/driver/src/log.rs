@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use dstore_node::{Applied, METADATA_RANGE, NodeError, all_ranges, applied, ranges_in};
+use dstore_node::{AppliedState, METADATA_RANGE, NodeError, all_ranges, applied, ranges_in};
 use dstore_storage::{Engine, Log, LogError, LogIndex, LogOp, RangeId, Reader, SegmentLog};
 
 /// Interval between checks of the progress.
@@ -141,7 +141,7 @@ pub fn flush<E: Engine>(engine: &E) -> Result<Vec<(RangeId, LogIndex)>, NodeErro
 /// The disk failed: the node must stop.
 pub fn persisted<E: Engine>(engine: &E) -> Result<Vec<(RangeId, LogIndex)>, NodeError> {
     let applied = |range| {
-        let applied = Applied::decode(engine.get_persisted(&Applied::key(range))?.as_deref())?;
+        let applied = AppliedState::decode(engine.get_persisted(&AppliedState::key(range))?.as_deref())?;
         Ok((range, applied.position.index))
     };
     ranges_in(engine)?.into_iter().map(applied).collect()
@@ -260,8 +260,8 @@ mod tests {
         let ops = vec![LogOp::Append { range: USER_RANGE, entries: (1..=100).map(entry).collect() }];
         log.submit(ops, Box::new(|result| result.unwrap())).unwrap();
         let engine = MemoryEngine::new();
-        let applied = Applied { position: Position::new(40, 1), ..Applied::default() };
-        let op = WriteOp::Put { key: Applied::key(USER_RANGE), value: applied.encode() };
+        let applied = AppliedState { position: Position::new(40, 1), ..AppliedState::default() };
+        let op = WriteOp::Put { key: AppliedState::key(USER_RANGE), value: applied.encode() };
         dstore_storage::Engine::write(&engine, &[op]).unwrap();
         Replay::find(&engine, &log, now).unwrap()
     }

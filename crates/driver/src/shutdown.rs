@@ -159,7 +159,7 @@ impl Fatal {
     /// Whether the disk returned damaged data, so that the data must come from another replica.
     pub fn is_damage(&self) -> bool {
         match self {
-            Fatal::Node(error) => error.is_damage(),
+            Fatal::Node(error) => error.is_corruption(),
             Fatal::Log(error) => matches!(error, LogError::Damaged { .. }),
             _ => false,
         }

@@ -71,7 +71,7 @@ pub(crate) fn leader_publishes_for(env: Env<'_>, multi: &Multi) -> bool {
 /// A node has opened a fence. A session that waits at it goes on if that node was the last.
 pub(crate) fn fence_opened(now: Time, fence: &Fence, sender: &mut Sender, sessions: &mut Sessions) {
     let lane = SessionLane::new(fence.slot, LaneId::decode(fence.connection));
-    sender.fence_opened(lane, fence.number);
+    sender.resume_after_fence(lane, fence.number);
     let Some(session) = sessions.get_mut(lane.session()).filter(|session| session.paths.fence == fence.number) else {
         return;
     };
@@ -154,7 +154,7 @@ impl Fences {
         } else {
             let had_events = (paths.wrote && events(env).is_any()) || (paths.read && has_misses);
             ((by_gateway || awaits_own) && (paths.published_by_leader || had_events))
-                .then(|| sender.publishers(session.id()))
+                .then(|| sender.pending_publisher_nodes(session.id()))
         }
     }
 }

@@ -11,7 +11,7 @@ use dstore_gateway::{
 };
 use dstore_kv::Shared;
 use dstore_raft::Time;
-use dstore_range::{NodePool, Range};
+use dstore_range::{NodeResources, Range};
 use dstore_resp::{CommandId, CommandSpec, ProtocolVersion, Reply, encode};
 use dstore_rpc::{ClusterId, Code, Execution, Identity, Incarnation, NodeId, Status};
 use dstore_storage::{RangeId, Term};
@@ -110,7 +110,7 @@ fn gateway() -> Gateway {
     let identity = Identity { cluster: ClusterId(1), node: NodeId(7), incarnation: Incarnation(1) };
     let (facts, limits) = (ServerInfo::default(), NodeLimits::default());
     let replies = ReplyBudget::new(&limits);
-    let dispatcher = Dispatcher::new(identity, RangeId(1), &limits, &NodePool::new(&limits, replies.clone()), 0);
+    let dispatcher = Dispatcher::new(identity, RangeId(1), &limits, &NodeResources::new(&limits, replies.clone()), 0);
     Gateway::new(GatewayParts { identity, replies, facts, limits, dispatcher }, NOW)
 }
 
@@ -140,7 +140,7 @@ impl LocalRanges for Alone {
 
 fn tells_leader_to_forget(gateway: &mut Gateway) -> bool {
     let mut sent = std::collections::VecDeque::new();
-    gateway.dispatcher.flush(NOW, &mut Alone, &mut sent).unwrap();
+    gateway.dispatcher.flush_sender_output(NOW, &mut Alone, &mut sent).unwrap();
     sent.iter().any(|output| matches!(output, &dstore_dispatch::Output::Send { to: NodeId(9), method, .. } if method == FORGET.number))
 }
 

@@ -45,7 +45,8 @@ impl CacheBudget {
     /// To be called once a second.
     pub(crate) fn tick(&mut self, ranges: &Ranges<impl Engine>) {
         let reported: u64 = ranges.reports().iter().map(|reported| reported.report.index_bytes).sum();
-        self.index_bytes = reported.max(ranges.user_ranges().map(dstore_range::Range::index_bytes).sum()) as usize;
+        self.index_bytes =
+            reported.max(ranges.user_ranges().map(dstore_range::Range::search_index_bytes).sum()) as usize;
         // What the engine can lend changes. Forgetting the sizes makes `divide` ask it again.
         self.sizes.take_if(|sizes| sizes.lacking > 0);
         self.divide(ranges);
@@ -60,7 +61,7 @@ impl CacheBudget {
 
     fn divide(&mut self, ranges: &Ranges<impl Engine>) {
         let segments = &ranges.resources().pool.segments;
-        let sizes = self.sizes_for(segments.bytes());
+        let sizes = self.sizes_for(segments.used_bytes());
         if self.sizes.replace(sizes) != Some(sizes) {
             segments.resize(sizes.segments + ranges.engine().lend_memory(sizes.lacking));
             ranges.engine().set_cache_bytes(sizes.records);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dstore_range::{NodeError, Scratch};
+use dstore_range::{NodeError, ScratchStorage};
 use dstore_storage::PowerHistogram;
 use dstore_wire::Now;
 use dstore_wire::dates::CertificateExpiry;
@@ -42,7 +42,7 @@ pub trait Host {
     fn secrets(&self) -> Vec<Bytes>;
 
     /// Where long transactions keep the records of other nodes.
-    fn scratch(&self) -> Arc<dyn Scratch>;
+    fn scratch(&self) -> Arc<dyn ScratchStorage>;
 }
 
 /// Size of a node's log.

@@ -9,7 +9,7 @@ pub type Reading = dstore_range::Job<ReadDone>;
 #[derive(Debug)]
 pub enum ReadDone {
     /// For a range.
-    Range(dstore_range::ReadDone),
+    Range(dstore_range::FinishedJob),
     /// For the dispatcher.
     Dispatcher(JobDone),
 }
@@ -18,8 +18,8 @@ impl ReadDone {
     /// Whether a command was evaluated that is too long for the loop.
     pub fn is_of_long_command(&self) -> bool {
         match self {
-            ReadDone::Range(done) => done.is_of_long_command(),
-            ReadDone::Dispatcher(done) => done.is_of_long_command(),
+            ReadDone::Range(done) => done.is_background_command(),
+            ReadDone::Dispatcher(done) => done.is_background_evaluation(),
         }
     }
 }

@@ -81,9 +81,10 @@ pub use dstore_gateway::{
 };
 pub use dstore_placement::MERGE_PIN_MS;
 pub use dstore_range::{
-    AUTOMATIC_MAX, Absorbed, Applied, CheckStatus, Divided, Entry, EntryError, FLUSHES_MAX, JobPurpose, LEVEL,
-    METADATA_RANGE, MemoryScratch, NodeError, Phase, SYSTEM_RANGE, Scratch, ScratchFile, Seal, Shape, Tombstone,
-    decode_level, departed_at, is_prepared, metadata_span, spans_of, stored_shape, stored_span, transaction_of,
+    AUTO_UPGRADE_LEVEL_MAX, AbsorbedRange, AppliedState, ConsistencyCheckStatus, Entry, EntryError, FreezePoint,
+    JobPurpose, LEVEL_MAX, LocalDescriptor, METADATA_RANGE, MemoryScratch, NodeError, RETAINED_FLUSHES_MAX,
+    SYSTEM_RANGE, ScratchFile, ScratchStorage, SplitChildState, SplitMergePhase, Tombstone, decode_level, departed_at,
+    is_prepared, metadata_span, spans_of, stored_descriptor, stored_span, transaction_of,
 };
 #[cfg(feature = "planted")]
 pub use dstore_wire::Planted;

@@ -5,7 +5,9 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use dstore_raft::{Configuration, EntryId, EntryKind};
-use dstore_range::{Applied, Entry, METADATA_RANGE, NodeError, SYSTEM_RANGE, Shape, Tombstone, metadata_span};
+use dstore_range::{
+    AppliedState, Entry, LocalDescriptor, METADATA_RANGE, NodeError, SYSTEM_RANGE, Tombstone, metadata_span,
+};
 use dstore_storage::layout::{local, system, tag};
 use dstore_storage::{Direction, EngineError, Log, LogIndex, RangeId, Reader, WriteOp};
 use dstore_wire::kind_of;
@@ -41,7 +43,7 @@ pub fn first_ranges(split_keys: &[Bytes]) -> Vec<(RangeId, Option<Range<Bytes>>)
 pub fn ranges_in(data: &dyn Reader) -> Result<BTreeSet<RangeId>, EngineError> {
     let mut ranges = BTreeSet::from(BOOTSTRAP_RANGES);
     for range in ranges_with_records(data)? {
-        ranges.extend(data.get(&Applied::key(range))?.map(|_| range));
+        ranges.extend(data.get(&AppliedState::key(range))?.map(|_| range));
     }
     Ok(ranges)
 }
@@ -100,8 +102,8 @@ pub(crate) fn put(key: Bytes, record: &impl Message) -> WriteOp {
 /// # Errors
 ///
 /// The data cannot be read.
-pub fn applied(data: &dyn Reader, range: RangeId) -> Result<Applied, NodeError> {
-    Applied::decode(data.get(&Applied::key(range))?.as_deref())
+pub fn applied(data: &dyn Reader, range: RangeId) -> Result<AppliedState, NodeError> {
+    AppliedState::decode(data.get(&AppliedState::key(range))?.as_deref())
 }
 
 /// The members of a range at its applied position; none before anything was applied.
@@ -116,13 +118,13 @@ pub(crate) fn unborn(data: &dyn Reader, log: &dyn Log) -> Result<BTreeMap<RangeI
     let (mut missing, mut unborn) = (BTreeSet::new(), BTreeMap::new());
     for range in log.ranges().into_iter().filter(|range| !BOOTSTRAP_RANGES.contains(range)) {
         let has_begun = log.status(range).is_some_and(|status| status.begin.index > LogIndex(0));
-        if has_begun && data.get(&Applied::key(range))?.is_none() && Tombstone::read(data, range)?.is_none() {
+        if has_begun && data.get(&AppliedState::key(range))?.is_none() && Tombstone::read(data, range)?.is_none() {
             missing.insert(range);
         }
     }
     for parent in log.ranges().into_iter().filter(|_| !missing.is_empty()) {
         visit_logged(log, parent, applied(data, parent)?.position.index, |at, entry| {
-            let child = entry.ops.last().and_then(Shape::written_by).and_then(|shape| shape.child());
+            let child = entry.ops.last().and_then(LocalDescriptor::from_write_op).and_then(|shape| shape.split_child());
             unborn.extend(child.filter(|(child, _)| missing.contains(child)).map(|(child, _)| (child, (parent, at))));
         })?;
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use dstore_kv::PerDatabase;
 use dstore_raft::{EntryId, NodeId, Time};
-use dstore_range::{Range, SYSTEM_RANGE, Shape};
+use dstore_range::{LocalDescriptor, Range, SYSTEM_RANGE};
 use dstore_storage::{Engine, LogIndex, RangeId, Term};
 use dstore_wire::placement::RangeReport;
 
@@ -25,7 +25,7 @@ pub(crate) struct ReportedRange {
     pub(crate) leader: NodeId,
     pub(crate) report: RangeReport,
     /// None if the key space is not cut.
-    pub(crate) shape: Option<Shape>,
+    pub(crate) shape: Option<LocalDescriptor>,
     /// Whether that node still seems to lead it.
     pub(crate) is_current: bool,
     /// Since when this node knows of its term, and of its generation.
@@ -91,7 +91,7 @@ impl RangeReports {
 
     /// Takes in a report, unless it is invalid or a later one is known.
     pub(crate) fn learn(&mut self, now: Time, leader: NodeId, report: RangeReport) {
-        let (id, shape) = (RangeId(report.range), report.shape.as_deref().and_then(Shape::decode));
+        let (id, shape) = (RangeId(report.range), report.shape.as_deref().and_then(LocalDescriptor::decode));
         let is_sound = id != SYSTEM_RANGE
             && shape.is_some() == report.shape.is_some()
             && report.database_bytes.iter().chain([&report.bytes, &report.index_bytes]).all(|bytes| *bytes < BYTES_MAX)

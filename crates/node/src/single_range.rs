@@ -14,7 +14,7 @@
 
 use bytes::Bytes;
 use dstore_kv::{has_size, size_of_record};
-use dstore_range::{METADATA_RANGE, Range, ReplicaStatus, SYSTEM_RANGE, Shape};
+use dstore_range::{LocalDescriptor, METADATA_RANGE, Range, ReplicaStatus, SYSTEM_RANGE};
 use dstore_storage::layout::{key, tag};
 use dstore_storage::{Direction, Engine, EngineError, EngineStats, RangeId};
 use dstore_wire::placement::Policy;
@@ -37,7 +37,7 @@ impl KeySpace {
     }
 
     /// Takes in a replica's shape. Any shape proves the first split.
-    pub(crate) fn note_shape(&mut self, shape: Option<&Shape>) {
+    pub(crate) fn note_shape(&mut self, shape: Option<&LocalDescriptor>) {
         self.has_split |= shape.is_some();
     }
 
@@ -52,7 +52,7 @@ impl KeySpace {
     }
 
     /// Whether a replica with this shape has all keys of the cluster. A new node may have one of several ranges before it knows of the others.
-    pub(crate) fn is_whole(self, shape: Option<&Shape>) -> bool {
+    pub(crate) fn is_whole(self, shape: Option<&LocalDescriptor>) -> bool {
         !self.has_split && shape.is_none()
     }
 
@@ -83,23 +83,23 @@ impl KeySpace {
 }
 
 /// The shape of a replica with data. The only range of a cluster without cuts has all keys.
-pub(crate) fn extent(shape: Option<&Shape>) -> Shape {
+pub(crate) fn extent(shape: Option<&LocalDescriptor>) -> LocalDescriptor {
     let all = || Bytes::from_static(&[tag::USER])..Bytes::from_static(&[tag::FEED + 1]);
-    shape.cloned().unwrap_or_else(|| Shape { span: all(), ..Shape::default() })
+    shape.cloned().unwrap_or_else(|| LocalDescriptor { span: all(), ..LocalDescriptor::default() })
 }
 
 /// Whether a range with this shape is only on its assigned nodes.
-pub(crate) fn follows_assignment(id: RangeId, shape: Option<&Shape>) -> bool {
+pub(crate) fn follows_assignment(id: RangeId, shape: Option<&LocalDescriptor>) -> bool {
     shape.is_some() && id != METADATA_RANGE
 }
 
 /// Whether the data of a user range can have this shape. Only the first range can have none.
-pub(crate) fn may_have(id: RangeId, shape: Option<&Shape>) -> bool {
+pub(crate) fn may_have(id: RangeId, shape: Option<&LocalDescriptor>) -> bool {
     shape.is_some() || id == USER_RANGE
 }
 
 /// Whether a split of `parent` can create this child. The first split creates the metadata range, and no other split does.
-pub(crate) fn may_create(parent: Option<&Shape>, child: RangeId, shape: &Shape) -> bool {
+pub(crate) fn may_create(parent: Option<&LocalDescriptor>, child: RangeId, shape: &LocalDescriptor) -> bool {
     match parent {
         None => child == METADATA_RANGE,
         Some(parent) => child != METADATA_RANGE && shape.span.end == parent.span.end,

@@ -26,7 +26,7 @@ pub(crate) fn metadata_contact(now: Time, ranges: &Ranges<impl Engine>) -> Optio
         let until = certain_until + limits.election_timeout.saturating_sub(limits.lease);
         return (now < until).then_some(MetadataContact::Leads { certain_until, until });
     }
-    let contact = metadata.contact(now)?;
+    let contact = metadata.leader_contact(now)?;
     Some(MetadataContact::Follows { since: contact.since, heard_at: contact.heard_at, until: contact.until })
 }
 
@@ -34,7 +34,7 @@ pub(crate) fn metadata_contact(now: Time, ranges: &Ranges<impl Engine>) -> Optio
 /// of the other ranges take turns by `attempt`, so that healthy ranges stay usable while the metadata range has no quorum.
 pub(crate) fn witness(now: Time, ranges: &Ranges<impl Engine>, attempt: usize) -> Option<Witness> {
     let (metadata, me) = (ranges.metadata_range()?, ranges.me());
-    if let Some((leader, _)) = metadata.contact(now).and(metadata.leader()) {
+    if let Some((leader, _)) = metadata.leader_contact(now).and(metadata.leader()) {
         return Some(Witness::Peer { node: leader.0, range: metadata.id(), is_metadata: true });
     }
 
@@ -56,8 +56,8 @@ pub(crate) fn vouch(now: Time, ranges: &Ranges<impl Engine>, range: RangeId) -> 
     let has_lease = replica.lease_expiry().is_some_and(|until| now < until);
     (has_lease
         && (range == metadata.id()
-            || (replica.agrees_with_metadata(metadata) && metadata_replicas::is_latest(now, ranges))))
-    .then(|| metadata.shared().user_changes)
+            || (replica.is_acl_current_in(metadata) && metadata_replicas::is_latest(now, ranges))))
+    .then(|| metadata.cluster_settings().user_changes)
 }
 
 /// The users and settings as of the end of this node's log. After a crash the data may be much older than that.

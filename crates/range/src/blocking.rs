@@ -10,27 +10,28 @@ use dstore_wire::{Batch, Command, Done, Work};
 
 /// Why a client keeps waiting after an evaluation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Found {
+pub enum StillBlockedReason {
     /// The keys have no data, neither for this client nor for the clients queued behind it.
     Nothing,
     /// The keys have no data for this client, but may have some for later clients, such as stream readers at other ids.
     NothingForItself,
-    /// A key has the wrong type, and may be replaced. If that key is the destination of a [move](is_move), the client gets the error.
+    /// A key has the wrong type, and may be replaced. If that key is the destination of a [move](is_blocking_move), the client gets the error.
     WrongType,
 }
 
-impl Found {
+impl StillBlockedReason {
     /// Why the client keeps waiting after this result; none if the result is its reply. WRONGTYPE is ignored only if the client `has_waited`.
     #[inline]
-    pub fn of(work: &Work, done: &Done, has_waited: bool) -> Option<Found> {
+    pub fn from_result(work: &Work, done: &Done, has_waited: bool) -> Option<StillBlockedReason> {
         match (done, work) {
             (Done::Reply(Reply::Null | Reply::NullArray), Work::One(command)) if command.may_wait() => {
                 let shares_data =
                     matches!(command.spec.id, CommandId::XRead | CommandId::XReadGroup | CommandId::KvWatch);
-                Some(if shares_data { Found::NothingForItself } else { Found::Nothing })
+                Some(if shares_data { StillBlockedReason::NothingForItself } else { StillBlockedReason::Nothing })
             }
             (Done::Reply(Reply::Error(text)), Work::One(command)) if has_waited && command.may_wait() => {
-                (text.starts_with(b"WRONGTYPE") && !is_group_read(command)).then_some(Found::WrongType)
+                (text.starts_with(b"WRONGTYPE") && !is_consumer_group_read(command))
+                    .then_some(StillBlockedReason::WrongType)
             }
             _ => None,
         }
@@ -44,7 +45,7 @@ pub fn timeout_reply(done: &Done) -> Reply {
 
 /// The condition that wakes a blocked client. A coordinator sends it to the leaders, which do not see the command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Awaited {
+pub enum WakeCondition {
     /// Any change of a key, even its deletion.
     AnyChange,
     /// A key whose [`Kind`] has this number.
@@ -53,65 +54,66 @@ pub enum Awaited {
     Feed,
 }
 
-impl Awaited {
+impl WakeCondition {
     /// What a blocking command on keys waits for.
-    pub fn by(command: &Command) -> Awaited {
+    pub fn for_command(command: &Command) -> WakeCondition {
         match command.spec.group {
-            Group::List => Awaited::Kind(Kind::List as u32),
-            Group::SortedSet => Awaited::Kind(Kind::SortedSet as u32),
-            _ if command.spec.id == CommandId::XRead => Awaited::Kind(Kind::Stream as u32),
-            _ => Awaited::AnyChange,
+            Group::List => WakeCondition::Kind(Kind::List as u32),
+            Group::SortedSet => WakeCondition::Kind(Kind::SortedSet as u32),
+            _ if command.spec.id == CommandId::XRead => WakeCondition::Kind(Kind::Stream as u32),
+            _ => WakeCondition::AnyChange,
         }
     }
 
     /// Encodes the condition as the number in a [`Wait`](dstore_transaction::messages::Wait).
     pub fn encode(self) -> u32 {
         match self {
-            Awaited::AnyChange => 0,
-            Awaited::Kind(kind) => kind,
-            Awaited::Feed => u32::MAX,
+            WakeCondition::AnyChange => 0,
+            WakeCondition::Kind(kind) => kind,
+            WakeCondition::Feed => u32::MAX,
         }
     }
 
-    pub(crate) fn decode(number: u32) -> Awaited {
+    pub(crate) fn decode(number: u32) -> WakeCondition {
         match number {
-            0 => Awaited::AnyChange,
-            u32::MAX => Awaited::Feed,
-            kind => Awaited::Kind(kind),
+            0 => WakeCondition::AnyChange,
+            u32::MAX => WakeCondition::Feed,
+            kind => WakeCondition::Kind(kind),
         }
     }
 
     /// Whether a changed key with this main record should wake the client.
     pub(crate) fn is_met_by(self, record: Option<&[u8]>) -> bool {
-        self == Awaited::AnyChange || kind_of(record).is_some_and(|kind| self == Awaited::Kind(kind as u32))
+        self == WakeCondition::AnyChange
+            || value_kind(record).is_some_and(|kind| self == WakeCondition::Kind(kind as u32))
     }
 
     /// Whether the woken client may change the key. False for XREAD, which consumes nothing.
-    pub(crate) fn writes(self) -> bool {
-        self != Awaited::Kind(Kind::Stream as u32)
+    pub(crate) fn waiter_may_write(self) -> bool {
+        self != WakeCondition::Kind(Kind::Stream as u32)
     }
 }
 
 /// Whether a key with this main record may have data for some blocked client.
-pub fn may_serve(record: Option<&[u8]>) -> bool {
-    matches!(kind_of(record), Some(Kind::List | Kind::SortedSet | Kind::Stream))
+pub fn may_serve_blocked_client(record: Option<&[u8]>) -> bool {
+    matches!(value_kind(record), Some(Kind::List | Kind::SortedSet | Kind::Stream))
 }
 
-fn kind_of(record: Option<&[u8]>) -> Option<Kind> {
+fn value_kind(record: Option<&[u8]>) -> Option<Kind> {
     Some(Head::decode(record?).ok()?.kind)
 }
 
 /// Whether a command waits for a consumer group. It gets an error as soon as the stream is gone or replaced.
-pub(crate) fn is_group_read(command: &Command) -> bool {
+pub(crate) fn is_consumer_group_read(command: &Command) -> bool {
     command.spec.id == CommandId::XReadGroup
 }
 
 /// Whether a blocking command pushes its element to another key, as BLMOVE does.
-pub fn is_move(command: &Command) -> bool {
+pub fn is_blocking_move(command: &Command) -> bool {
     matches!(command.spec.id, CommandId::BLMove | CommandId::BRPopLPush)
 }
 
 /// The destination key of a BLMOVE or BRPOPLPUSH.
-pub fn destination(batch: &Batch) -> Option<KeyBuf> {
-    batch.commands().find(|command| is_move(command))?.data_keys().last()
+pub fn move_destination_key(batch: &Batch) -> Option<KeyBuf> {
+    batch.commands().find(|command| is_blocking_move(command))?.data_keys().last()
 }

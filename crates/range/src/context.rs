@@ -6,7 +6,7 @@ use dstore_storage::Engine;
 use dstore_wire::Now;
 
 use crate::executor::Executor;
-use crate::format::shape::Shape;
+use crate::format::shape::LocalDescriptor;
 use crate::replica::Replica;
 use crate::scheduler::Scheduler;
 
@@ -20,8 +20,8 @@ pub(crate) struct Context<'a, E> {
 
 impl<E: Engine> Context<'_, E> {
     /// The applied span, generation and split or merge phase; the default if the key space is not split.
-    pub(crate) fn shape(&self) -> Shape {
-        self.replica.state().shape().cloned().unwrap_or_default()
+    pub(crate) fn descriptor(&self) -> LocalDescriptor {
+        self.replica.state().descriptor().cloned().unwrap_or_default()
     }
 
     pub(crate) fn election_timeout(&self) -> Duration {

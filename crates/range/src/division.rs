@@ -29,7 +29,7 @@ pub(crate) struct SplitTracker {
 }
 
 /// The effect of some entries on a `SplitTracker`: the change of its counts, and the keys of the records to copy again.
-pub(crate) struct Changes(KeyStats, Vec<Bytes>);
+pub(crate) struct SplitDelta(KeyStats, Vec<Bytes>);
 
 impl SplitTracker {
     /// Starts tracking at the engine snapshot `data`. Also returns the counting job, which yields none if it is cancelled.
@@ -38,7 +38,7 @@ impl SplitTracker {
         span: Range<Bytes>,
         data: Box<dyn Reader + Send + Sync>,
     ) -> (SplitTracker, impl FnOnce() -> Result<Option<KeyStats>, EngineError>) {
-        let (wanted, count) = KeyStats::count(data, span.clone());
+        let (wanted, count) = KeyStats::span_count_job(data, span.clone());
         let (counting, tally, changed) = (Some(token), KeyStats::default(), BTreeSet::new());
         (SplitTracker { range, span, counting, _wanted: wanted, tally, changed }, count)
     }
@@ -51,20 +51,20 @@ impl SplitTracker {
     }
 
     /// The span's key counts and sizes in the applied state; none until the counting job is done.
-    pub(crate) fn tally(&self) -> Option<&KeyStats> {
+    pub(crate) fn child_key_stats(&self) -> Option<&KeyStats> {
         self.counting.is_none().then_some(&self.tally)
     }
 
-    pub(crate) fn changed(&mut self) -> &mut BTreeSet<Bytes> {
+    pub(crate) fn keys_to_recopy_mut(&mut self) -> &mut BTreeSet<Bytes> {
         &mut self.changed
     }
 
     /// Computes the effect of `ops` before they are applied to `data`. Commands read the records they replace, so this seldom waits for the disk.
-    pub(crate) fn changes<'a>(
+    pub(crate) fn compute_delta<'a>(
         &self,
         ops: impl Iterator<Item = &'a WriteOp>,
         data: &dyn Reader,
-    ) -> Result<Changes, EngineError> {
+    ) -> Result<SplitDelta, EngineError> {
         let (mut newest, mut changed) = (BTreeMap::new(), Vec::new());
         for op in ops {
             let value = if let WriteOp::Put { value, .. } = op { Some(value) } else { None };
@@ -74,11 +74,11 @@ impl SplitTracker {
                 _ => {}
             }
         }
-        Ok(Changes(KeyStats::of_changes(newest.into_iter(), data)?, changed))
+        Ok(SplitDelta(KeyStats::of_changes(newest.into_iter(), data)?, changed))
     }
 
-    /// Adds the result of `SplitTracker::changes`, once its operations are applied.
-    pub(crate) fn applied(&mut self, Changes(tally, changed): Changes) {
+    /// Adds the result of `SplitTracker::compute_delta`, once its operations are applied.
+    pub(crate) fn apply_delta(&mut self, SplitDelta(tally, changed): SplitDelta) {
         self.tally.add(&tally);
         self.changed.extend(changed);
     }

@@ -48,7 +48,7 @@ pub enum NodeError {
     /// The cluster uses record formats that this build does not know.
     #[error(
         "the cluster is at level {level}, and this build knows no more than level {}: run the version that the other nodes run",
-        crate::format::level::LEVEL
+        crate::format::level::LEVEL_MAX
     )]
     Level {
         /// The cluster's level.
@@ -92,7 +92,7 @@ pub enum NodeError {
 
 impl NodeError {
     /// Whether the disk returned damaged data, so that the data must come from another replica.
-    pub fn is_damage(&self) -> bool {
+    pub fn is_corruption(&self) -> bool {
         match self {
             NodeError::Engine(EngineError::Corrupt(_)) | NodeError::Log(LogError::Damaged { .. }) => true,
             NodeError::View(dstore_kv::ViewError::Unreadable(error)) => {

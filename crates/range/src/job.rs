@@ -10,7 +10,7 @@ use dstore_wire::{Done, Refused};
 
 use crate::error::NodeError;
 use crate::eval::read_set::ReadSet;
-use crate::eval::staged::Staged;
+use crate::eval::staged::StagedValues;
 use crate::tally::KeyStats;
 
 /// Identifies a job, a waiting batch, or both if the batch waits for the job. The tokens of a range increase.
@@ -42,7 +42,7 @@ pub struct Job<T> {
 
 impl<T: 'static> Job<T> {
     /// Creates a job with the purpose `Clients`.
-    pub fn of(work: impl FnOnce() -> T + Send + 'static) -> Job<T> {
+    pub fn for_clients(work: impl FnOnce() -> T + Send + 'static) -> Job<T> {
         Job { purpose: JobPurpose::Clients, work: Box::new(work) }
     }
 
@@ -74,25 +74,25 @@ impl<T> std::fmt::Debug for Job<T> {
 }
 
 /// A background job of a range: a disk read, a long read or write, or a step of indexing.
-pub type Reading = Job<ReadDone>;
+pub type RangeJob = Job<FinishedJob>;
 
 /// The result of a range's background job.
 #[derive(Debug)]
-pub(crate) enum Read {
+pub(crate) enum JobOutput {
     /// Nothing: the data is in memory now, or the result is no longer needed.
     Nothing,
     /// The result of a long read.
-    Answer(Answer),
+    Answer(BackgroundReadResult),
     /// A long read has not finished: it exceeds its limit, waits for memory, or is no longer needed.
     Stopped,
     /// Long work needs keys of another range, or locked ones: it must run as a transaction.
     Refused(Refused),
     /// The reply that the prefetch of a single read has computed.
-    Prefetched(Box<Prefetched>),
+    Prefetched(Box<PrefetchedReply>),
     /// The records that a prefetch has read from the engine.
     Records(dstore_cache::Misses),
     /// The result of a long write.
-    Written(Box<Written>),
+    Written(Box<BackgroundWriteResult>),
     /// A sample of keys for eviction: the progress of the scan, and the candidates found.
     EvictionSample(Box<(dstore_kv::Lap, Vec<dstore_kv::Candidate>)>),
     /// The access statistics of some keys, and the key at which the scan continues.
@@ -113,7 +113,7 @@ pub(crate) enum Read {
 
 /// The reply to a read that bypassed the cache and the write buffer. It is valid only if its read set is still current.
 #[derive(Debug)]
-pub(crate) struct Prefetched {
+pub(crate) struct PrefetchedReply {
     pub(crate) done: Done,
     pub(crate) events: Vec<Message>,
     pub(crate) read: ReadSet,
@@ -122,7 +122,7 @@ pub(crate) struct Prefetched {
 
 /// The result of a long read.
 #[derive(Debug)]
-pub(crate) struct Answer {
+pub(crate) struct BackgroundReadResult {
     /// The cost of the read, as counted by its `Meter`.
     pub(crate) spent: u64,
     /// The reply. None if a key has expired by the clock but not yet by the log's timestamp, so that the read must be repeated.
@@ -136,11 +136,11 @@ pub(crate) struct Answer {
 
 /// The result of a long write.
 #[derive(Debug)]
-pub(crate) struct Written {
+pub(crate) struct BackgroundWriteResult {
     /// The write's reply and changes. None if it has exceeded its read limit, or if its reply waits for memory.
     pub(crate) outcome: Option<Outcome>,
     /// The records of large new values, which are logged before the changes in `outcome`.
-    pub(crate) staged: Staged,
+    pub(crate) staged: StagedValues,
     /// The commands that the write's scripts have called, for statistics, MONITOR and client tracking.
     pub(crate) script_calls: Option<Box<ScriptCalls>>,
     /// The timestamp of the evaluation. The versions of the written keys start here.
@@ -152,40 +152,40 @@ pub(crate) struct Written {
     pub(crate) cursors: Cursors,
 }
 
-/// The result of a [`Reading`].
+/// The result of a [`RangeJob`].
 #[derive(Debug)]
-pub struct ReadDone {
+pub struct FinishedJob {
     range: RangeId,
     pub(crate) token: Token,
-    pub(crate) result: Result<Read, NodeError>,
+    pub(crate) result: Result<JobOutput, NodeError>,
 }
 
-impl Reading {
+impl RangeJob {
     pub(crate) fn new(
         range: RangeId,
         token: Token,
-        work: impl FnOnce() -> Result<Read, NodeError> + Send + 'static,
-    ) -> Reading {
-        Job::of(move || ReadDone { range, token, result: work() })
+        work: impl FnOnce() -> Result<JobOutput, NodeError> + Send + 'static,
+    ) -> RangeJob {
+        Job::for_clients(move || FinishedJob { range, token, result: work() })
     }
 
     /// Reads log entries for Raft.
-    pub(crate) fn of_entries(
+    pub(crate) fn read_log_entries(
         range: RangeId,
         from: LogIndex,
         read: impl FnOnce() -> Result<Vec<Entry>, LogError> + Send + 'static,
-    ) -> Reading {
+    ) -> RangeJob {
         Job {
             purpose: JobPurpose::Consensus,
-            ..Reading::new(range, Token::default(), move || Ok(Read::Entries(from, read())))
+            ..RangeJob::new(range, Token::default(), move || Ok(JobOutput::Entries(from, read())))
         }
     }
 }
 
-impl ReadDone {
+impl FinishedJob {
     /// Whether the job has evaluated a command that is too long for the event loop.
-    pub fn is_of_long_command(&self) -> bool {
-        matches!(self.result, Ok(Read::Answer(_) | Read::Stopped | Read::Written(_)))
+    pub fn is_background_command(&self) -> bool {
+        matches!(self.result, Ok(JobOutput::Answer(_) | JobOutput::Stopped | JobOutput::Written(_)))
     }
 
     /// The range that started the job.

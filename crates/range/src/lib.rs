@@ -21,7 +21,7 @@
 //! | `scheduler` | the table of waiting batches |
 //! | `output`, `job` | what the node must do, and what other threads do |
 //! | [`eval`], [`blocking`] | evaluation over a view of the data, and the rules for blocked clients. The dispatcher uses both too |
-//! | `pool` | [`NodePool`]: what the ranges of a node share, besides the [cache](dstore_cache::Cached) |
+//! | `pool` | [`NodeResources`]: what the ranges of a node share, besides the [cache](dstore_cache::Cached) |
 //! | `format` | entries and records as they are stored |
 
 /// Records that a coverage point (a *mark*) was reached. Expands to nothing without the feature `marks`.
@@ -54,45 +54,47 @@ mod shares;
 mod tally;
 
 pub use error::{NodeError, TransferLeaderError};
-pub use eval::ownership::{stored_shape, stored_span};
+pub use eval::ownership::{stored_descriptor, stored_span};
 pub use executor::lease_reader::{LeaseReader, is_simple_read};
-pub use executor::preload::preload_for;
+pub use executor::preload::warm_cpu_caches;
 pub use format::entry::{Entry, EntryError};
-pub use format::feeds::{LocalFeeds, covers, span_of};
+pub use format::feeds::{LocalFeeds, prefix_overlaps_span, prefix_span};
 pub use format::level::{
-    AUTOMATIC_MAX, BACKUP_RECORDS, DOCUMENTS, HOMES, ISOLATION, LEVEL, ORDERED_MESSAGES, PLACEMENT, QUOTAS, REDIS_8,
-    SHARED_HISTORY, decode_level, encode_level,
+    AUTO_UPGRADE_LEVEL_MAX, BACKUP_RECORDS, FORWARDED_REQUESTS, JSON_AND_SEARCH, LEVEL_MAX, ORDERED_PUBSUB, PLACEMENT,
+    QUOTAS, RANGE_FAULT_ISOLATION, REDIS_8, REPLICATED_METRICS, decode_level, encode_level,
 };
 pub use format::request_record::encode as encode_request_record;
-pub use format::shape::{Absorbed, Divided, Phase, Seal, Sealed, Shape};
-pub use format::spans::{METADATA_RANGE, SYSTEM_RANGE, UNSHARDED, backup_spans_of, metadata_span, spans_of};
+pub use format::shape::{
+    AbsorbedRange, FreezePoint, FrozenForMerge, LocalDescriptor, SplitChildState, SplitMergePhase,
+};
+pub use format::spans::{METADATA_RANGE, SYSTEM_RANGE, UNSPLIT_FEEDS_RANGE, backup_spans_of, metadata_span, spans_of};
 pub use format::transaction_record::{id_of as transaction_of, is_prepared, key as transaction_key};
-pub use job::{Job, JobPurpose, ReadDone, Reading};
-pub use leader::check::{CheckStatus, IndexVerdict};
-pub use leader::eviction::{NEAR_LIMIT_DIVISOR, WAIT_MAX as EVICTION_WAIT_MAX, may_grow};
+pub use job::{FinishedJob, Job, JobPurpose, RangeJob};
+pub use leader::check::{ConsistencyCheckStatus, IndexVerdict};
+pub use leader::eviction::{NEAR_LIMIT_DIVISOR, THROTTLE_WAIT_MAX as EVICTION_WAIT_MAX, may_grow_databases};
 pub use output::{Event, Output};
-pub use pool::NodePool;
+pub use pool::NodeResources;
 pub use pool::data_size::{ClusterSize, DataSize};
-pub use pool::removals::Removals;
+pub use pool::removals::RemovedKeyCounts;
 pub use range::Range;
 pub use range::command::RangeCommand;
 pub use range::home::AppliedView;
-pub use range::split_key::group_of;
-pub use range::status::{Backlog, ReplicaStatus};
+pub use range::split_key::unsplittable_span;
+pub use range::status::{ReplicaStatus, WriteBacklog};
 pub use replica::RangeCounts;
-pub use replica::applied::Applied;
-pub use replica::boundary::{ops as boundary_ops, tombstone_ops};
-pub use replica::clock_skew::{CLOCK_SKEW_MS_MAX, ClockEstimate, monotonic_ms, own_epoch_ms};
-pub use replica::commits::Uncommitted;
-pub use replica::contact::Contact;
+pub use replica::applied::AppliedState;
+pub use replica::boundary::{boundary_change_ops as boundary_ops, tombstone_ops};
+pub use replica::clock_skew::{CLOCK_SKEW_MS_MAX, ClockEstimate, monotonic_ms, own_wall_clock_offset_ms};
+pub use replica::commits::UncommittedCounts;
+pub use replica::contact::LeaderContact;
 pub use replica::leases::Leases;
-pub use replica::log::{check_log_continues, entry_id, position};
-pub use replica::retention::FLUSHES_MAX;
-pub use replica::start::RangeParts;
+pub use replica::log::{check_no_log_gap, to_raft_entry_id, to_storage_position};
+pub use replica::retention::RETAINED_FLUSHES_MAX;
+pub use replica::start::RangeOpenArgs;
 pub use replica::tombstone::{Tombstone, departed_at};
-pub use replica::validator::STAMP_MAX;
-pub use scratch::{BlockAddress, MemoryScratch, Scratch, ScratchBlocks, ScratchFile};
-pub use shares::{EvictionAllowance, divide};
+pub use replica::validator::TIMESTAMP_MAX;
+pub use scratch::{BlockAddress, MemoryScratch, ScratchBlocks, ScratchFile, ScratchStorage};
+pub use shares::{EvictionAllowance, divide_eviction_bytes};
 
 /// The number of terms that a range skips when it is recovered from a lost quorum. The lost nodes may have reached later terms than any
 /// survivor knows, and transactions refer to those terms.

@@ -8,14 +8,14 @@ use dstore_transaction::messages::Answer;
 use dstore_transaction::{Member, Overdue};
 use dstore_wire::{Outcome, Told};
 
-use crate::job::Reading;
+use crate::job::RangeJob;
 
 /// An action for the node. Outputs are carried out in order.
 #[derive(Debug)]
 pub enum Output {
     /// Pass the result of a request to its gateway.
     Outcome(Outcome),
-    /// Append to the log; when the write is durable, call [`Range::handle_durable`](crate::Range::handle_durable).
+    /// Append to the log; when the write is durable, call [`Range::handle_log_durable`](crate::Range::handle_log_durable).
     Write {
         /// Identifies the write; increasing.
         ticket: u64,
@@ -32,13 +32,13 @@ pub enum Output {
         body: Bytes,
     },
     /// Replace the data with a received snapshot, off the event loop; then call
-    /// [`Range::handle_installed`](crate::Range::handle_installed).
+    /// [`Range::handle_snapshot_installed`](crate::Range::handle_snapshot_installed).
     Install(Box<Install>),
     /// Compute the checksum of the data, off the event loop; then call [`Range::handle_checksum`](crate::Range::handle_checksum).
     Checksum(Checksum),
     /// Read, or evaluate a long command, on a thread that may block on the disk; then call
-    /// [`Range::handle_read`](crate::Range::handle_read). Long writes come back the same way.
-    Read(Reading),
+    /// [`Range::handle_job_result`](crate::Range::handle_job_result). Long writes come back the same way.
+    Read(RangeJob),
     /// Send the answer to a transaction message to the coordinator on the given node, which may be this one.
     Answer(NodeId, Box<Answer>),
     /// Forward a request to this node's coordinator, which queues it for this range's next cross-range batch and answers it.

@@ -1,4 +1,4 @@
-//! [`Scheduler`]: the table of batches that cannot run yet, each with its [`Reason`], and the output queue for results and jobs.
+//! [`Scheduler`]: the table of batches that cannot run yet, each with its [`WaitReason`], and the output queue for results and jobs.
 //!
 //! A waiting batch has had no effect yet, so it can always be returned to its gateway. Other modules refer to it only by its token.
 //! A batch that has run and waits for its entry is not here: plain writes never touch this table.
@@ -14,7 +14,7 @@ use dstore_wire::{Batch, Charge, Done, Hint, Origin, Outcome, Outgoing, Refused,
 
 use crate::error::NodeError;
 use crate::eval::view::IoMode;
-use crate::job::{Read, Reading, Token};
+use crate::job::{JobOutput, RangeJob, Token};
 use crate::output::Output;
 
 /// A gateway's incarnation and connection epoch: the count of its peer connections at its newest request.
@@ -53,7 +53,7 @@ impl Task {
     }
 
     /// The connection whose deduplication record the batch updates; none unless the batch may be retried through another path.
-    pub(crate) fn remembered(&self) -> Option<Origin> {
+    pub(crate) fn dedup_origin(&self) -> Option<Origin> {
         self.request.is_remembered.then_some(self.request.origin)
     }
 
@@ -63,14 +63,14 @@ impl Task {
     }
 
     /// Whether the evaluation may block on the disk. It may after several prefetches.
-    pub(crate) fn io(&self) -> IoMode {
+    pub(crate) fn io_mode(&self) -> IoMode {
         IoMode::after_prefetches(self.prefetches)
     }
 }
 
 /// What a batch waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Reason {
+pub(crate) enum WaitReason {
     /// A quorum must confirm that the applied state is the latest.
     Quorum,
     /// A prefetch is loading the batch's data into memory.
@@ -89,11 +89,11 @@ pub(crate) enum Reason {
     LongWrite,
 }
 
-const REASONS: usize = Reason::LongWrite as usize + 1;
+const WAIT_REASON_COUNT: usize = WaitReason::LongWrite as usize + 1;
 
 /// How a batch goes on after its wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Resume {
+pub(crate) enum ResumeAction {
     /// Read the applied state. Any later state is valid too, so the batch survives a step-down.
     Read,
     /// Read the applied state on another thread.
@@ -107,7 +107,7 @@ pub(crate) enum Resume {
 #[derive(Debug)]
 pub(crate) struct ParkedTask {
     pub(crate) task: Task,
-    pub(crate) resume: Resume,
+    pub(crate) resume: ResumeAction,
     pub(crate) since: Time,
 }
 
@@ -115,9 +115,9 @@ pub(crate) struct ParkedTask {
 #[derive(Debug, Default)]
 pub(crate) struct Scheduler {
     /// The waiting batches, by reason and then oldest first.
-    waiting: [BTreeMap<Token, ParkedTask>; REASONS],
+    waiting: [BTreeMap<Token, ParkedTask>; WAIT_REASON_COUNT],
     /// The batches to cancel when their connection closes. Short reads are harmless, and not listed.
-    cancellable: BTreeMap<(Origin, Token), Reason>,
+    cancellable: BTreeMap<(Origin, Token), WaitReason>,
     last_token: Token,
     outputs: VecDeque<Output>,
 }
@@ -134,12 +134,12 @@ impl Scheduler {
     }
 
     /// Adds a batch to the table.
-    pub(crate) fn park(&mut self, now: Time, mut task: Task, reason: Reason, resume: Resume) -> Token {
-        if reason == Reason::Lock && task.locked_at == Time::default() {
+    pub(crate) fn park(&mut self, now: Time, mut task: Task, reason: WaitReason, resume: ResumeAction) -> Token {
+        if reason == WaitReason::Lock && task.locked_at == Time::default() {
             task.locked_at = now;
         }
         let token = self.next_token();
-        if reason == Reason::LongRead || matches!(resume, Resume::Write(_)) {
+        if reason == WaitReason::LongRead || matches!(resume, ResumeAction::Write(_)) {
             self.cancellable.insert((task.origin(), token), reason);
         }
         self.waiting[reason as usize].insert(token, ParkedTask { task, resume, since: now });
@@ -147,12 +147,12 @@ impl Scheduler {
     }
 
     /// The batches that wait for this reason, oldest first.
-    pub(crate) fn waiting(&self, reason: Reason) -> &BTreeMap<Token, ParkedTask> {
+    pub(crate) fn parked_tasks(&self, reason: WaitReason) -> &BTreeMap<Token, ParkedTask> {
         &self.waiting[reason as usize]
     }
 
     /// Removes a batch, if it still waits.
-    pub(crate) fn take(&mut self, reason: Reason, token: Token) -> Option<ParkedTask> {
+    pub(crate) fn take_parked(&mut self, reason: WaitReason, token: Token) -> Option<ParkedTask> {
         let waiter = self.waiting[reason as usize].remove(&token)?;
         self.cancellable.remove(&(waiter.task.origin(), token));
         Some(waiter)
@@ -160,14 +160,18 @@ impl Scheduler {
 
     /// Removes the oldest batch that waits for this reason, if it `is_due`.
     #[inline]
-    pub(crate) fn pop_if(&mut self, reason: Reason, is_due: impl FnOnce(&ParkedTask) -> bool) -> Option<ParkedTask> {
-        let (&token, _) = self.waiting(reason).first_key_value().filter(|(_, waiter)| is_due(waiter))?;
-        self.take(reason, token)
+    pub(crate) fn pop_if(
+        &mut self,
+        reason: WaitReason,
+        is_due: impl FnOnce(&ParkedTask) -> bool,
+    ) -> Option<ParkedTask> {
+        let (&token, _) = self.parked_tasks(reason).first_key_value().filter(|(_, waiter)| is_due(waiter))?;
+        self.take_parked(reason, token)
     }
 
     /// The batches to cancel when this connection closes.
     #[inline]
-    pub(crate) fn of_connection(&self, origin: Origin) -> Vec<(Reason, Token)> {
+    pub(crate) fn parked_by_connection(&self, origin: Origin) -> Vec<(WaitReason, Token)> {
         if self.cancellable.is_empty() {
             return Vec::new();
         }
@@ -178,8 +182,8 @@ impl Scheduler {
     }
 
     /// The batches that wait for `reason` and whose connection satisfies `is_selected`.
-    pub(crate) fn select(&self, reason: Reason, is_selected: impl Fn(Origin) -> bool) -> Vec<Token> {
-        self.waiting(reason)
+    pub(crate) fn find_parked_tokens(&self, reason: WaitReason, is_selected: impl Fn(Origin) -> bool) -> Vec<Token> {
+        self.parked_tasks(reason)
             .iter()
             .filter(|(_, waiter)| is_selected(waiter.task.origin()))
             .map(|(token, _)| *token)
@@ -187,10 +191,10 @@ impl Scheduler {
     }
 
     /// Returns a batch to its gateway, if it still waits.
-    pub(crate) fn cancel(&mut self, reason: Reason, token: Token, why: Refused) {
-        match self.take(reason, token) {
-            Some(ParkedTask { task, .. }) if reason == Reason::Key => {
-                self.refuse_with(task, why, Hint { has_waited: true, ..Hint::default() })
+    pub(crate) fn cancel(&mut self, reason: WaitReason, token: Token, why: Refused) {
+        match self.take_parked(reason, token) {
+            Some(ParkedTask { task, .. }) if reason == WaitReason::Key => {
+                self.refuse_with_hint(task, why, Hint { has_waited: true, ..Hint::default() })
             }
             Some(ParkedTask { task, .. }) => self.refuse(task, why),
             None => {}
@@ -200,15 +204,16 @@ impl Scheduler {
     /// Leadership is lost: returns the batches that need the log, in the order of their arrival. They go to the next leader.
     pub(crate) fn cancel_writes(&mut self) {
         let mut writes: Vec<_> = self.cancellable.iter().map(|((_, token), reason)| (*reason, *token)).collect();
-        writes.retain(|(reason, _)| *reason != Reason::LongRead);
-        let arrived = |reason, token| self.waiting(reason)[&token].task.batch().items.first().map(|item| item.arrived);
+        writes.retain(|(reason, _)| *reason != WaitReason::LongRead);
+        let arrived =
+            |reason, token| self.parked_tasks(reason)[&token].task.batch().items.first().map(|item| item.arrived);
         writes.sort_by_cached_key(|&(reason, token)| (arrived(reason, token), token));
         for (reason, token) in writes {
             match reason {
-                Reason::Key => {
+                WaitReason::Key => {
                     mark!(LineDissolved);
                 }
-                Reason::LongWrite => {
+                WaitReason::LongWrite => {
                     mark!(LongWriteHandedBack);
                 }
                 _ => {
@@ -228,7 +233,7 @@ impl Scheduler {
     }
 
     /// Sends the results of a batch.
-    pub(crate) fn finish(&mut self, mut task: Task, done: Vec<Done>) {
+    pub(crate) fn send_results(&mut self, mut task: Task, done: Vec<Done>) {
         if let Some(calls) = task.script_calls.take() {
             self.outputs.push_back(Output::Tell(Told::ScriptCalls(task.request.reply_to, calls)));
         }
@@ -241,8 +246,8 @@ impl Scheduler {
     }
 
     /// Like `refuse`, but first sends a hint to the batch's gateway.
-    pub(crate) fn refuse_with(&mut self, task: Task, why: Refused, hint: Hint) {
-        self.tell(Told::Hint(task.request.reply_to, hint.into()));
+    pub(crate) fn refuse_with_hint(&mut self, task: Task, why: Refused, hint: Hint) {
+        self.notify_gateway(Told::Hint(task.request.reply_to, hint.into()));
         self.refuse(task, why);
     }
 
@@ -254,7 +259,7 @@ impl Scheduler {
     /// Sends messages to their subscribers.
     #[inline]
     pub(crate) fn publish(&mut self, messages: Vec<Outgoing>) {
-        messages.into_iter().for_each(|message| self.tell(Told::Message(Box::new(message))));
+        messages.into_iter().for_each(|message| self.notify_gateway(Told::Message(Box::new(message))));
     }
 
     /// Publishes the keyspace events of item `at` of a read-only batch.
@@ -268,23 +273,23 @@ impl Scheduler {
     }
 
     /// Queues a notification for the gateway.
-    pub(crate) fn tell(&mut self, told: Told) {
+    pub(crate) fn notify_gateway(&mut self, told: Told) {
         self.outputs.push_back(Output::Tell(told));
     }
 
     /// Queues an output for the node.
-    pub(crate) fn push(&mut self, output: Output) {
+    pub(crate) fn push_output(&mut self, output: Output) {
         self.outputs.push_back(output);
     }
 
     /// Runs a job on another thread.
-    pub(crate) fn spawn(
+    pub(crate) fn spawn_job(
         &mut self,
         range: RangeId,
         token: Token,
-        job: impl FnOnce() -> Result<Read, NodeError> + Send + 'static,
+        job: impl FnOnce() -> Result<JobOutput, NodeError> + Send + 'static,
     ) {
-        self.outputs.push_back(Output::Read(Reading::new(range, token, job)));
+        self.outputs.push_back(Output::Read(RangeJob::new(range, token, job)));
     }
 
     #[inline]
@@ -301,7 +306,7 @@ mod tests {
         Origin::from_numbers(1, 1, connection)
     }
 
-    fn park(scheduler: &mut Scheduler, connection: u64, reason: Reason, resume: Resume) -> Token {
+    fn park(scheduler: &mut Scheduler, connection: u64, reason: WaitReason, resume: ResumeAction) -> Token {
         let (reply_to, batch) = (
             ReplyTo::Session(dstore_wire::SessionId::new(0, connection).first_lane()),
             Batch { first: 0, items: Vec::new(), stopwatch: Default::default() }.into(),
@@ -314,10 +319,10 @@ mod tests {
     #[test]
     fn a_step_down_returns_writes_in_order_and_keeps_reads() {
         let mut scheduler = Scheduler::default();
-        park(&mut scheduler, 4, Reason::Key, Resume::Write(None));
-        park(&mut scheduler, 3, Reason::Disk, Resume::Read);
-        park(&mut scheduler, 2, Reason::Disk, Resume::Write(None));
-        park(&mut scheduler, 1, Reason::LongRead, Resume::LongRead);
+        park(&mut scheduler, 4, WaitReason::Key, ResumeAction::Write(None));
+        park(&mut scheduler, 3, WaitReason::Disk, ResumeAction::Read);
+        park(&mut scheduler, 2, WaitReason::Disk, ResumeAction::Write(None));
+        park(&mut scheduler, 1, WaitReason::LongRead, ResumeAction::LongRead);
         scheduler.cancel_writes();
         let returned = scheduler.outputs.iter().filter_map(|output| match output {
             Output::Outcome(Outcome { origin, result: Err(Refused::NotLeader), .. }) => Some(origin.lane.client()),
@@ -330,7 +335,8 @@ mod tests {
         });
         assert_eq!(returned.collect::<Vec<_>>(), [4, 2]);
         assert_eq!(
-            [Reason::Key, Reason::Disk, Reason::LongRead].map(|reason| scheduler.waiting(reason).len()),
+            [WaitReason::Key, WaitReason::Disk, WaitReason::LongRead]
+                .map(|reason| scheduler.parked_tasks(reason).len()),
             [0, 1, 1]
         );
     }
@@ -338,10 +344,10 @@ mod tests {
     #[test]
     fn a_write_is_found_by_its_connection_until_it_resumes() {
         let mut scheduler = Scheduler::default();
-        let token = park(&mut scheduler, 1, Reason::Lock, Resume::Write(None));
-        park(&mut scheduler, 2, Reason::Lock, Resume::Write(None));
-        assert_eq!(scheduler.of_connection(origin(1)), [(Reason::Lock, token)]);
-        assert_eq!(scheduler.pop_if(Reason::Lock, |_| true).unwrap().task.origin(), origin(1));
-        assert_eq!(scheduler.of_connection(origin(1)), []);
+        let token = park(&mut scheduler, 1, WaitReason::Lock, ResumeAction::Write(None));
+        park(&mut scheduler, 2, WaitReason::Lock, ResumeAction::Write(None));
+        assert_eq!(scheduler.parked_by_connection(origin(1)), [(WaitReason::Lock, token)]);
+        assert_eq!(scheduler.pop_if(WaitReason::Lock, |_| true).unwrap().task.origin(), origin(1));
+        assert_eq!(scheduler.parked_by_connection(origin(1)), []);
     }
 }

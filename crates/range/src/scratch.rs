@@ -1,4 +1,4 @@
-//! [`Scratch`]: files for data that does not fit into memory. Only jobs use them, never the event loop.
+//! [`ScratchStorage`]: files for data that does not fit into memory. Only jobs use them, never the event loop.
 
 use std::{fmt, io};
 
@@ -7,7 +7,7 @@ use crc32c::crc32c;
 use dstore_kv::ViewError;
 
 /// Creates files that vanish when they are dropped, or when the process ends.
-pub trait Scratch: fmt::Debug + Send + Sync {
+pub trait ScratchStorage: fmt::Debug + Send + Sync {
     /// Creates an empty file.
     ///
     /// # Errors
@@ -52,7 +52,7 @@ pub struct BlockAddress {
 
 impl ScratchBlocks {
     /// The size of the file.
-    pub fn bytes(&self) -> u64 {
+    pub fn file_bytes(&self) -> u64 {
         self.bytes
     }
 
@@ -65,7 +65,7 @@ impl ScratchBlocks {
     /// # Errors
     ///
     /// The file cannot be created or written, now or at an earlier call. The earlier blocks can still be read.
-    pub fn write(&mut self, block: &[u8], scratch: &dyn Scratch) -> io::Result<BlockAddress> {
+    pub fn write(&mut self, block: &[u8], scratch: &dyn ScratchStorage) -> io::Result<BlockAddress> {
         if std::mem::replace(&mut self.has_failed, true) {
             return Err(io::Error::other("an earlier write has failed"));
         }
@@ -107,7 +107,7 @@ struct MemoryFile {
     bytes_max: usize,
 }
 
-impl Scratch for MemoryScratch {
+impl ScratchStorage for MemoryScratch {
     fn create(&self) -> io::Result<Box<dyn ScratchFile>> {
         Ok(Box::new(MemoryFile { bytes: Vec::new(), bytes_max: self.file_bytes_max }))
     }

@@ -1,11 +1,11 @@
-//! [`divide`]: which ranges evict how much, so that the keys with the lowest scores in the cluster go first.
+//! [`divide_eviction_bytes`]: which ranges evict how much, so that the keys with the lowest scores in the cluster go first.
 //!
 //! Every node computes this from the range reports, for the ranges that it leads. No message assigns a share.
 
 use dstore_wire::eviction::ScoreStep;
 
 /// Eviction candidates are collected up to the score that covers the bytes to evict now, plus 1/N of all ranked bytes.
-const CEILING_DIVISOR: u64 = 5;
+const CANDIDATE_SURPLUS_DIVISOR: u64 = 5;
 
 /// How much a range may evict until its node next divides the cluster's excess among the ranges.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -19,13 +19,14 @@ pub struct EvictionAllowance {
 }
 
 /// Divides `bytes` among ranges by their score histograms, lowest scores first. Ranges with equal scores share in proportion to their bytes.
-pub fn divide(ranges: &[&[ScoreStep]], bytes: u64) -> Vec<EvictionAllowance> {
+pub fn divide_eviction_bytes(ranges: &[&[ScoreStep]], bytes: u64) -> Vec<EvictionAllowance> {
     let steps = ranges.iter().enumerate().flat_map(|(range, steps)| steps.iter().map(move |step| (*step, range)));
     let mut steps = Vec::from_iter(steps);
     steps.sort_by_key(|(step, _)| step.score);
     let sum = |steps: &[(ScoreStep, usize)]| steps.iter().fold(0, |sum: u64, (step, _)| sum.saturating_add(step.bytes));
     let (mut shares, mut left) = (vec![0_u64; ranges.len()], bytes);
-    let (mut ceiling, mut left_below_ceiling) = (u64::MAX, bytes.saturating_add(sum(&steps) / CEILING_DIVISOR));
+    let (mut ceiling, mut left_below_ceiling) =
+        (u64::MAX, bytes.saturating_add(sum(&steps) / CANDIDATE_SURPLUS_DIVISOR));
     for equal in steps.chunk_by(|(a, _), (b, _)| a.score == b.score) {
         let (all, taken) = (sum(equal), sum(equal).min(left));
         for (step, range) in equal.iter().filter(|_| taken > 0) {
@@ -51,7 +52,10 @@ mod tests {
         let steps =
             |steps: &&[(u64, u64)]| Vec::from_iter(steps.iter().map(|&(score, bytes)| ScoreStep { score, bytes }));
         let ranges = Vec::from_iter(ranges.iter().map(steps));
-        divide(&Vec::from_iter(ranges.iter().map(Vec::as_slice)), bytes).iter().map(|it| it.bytes).collect()
+        divide_eviction_bytes(&Vec::from_iter(ranges.iter().map(Vec::as_slice)), bytes)
+            .iter()
+            .map(|it| it.bytes)
+            .collect()
     }
 
     #[test]

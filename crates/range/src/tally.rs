@@ -1,4 +1,4 @@
-//! [`KeyStats`]: key counts and sizes per database; and [`Delta`], the change that a command makes to them.
+//! [`KeyStats`]: key counts and sizes per database; and [`KeyStatsDelta`], the change that a command makes to them.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -13,7 +13,7 @@ use dstore_wire::DATABASES;
 
 /// The key counts and the size of one database; or their change, modulo 2^64.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Counts {
+pub(crate) struct DatabaseKeyStats {
     pub(crate) keys: u64,
     /// The number of keys with an expiry.
     pub(crate) expiring: u64,
@@ -21,27 +21,28 @@ pub(crate) struct Counts {
     pub(crate) bytes: u64,
 }
 
-impl Counts {
+impl DatabaseKeyStats {
     /// The counts of one record that [has a size](has_size).
-    fn of(data_key: &[u8], stored: &[u8]) -> Counts {
+    fn of_record(data_key: &[u8], stored: &[u8]) -> DatabaseKeyStats {
         let is_head = key::is_head(data_key) == Ok(true);
         let expires = is_head && Head::decode(stored).is_ok_and(|head| head.expires_at_ms.is_some());
-        Counts { keys: is_head.into(), expiring: expires.into(), bytes: size_of_record(data_key, stored) }
+        DatabaseKeyStats { keys: is_head.into(), expiring: expires.into(), bytes: size_of_record(data_key, stored) }
     }
 
     /// The change of the counts when a record is replaced, created or deleted.
-    fn of_change(data_key: &[u8], old: Option<&Bytes>, new: Option<&Bytes>) -> Counts {
-        let [old, new] = [old, new].map(|stored| stored.map(|it| Counts::of(data_key, it)).unwrap_or_default());
-        new.combined(old, u64::wrapping_sub)
+    fn of_change(data_key: &[u8], old: Option<&Bytes>, new: Option<&Bytes>) -> DatabaseKeyStats {
+        let [old, new] =
+            [old, new].map(|stored| stored.map(|it| DatabaseKeyStats::of_record(data_key, it)).unwrap_or_default());
+        new.zip_with(old, u64::wrapping_sub)
     }
 
-    fn combined(self, other: Counts, by: fn(u64, u64) -> u64) -> Counts {
+    fn zip_with(self, other: DatabaseKeyStats, by: fn(u64, u64) -> u64) -> DatabaseKeyStats {
         let (keys, expiring) = (by(self.keys, other.keys), by(self.expiring, other.expiring));
-        Counts { keys, expiring, bytes: by(self.bytes, other.bytes) }
+        DatabaseKeyStats { keys, expiring, bytes: by(self.bytes, other.bytes) }
     }
 
-    fn add(&mut self, more: Counts) {
-        *self = self.combined(more, u64::wrapping_add);
+    fn add(&mut self, more: DatabaseKeyStats) {
+        *self = self.zip_with(more, u64::wrapping_add);
     }
 }
 
@@ -52,11 +53,11 @@ fn database_of(data_key: &[u8]) -> Option<u8> {
 
 /// The key counts and the size of each database.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct KeyStats([Counts; DATABASES as usize]);
+pub(crate) struct KeyStats([DatabaseKeyStats; DATABASES as usize]);
 
 impl KeyStats {
     /// Returns a handle, and a job that counts `span` in the engine snapshot `data`. Dropping the handle ends the job without a result.
-    pub(crate) fn count(
+    pub(crate) fn span_count_job(
         data: Box<dyn Reader + Send + Sync>,
         span: Range<Bytes>,
     ) -> (Arc<()>, impl FnOnce() -> Result<Option<KeyStats>, EngineError>) {
@@ -69,7 +70,7 @@ impl KeyStats {
                     return Ok(None);
                 }
                 if let Some(db) = database_of(key) {
-                    tally.0[usize::from(db)].add(Counts::of(key, stored));
+                    tally.0[usize::from(db)].add(DatabaseKeyStats::of_record(key, stored));
                 }
                 cursor.advance()?;
             }
@@ -87,7 +88,7 @@ impl KeyStats {
         let mut tally = KeyStats::default();
         for (key, new) in records {
             if let Some(db) = database_of(key) {
-                tally.0[usize::from(db)].add(Counts::of_change(key, data.get(key)?.as_ref(), new));
+                tally.0[usize::from(db)].add(DatabaseKeyStats::of_change(key, data.get(key)?.as_ref(), new));
             }
         }
         Ok(tally)
@@ -97,20 +98,20 @@ impl KeyStats {
         self.0.iter_mut().zip(other.0).for_each(|(sum, more)| sum.add(more));
     }
 
-    pub(crate) fn empty(&mut self, databases: DatabaseSet) {
-        databases.iter().for_each(|db| self.0[usize::from(db)] = Counts::default());
+    pub(crate) fn clear_databases(&mut self, databases: DatabaseSet) {
+        databases.iter().for_each(|db| self.0[usize::from(db)] = DatabaseKeyStats::default());
     }
 
-    pub(crate) fn note(&mut self, delta: &Delta) {
-        self.empty(delta.emptied);
+    pub(crate) fn apply_delta(&mut self, delta: &KeyStatsDelta) {
+        self.clear_databases(delta.emptied);
         delta.changes.iter().for_each(|(db, more)| self.0[usize::from(*db)].add(*more));
     }
 
-    pub(crate) fn keys(&self) -> PerDatabase {
+    pub(crate) fn key_counts(&self) -> PerDatabase {
         self.0.map(|counts| counts.keys)
     }
 
-    pub(crate) fn expiring(&self) -> PerDatabase {
+    pub(crate) fn expiring_key_counts(&self) -> PerDatabase {
         self.0.map(|counts| counts.expiring)
     }
 
@@ -121,16 +122,16 @@ impl KeyStats {
 
 /// The change that one command makes to key counts and sizes: first some databases are emptied, then the counts change.
 #[derive(Debug, Default)]
-pub(crate) struct Delta {
+pub(crate) struct KeyStatsDelta {
     pub(crate) emptied: DatabaseSet,
     /// The change of each affected database, including the emptied ones.
-    pub(crate) changes: Vec<(u8, Counts)>,
+    pub(crate) changes: Vec<(u8, DatabaseKeyStats)>,
 }
 
-impl Delta {
+impl KeyStatsDelta {
     /// The delta of `effects`, before they change `view`. Commands read the records they replace, so this seldom waits for the disk.
-    pub(crate) fn of(effects: &[WriteOp], view: &dyn View) -> Result<Delta, ViewError> {
-        let (mut newest, mut delta) = (BTreeMap::<&Bytes, Option<&Bytes>>::new(), Delta::default());
+    pub(crate) fn from_write_ops(effects: &[WriteOp], view: &dyn View) -> Result<KeyStatsDelta, ViewError> {
+        let (mut newest, mut delta) = (BTreeMap::<&Bytes, Option<&Bytes>>::new(), KeyStatsDelta::default());
         for op in effects {
             match op {
                 WriteOp::Put { key, value } if key::is_users(key) => _ = newest.insert(key, Some(value)),
@@ -142,7 +143,7 @@ impl Delta {
                     let is_met = |span: Range<Vec<u8>>| span.start[..] < end[..] && start[..] < span.end[..];
                     for db in (0..DATABASES).filter(|db| is_met(key::db_span(*db))) {
                         delta.emptied = delta.emptied | DatabaseSet::of(db);
-                        delta.add(db, Counts::default());
+                        delta.add(db, DatabaseKeyStats::default());
                     }
                 }
             }
@@ -150,13 +151,13 @@ impl Delta {
         for (key, new) in newest {
             if let Some(db) = database_of(key) {
                 let old = if delta.emptied.has(db) { None } else { view.get(key)? };
-                delta.add(db, Counts::of_change(key, old.as_ref(), new));
+                delta.add(db, DatabaseKeyStats::of_change(key, old.as_ref(), new));
             }
         }
         Ok(delta)
     }
 
-    fn add(&mut self, db: u8, more: Counts) {
+    fn add(&mut self, db: u8, more: DatabaseKeyStats) {
         match self.changes.iter_mut().find(|(known, _)| *known == db) {
             Some((_, counts)) => counts.add(more),
             None => self.changes.push((db, more)),

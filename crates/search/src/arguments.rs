@@ -19,7 +19,7 @@ pub(crate) enum OptionError {
 
 impl OptionError {
     /// The error for the option with this name.
-    pub(crate) fn of(self, option: &str) -> Error {
+    pub(crate) fn for_option(self, option: &str) -> Error {
         let reason = match self {
             OptionError::Missing => "Expected an argument, but none provided",
             OptionError::Type => "Could not convert argument to expected type",
@@ -61,35 +61,39 @@ impl<'a> Arguments<'a> {
         Arguments(ArgumentReader::new(args))
     }
 
-    pub(crate) fn value(&mut self) -> Result<&'a Bytes, OptionError> {
+    pub(crate) fn next_value(&mut self) -> Result<&'a Bytes, OptionError> {
         self.next().ok_or(OptionError::Missing)
     }
 
-    pub(crate) fn integer(&mut self) -> Result<i64, OptionError> {
-        parse_integer(self.value()?).ok_or(OptionError::Type)
+    pub(crate) fn next_integer(&mut self) -> Result<i64, OptionError> {
+        parse_integer(self.next_value()?).ok_or(OptionError::Type)
     }
 
-    pub(crate) fn unsigned(&mut self) -> Result<usize, OptionError> {
-        usize::try_from(self.integer()?).map_err(|_| OptionError::Bounds)
+    pub(crate) fn next_unsigned(&mut self) -> Result<usize, OptionError> {
+        usize::try_from(self.next_integer()?).map_err(|_| OptionError::Bounds)
     }
 
-    pub(crate) fn positive(&mut self) -> Result<usize, OptionError> {
-        Some(self.unsigned()?).filter(|&number| number > 0).ok_or(OptionError::Bounds)
+    pub(crate) fn next_positive(&mut self) -> Result<usize, OptionError> {
+        Some(self.next_unsigned()?).filter(|&number| number > 0).ok_or(OptionError::Bounds)
     }
 
-    pub(crate) fn float(&mut self) -> Result<f64, OptionError> {
-        parse_float(self.value()?).ok_or(OptionError::Type)
+    pub(crate) fn next_float(&mut self) -> Result<f64, OptionError> {
+        parse_float(self.next_value()?).ok_or(OptionError::Type)
     }
 
     /// Reads a count, and that many arguments.
-    pub(crate) fn counted(&mut self) -> Result<&'a [Bytes], OptionError> {
-        let count = self.unsigned()?;
+    pub(crate) fn next_counted_list(&mut self) -> Result<&'a [Bytes], OptionError> {
+        let count = self.next_unsigned()?;
         self.next_n(count).ok_or(OptionError::Missing)
     }
 
     /// Reads the name of one of the choices, in any case.
-    pub(crate) fn choice<T: Copy>(&mut self, choices: &[T], name: fn(T) -> &'static str) -> Result<T, OptionError> {
-        let word = self.value()?;
+    pub(crate) fn next_choice<T: Copy>(
+        &mut self,
+        choices: &[T],
+        name: fn(T) -> &'static str,
+    ) -> Result<T, OptionError> {
+        let word = self.next_value()?;
         choices
             .iter()
             .copied()
@@ -99,6 +103,6 @@ impl<'a> Arguments<'a> {
 }
 
 /// An argument in upper case, to match it with keywords. Empty if it is too long for a keyword.
-pub(crate) fn keyword(word: &[u8]) -> String {
+pub(crate) fn uppercase_keyword(word: &[u8]) -> String {
     str::from_utf8(if word.len() <= 32 { word } else { b"" }).unwrap_or_default().to_ascii_uppercase()
 }

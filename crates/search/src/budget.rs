@@ -17,14 +17,14 @@ pub trait Budget {
 }
 
 /// A budget for temporary memory: dropping it releases all that it holds.
-pub(crate) struct Scope<'b> {
+pub(crate) struct ScopedBudget<'b> {
     budget: &'b dyn Budget,
     held_bytes: Cell<usize>,
 }
 
-impl<'b> Scope<'b> {
-    pub(crate) fn new(budget: &'b dyn Budget) -> Scope<'b> {
-        Scope { budget, held_bytes: Cell::new(0) }
+impl<'b> ScopedBudget<'b> {
+    pub(crate) fn new(budget: &'b dyn Budget) -> ScopedBudget<'b> {
+        ScopedBudget { budget, held_bytes: Cell::new(0) }
     }
 
     pub(crate) fn held_bytes(&self) -> usize {
@@ -38,13 +38,13 @@ impl<'b> Scope<'b> {
     }
 }
 
-impl Drop for Scope<'_> {
+impl Drop for ScopedBudget<'_> {
     fn drop(&mut self) {
         self.release_all();
     }
 }
 
-impl Budget for Scope<'_> {
+impl Budget for ScopedBudget<'_> {
     fn spend(&self, work: usize) -> Result<(), Error> {
         self.budget.spend(work)
     }
@@ -61,7 +61,7 @@ impl Budget for Scope<'_> {
     }
 }
 
-impl dstore_json::Budget for Scope<'_> {
+impl dstore_json::Budget for ScopedBudget<'_> {
     fn spend(&self, work: usize) -> Result<(), Stopped> {
         Budget::spend(self, work).map_err(|_| Stopped)
     }
@@ -88,7 +88,7 @@ impl<'b> CappedBudget<'b> {
         self.is_exceeded.get()
     }
 
-    fn take(&self, left: &Cell<usize>, amount: usize) -> Result<(), Error> {
+    fn deduct_from_limit(&self, left: &Cell<usize>, amount: usize) -> Result<(), Error> {
         let Some(rest) = left.get().checked_sub(amount) else {
             self.is_exceeded.set(true);
             return Err(Error::Stopped);
@@ -100,12 +100,12 @@ impl<'b> CappedBudget<'b> {
 
 impl Budget for CappedBudget<'_> {
     fn spend(&self, work: usize) -> Result<(), Error> {
-        self.take(&self.work_left, work)?;
+        self.deduct_from_limit(&self.work_left, work)?;
         self.budget.spend(work)
     }
 
     fn hold(&self, bytes: usize) -> Result<(), Error> {
-        self.take(&self.bytes_left, bytes)?;
+        self.deduct_from_limit(&self.bytes_left, bytes)?;
         self.budget.hold(bytes)
     }
 

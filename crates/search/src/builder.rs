@@ -1,16 +1,17 @@
-//! [`Builder`]: indexes documents into a new segment. It shares its analyzer with the query matcher, so a document has
+//! [`SegmentBuilder`]: indexes documents into a new segment. It shares its analyzer with the query matcher, so a document has
 //! the same terms whether or not it is indexed yet.
 
-use crate::budget::{Budget, Scope};
+use crate::budget::{Budget, ScopedBudget};
 use crate::documents::Document;
 use crate::error::{Error, refuse};
-use crate::execute::matcher::{Analyzer, TermDetail, Terms};
+use crate::execute::matcher::{Analyzer, TermDetail, TermTable};
 use crate::index::IndexDefinition;
-use crate::index::field_values::{FieldValues, IndexingOutcome, Item};
+use crate::index::field_values::{FieldValue, FieldValues, IndexingOutcome};
 use crate::schema::values::{OwnedSortValue, sort_value};
-use crate::schema::{Algorithm, Field, FieldMask, Kind};
+use crate::schema::{Algorithm, Field, FieldKind, FieldMask};
 use crate::segment::format::{
-    self, ALL_FIELDS, KEYS, NORMS, Norms, PRESENT, PostingPayload, SortValue, Term, TermKind, sort_table, value_table,
+    self, FIELD_PRESENT_MARKER, KEYS_TABLE, NORMS_TABLE, Norms, PostingPayload, SortValue, Term, TermKind,
+    WHOLE_DOCUMENT_PSEUDO_FIELD, sort_table, value_table,
 };
 use crate::segment::postings::PostingBlock;
 use crate::segment::{IvfField, IvfGroupWriter, Page, Segment, SegmentWriter};
@@ -23,11 +24,11 @@ const VALUE_OVERHEAD_BYTES: usize = 16;
 const SORT_VALUE_BYTES_MAX: [usize; 2] = [64, 512];
 
 /// Makes one segment, in memory.
-pub struct Builder<'a> {
+pub struct SegmentBuilder<'a> {
     index: &'a IndexDefinition,
     budget: &'a dyn Budget,
     analyzer: Analyzer<'a>,
-    terms: Terms<'a>,
+    terms: TermTable<'a>,
     /// The postings of each full-text term, by its id in `terms`.
     words: Vec<PostingBlock>,
     /// The postings of all other terms (tags, numbers, points, markers), as `(term, row)`.
@@ -41,19 +42,19 @@ pub struct Builder<'a> {
     length: u64,
 }
 
-impl<'a> Builder<'a> {
+impl<'a> SegmentBuilder<'a> {
     /// Begins a segment in the file with this number.
     ///
     /// # Errors
     ///
     /// If the budget runs out.
-    pub fn new(index: &'a IndexDefinition, file: u64, budget: &'a dyn Budget) -> Result<Builder<'a>, Error> {
+    pub fn new(index: &'a IndexDefinition, file: u64, budget: &'a dyn Budget) -> Result<SegmentBuilder<'a>, Error> {
         let tables = sort_table(index.schema.fields.len());
-        Ok(Builder {
+        Ok(SegmentBuilder {
             index,
             budget,
             analyzer: Analyzer::new(index, FieldMask::MAX, budget),
-            terms: Terms::new(&[], TermDetail::AllPositions, budget)?,
+            terms: TermTable::new(&[], TermDetail::AllPositions, budget)?,
             words: Vec::new(),
             other_postings: Vec::new(),
             row_values: vec![Vec::new(); tables],
@@ -66,9 +67,10 @@ impl<'a> Builder<'a> {
 
     /// The indexed size of a document in bytes. A builder's memory is at most a small multiple of the sum over its documents. Many fields may index
     /// one value, so the result can far exceed the document's size.
-    pub fn weigh(index: &IndexDefinition, document: Document<'_>, budget: &dyn Budget) -> usize {
-        let scope = Scope::new(budget);
-        if let Ok(IndexingOutcome::Indexed(field_values)) = FieldValues::of(index, document, &scope) {
+    pub fn document_indexed_bytes(index: &IndexDefinition, document: Document<'_>, budget: &dyn Budget) -> usize {
+        let scope = ScopedBudget::new(budget);
+        if let Ok(IndexingOutcome::Indexed(field_values)) = FieldValues::extract_within_limits(index, document, &scope)
+        {
             indexed_bytes(index, &field_values)
         } else {
             0
@@ -81,10 +83,10 @@ impl<'a> Builder<'a> {
     /// # Errors
     ///
     /// If the document exceeds [`INDEXED_BYTES_MAX`], or the budget runs out. The caller must then call
-    /// [`Builder::add_oversized`] for its key.
+    /// [`SegmentBuilder::add_oversized`] for its key.
     pub fn add(&mut self, document: Document<'_>, deadline_ms: Option<u64>) -> Result<(), Error> {
-        let scope = Scope::new(self.budget);
-        match FieldValues::of(self.index, document, &scope)? {
+        let scope = ScopedBudget::new(self.budget);
+        match FieldValues::extract_within_limits(self.index, document, &scope)? {
             // A rejected document still needs a row if it has an expiry time: once a hash field expires, FILTER may
             // accept the document.
             IndexingOutcome::Filtered if deadline_ms.is_none() => return Ok(()),
@@ -95,11 +97,12 @@ impl<'a> Builder<'a> {
             }
             IndexingOutcome::ExceedsLimits => {
                 self.add_marker_term(TermKind::Excluded, 0);
-                self.add_marker_term(TermKind::Failed, ALL_FIELDS);
+                self.add_marker_term(TermKind::Failed, WHOLE_DOCUMENT_PSEUDO_FIELD);
             }
-            IndexingOutcome::Indexed(field_values) => self.read(document, &field_values)?,
+            IndexingOutcome::Indexed(field_values) => self.index_document(document, &field_values)?,
         }
-        self.other_postings.extend(deadline_ms.map(|ms| (TermKind::Deadline.term(0, &ms.to_be_bytes()), self.rows)));
+        self.other_postings
+            .extend(deadline_ms.map(|ms| (TermKind::Deadline.encode_term(0, &ms.to_be_bytes()), self.rows)));
         self.end_row(document.key);
         Ok(())
     }
@@ -115,31 +118,31 @@ impl<'a> Builder<'a> {
     }
 
     fn add_marker_term(&mut self, kind: TermKind, field: usize) {
-        self.other_postings.push((kind.term(field, b""), self.rows));
+        self.other_postings.push((kind.encode_term(field, b""), self.rows));
     }
 
     fn end_row(&mut self, key: &[u8]) {
-        self.writer.push(KEYS, key);
+        self.writer.push_column_value(KEYS_TABLE, key);
         for group in &mut self.groups {
             group.push(self.rows, &self.row_values[value_table(group.ivf_field.field)]);
         }
-        for (table, string) in self.row_values.iter_mut().enumerate().skip(NORMS) {
-            self.writer.push(table, string);
+        for (table, string) in self.row_values.iter_mut().enumerate().skip(NORMS_TABLE) {
+            self.writer.push_column_value(table, string);
             string.clear();
         }
         self.rows += 1;
     }
 
-    fn read(&mut self, document: Document<'_>, field_values: &FieldValues<'_>) -> Result<(), Error> {
+    fn index_document(&mut self, document: Document<'_>, field_values: &FieldValues<'_>) -> Result<(), Error> {
         if is_oversized(self.index, field_values) {
             return refuse("The document is too large for a segment");
         }
         for (at, field) in self.index.schema.fields.iter().enumerate() {
-            self.read_sort_value(at, field, document)?;
+            self.store_sort_value(at, field, document)?;
             self.index_values(at, field, field_values)?;
         }
         self.terms.clear_postings();
-        let length = self.analyzer.read(field_values, &mut self.terms)?;
+        let length = self.analyzer.analyze_text_fields(field_values, &mut self.terms)?;
         // The postings' memory is charged explicitly: with synonyms, the document's size does not bound its number of
         // terms.
         self.budget.hold(self.terms.postings().map(|(_, posting)| 4 + posting.positions.len()).sum())?;
@@ -150,13 +153,13 @@ impl<'a> Builder<'a> {
             PostingPayload::encode(posting.frequency, posting.fields, &posting.positions, &mut payload);
             self.words[term].push(self.rows, &payload);
         }
-        self.row_values[NORMS]
+        self.row_values[NORMS_TABLE]
             .extend(Norms { length, frequency_max: self.terms.frequency_max(), score: field_values.score }.encode());
         self.length += u64::from(length);
         Ok(())
     }
 
-    fn read_sort_value(&mut self, at: usize, field: &Field, document: Document<'_>) -> Result<(), Error> {
+    fn store_sort_value(&mut self, at: usize, field: &Field, document: Document<'_>) -> Result<(), Error> {
         let loaded = sort_value(field, document, self.budget)?;
         let value = match &loaded {
             Some(OwnedSortValue::Text(text)) if text.len() > SORT_VALUE_BYTES_MAX[usize::from(field.sortable)] => {
@@ -170,27 +173,27 @@ impl<'a> Builder<'a> {
 
     fn index_values(&mut self, at: usize, field: &Field, field_values: &FieldValues<'_>) -> Result<(), Error> {
         let items = &mut self.row_values[value_table(at)];
-        items.extend((!field_values.is_missing(at)).then_some(PRESENT));
-        for item in field_values.items(at) {
+        items.extend((!field_values.is_missing(at)).then_some(FIELD_PRESENT_MARKER));
+        for item in field_values.values(at) {
             match (item, &field.kind) {
-                (&Item::Number(number), _) => {
+                (&FieldValue::Number(number), _) => {
                     items.extend(number.to_le_bytes());
-                    self.other_postings.push((TermKind::Number.of_number(at, number), self.rows));
+                    self.other_postings.push((TermKind::Number.encode_numeric_term(at, number), self.rows));
                 }
-                (&Item::Point(point), _) => {
-                    let mut term = TermKind::Point.of_number(at, point.latitude);
+                (&FieldValue::Point(point), _) => {
+                    let mut term = TermKind::Point.encode_numeric_term(at, point.latitude);
                     term.extend(format::encode_point(point));
                     items.extend(format::encode_point(point));
                     self.other_postings.push((term, self.rows));
                 }
-                (&Item::Vector(vector), Kind::Vector(options)) => {
-                    dstore_vectors::encode(&options.element.numbers(vector), options.metric, items)
+                (&FieldValue::Vector(vector), FieldKind::Vector(options)) => {
+                    dstore_vectors::encode(&options.element.widen_to_f64s(vector), options.metric, items)
                 }
                 _ => {}
             }
         }
         field_values.for_each_tag(self.index, at, self.budget, |tag| {
-            self.other_postings.push((TermKind::Tag.term(at, tag), self.rows));
+            self.other_postings.push((TermKind::Tag.encode_term(at, tag), self.rows));
             Ok(())
         })
     }
@@ -208,10 +211,10 @@ impl<'a> Builder<'a> {
         words.sort_unstable_by_key(|(text, _)| *text);
         for (text, postings) in words {
             postings.iter().for_each(|(row, payload)| self.writer.add_posting(row, payload));
-            self.writer.end_term(&TermKind::Word.term(0, text));
+            self.writer.end_term(&TermKind::Word.encode_term(0, text));
         }
         for group in self.groups {
-            if !IvfField::is_too_small_for_ivf(group.bytes(), step_bytes) {
+            if !IvfField::is_too_small_for_ivf(group.buffered_bytes(), step_bytes) {
                 self.writer.add_ivf_group(group);
             }
         }
@@ -222,7 +225,7 @@ impl<'a> Builder<'a> {
 /// The vector fields that get an IVF index: those declared as HNSW or SVS-VAMANA.
 pub fn ivf_fields(index: &IndexDefinition) -> impl Iterator<Item = IvfField> {
     index.schema.fields.iter().enumerate().filter_map(|(field, definition)| match &definition.kind {
-        Kind::Vector(options) if options.algorithm != Algorithm::Flat => {
+        FieldKind::Vector(options) if options.algorithm != Algorithm::Flat => {
             Some(IvfField { field, dimensions: options.dimensions, metric: options.metric })
         }
         _ => None,
@@ -236,17 +239,17 @@ pub(crate) fn is_oversized(index: &IndexDefinition, field_values: &FieldValues<'
 
 fn indexed_bytes(index: &IndexDefinition, field_values: &FieldValues<'_>) -> usize {
     let fields = index.schema.fields.iter().enumerate();
-    fields.flat_map(|(at, field)| field_values.items(at).iter().map(|item| size_of_item(field, item))).sum()
+    fields.flat_map(|(at, field)| field_values.values(at).iter().map(|item| indexed_value_bytes(field, item))).sum()
 }
 
-fn size_of_item(field: &Field, item: &Item<'_>) -> usize {
+fn indexed_value_bytes(field: &Field, item: &FieldValue<'_>) -> usize {
     match (item, &field.kind) {
-        (Item::Text(text), Kind::Tag(tag)) if text.len() <= INDEXED_BYTES_MAX => {
+        (FieldValue::Text(text), FieldKind::Tag(tag)) if text.len() <= INDEXED_BYTES_MAX => {
             VALUE_OVERHEAD_BYTES * (1 + tag.separator.map_or(0, |byte| memchr::memchr_iter(byte, text).count()))
                 + text.len()
         }
-        (Item::Text(text), _) => VALUE_OVERHEAD_BYTES + text.len(),
-        (_, Kind::Vector(options)) => VALUE_OVERHEAD_BYTES + options.dimensions,
+        (FieldValue::Text(text), _) => VALUE_OVERHEAD_BYTES + text.len(),
+        (_, FieldKind::Vector(options)) => VALUE_OVERHEAD_BYTES + options.dimensions,
         _ => VALUE_OVERHEAD_BYTES,
     }
 }

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Buf, BufMut, Bytes};
 
-use crate::arguments::{Arguments, keyword};
+use crate::arguments::{Arguments, uppercase_keyword};
 use crate::budget::Budget;
 use crate::error::{Error, excerpt, refuse};
-use crate::tokenizer::{PATTERN_BYTES_MAX, Pattern, folded};
+use crate::tokenizer::{PATTERN_BYTES_MAX, Pattern, into_lowercase};
 
 /// The maximum size of a stored dictionary. Each change rewrites the whole record.
 pub const DICTIONARY_BYTES_MAX: usize = 1 << 20;
@@ -41,7 +41,7 @@ impl Dictionary {
     /// # Errors
     ///
     /// If a term or the dictionary would be too large.
-    pub fn with(&self, added: &[Bytes]) -> Result<Dictionary, Error> {
+    pub fn with_terms(&self, added: &[Bytes]) -> Result<Dictionary, Error> {
         let (mut terms, mut bytes) = (BTreeSet::from_iter(self.terms()), self.0.len());
         for term in added.iter().filter(|term| !term.is_empty()) {
             if term.len() > PATTERN_BYTES_MAX {
@@ -54,19 +54,19 @@ impl Dictionary {
                 return refuse(format!("A dictionary is limited to {DICTIONARY_BYTES_MAX} bytes"));
             }
         }
-        Ok(Dictionary::of(terms))
+        Ok(Dictionary::from_terms(terms))
     }
 
     /// A copy without these terms.
-    pub fn without(&self, removed: &[Bytes]) -> Dictionary {
+    pub fn without_terms(&self, removed: &[Bytes]) -> Dictionary {
         let mut terms = BTreeSet::from_iter(self.terms());
         for term in removed {
             terms.remove(&term[..]);
         }
-        Dictionary::of(terms)
+        Dictionary::from_terms(terms)
     }
 
-    fn of(terms: BTreeSet<&[u8]>) -> Dictionary {
+    fn from_terms(terms: BTreeSet<&[u8]>) -> Dictionary {
         let mut record = Vec::new();
         for term in terms {
             record.put_u16(term.len() as u16);
@@ -95,11 +95,11 @@ impl<'a> CustomTerms<'a> {
     }
 
     /// Parses the arguments of TERMS: INCLUDE or EXCLUDE, and a dictionary's name.
-    pub(crate) fn accept(&mut self, args: &mut Arguments<'_>) -> Result<(), Error> {
+    pub(crate) fn parse_terms_clause(&mut self, args: &mut Arguments<'_>) -> Result<(), Error> {
         let (Some(operation), Some(name)) = (args.next(), args.next()) else {
             return refuse("TERM arg is given but no TERM params comes after");
         };
-        let list = match keyword(operation).as_str() {
+        let list = match uppercase_keyword(operation).as_str() {
             "INCLUDE" => &mut self.included,
             "EXCLUDE" => &mut self.excluded,
             _ => return refuse("bad format, exclude/include operation was not given"),
@@ -113,16 +113,16 @@ impl<'a> CustomTerms<'a> {
     }
 
     pub(crate) fn excludes(&self, word: &[u8], budget: &dyn Budget) -> Result<bool, Error> {
-        Ok(!matching(&self.excluded, &Pattern::exact(word.to_vec()), budget)?.is_empty())
+        Ok(!matching_terms(&self.excluded, &Pattern::exact(word.to_vec()), budget)?.is_empty())
     }
 
     pub(crate) fn suggestions(&self, pattern: &Pattern, budget: &dyn Budget) -> Result<BTreeSet<&'a [u8]>, Error> {
-        matching(&self.included, pattern, budget)
+        matching_terms(&self.included, pattern, budget)
     }
 }
 
 /// The terms that match a pattern. The memory that they will take in the reply is charged to the budget.
-fn matching<'a>(
+fn matching_terms<'a>(
     dictionaries: &[&'a Dictionary],
     pattern: &Pattern,
     budget: &dyn Budget,
@@ -130,7 +130,7 @@ fn matching<'a>(
     let mut found = BTreeSet::new();
     for term in dictionaries.iter().flat_map(|dictionary| dictionary.terms()) {
         budget.spend(LOWERCASE_BYTE_COST * term.len())?;
-        if pattern.matches(&folded(term), budget)? && found.insert(term) {
+        if pattern.matches(&into_lowercase(term), budget)? && found.insert(term) {
             budget.hold(4 * size_of::<dstore_resp::Reply>() + term.len())?;
         }
     }

@@ -35,6 +35,6 @@ pub(crate) fn excerpt(bytes: &[u8]) -> Cow<'_, str> {
 }
 
 #[cold]
-pub(crate) fn damaged() -> Error {
+pub(crate) fn damaged_segment_error() -> Error {
     Error::Refused("ERR a segment of the index is damaged; run `dstore cluster check`".into())
 }

@@ -1,6 +1,6 @@
 //! A search engine for Redis's FT.* commands: index definitions, segments, queries and aggregations.
 //!
-//! The crate does no I/O. An [`IndexDefinition`] holds no data. A [`Builder`] turns documents into a [`Segment`], whose
+//! The crate does no I/O. An [`IndexDefinition`] holds no data. A [`SegmentBuilder`] turns documents into a [`Segment`], whose
 //! pages the caller stores. A *row* is a document's id within its segment. A command such as [`search()`] reads the
 //! segments, and also the [`Documents`] that are not yet indexed. Both go through the same matcher, so results do not
 //! depend on the progress of indexing, except in approximate vector search.
@@ -54,28 +54,28 @@ mod segment;
 mod tokenizer;
 
 pub use budget::Budget;
-pub use builder::{Builder, INDEXED_BYTES_MAX, ivf_fields};
-pub use collector::partial_result::{CorpusStatistics, PartialResult, VectorWork};
+pub use builder::{INDEXED_BYTES_MAX, SegmentBuilder, ivf_fields};
+pub use collector::partial_result::{CorpusStatistics, PartialResult, VectorSearchStats};
 pub use commands::aggregate::{AGGREGATION_ARGUMENTS_MAX, CursorOptions, GROUPINGS_MAX, aggregate, cursor_options};
 pub use commands::explain::{explain, explain_cli};
 pub use commands::hybrid::{hybrid, hybrid_cursor_options};
 pub use commands::info::{info, tag_values};
-pub use commands::legacy::{AddArguments, indexed_fields};
+pub use commands::legacy::{AddArguments, get_indexed_document};
 pub use commands::profile::profile;
 pub use commands::search::{RESULTS_MAX, search};
 pub use commands::shard_request::execute_shard_request;
 pub use commands::spelling::spell_check;
 pub use dictionary::{DICTIONARY_BYTES_MAX, Dictionaries, Dictionary};
-pub use documents::fields::{FieldPath, Fields};
-pub use documents::{Backlog, Content, Document, Documents, Selected, Selections, Visitor};
+pub use documents::fields::{FieldPath, FieldsToLoad};
+pub use documents::{Content, Document, Documents, IndexingBacklog, JsonSelections, SelectedJson, Visitor};
 pub use error::Error;
 pub use execute::indexed_keys;
 pub use expression::{EXPRESSION_BYTES_MAX, EXPRESSION_DEPTH_MAX};
 pub use geo::shape::SHAPE_POINTS_MAX;
-pub use index::field_values::{COVERED_BYTES_MAX, covered_fields};
+pub use index::field_values::{FIELD_VALUES_BYTES_MAX, fields_for_indexing};
 pub use index::{DEFINITION_BYTES_MAX, IndexDefinition};
 pub use memory::MemoryDocuments;
 pub use query::{QUERY_BYTES_MAX, QUERY_DEPTH_MAX};
-pub use rdb::{check_savable, described_commands, save_dictionaries, save_indexes, saved_commands};
-pub use schema::{DIMENSIONS_MAX, FIELDS_MAX, Source, TEXT_FIELDS_MAX};
-pub use segment::{File, IvfField, Merge, Page, Pages, Segment, SegmentCache, StoredSegment};
+pub use rdb::{check_savable, commands_from_ft_info, commands_from_rdb, save_dictionaries, save_indexes};
+pub use schema::{DIMENSIONS_MAX, DocumentType, FIELDS_MAX, TEXT_FIELDS_MAX};
+pub use segment::{FileMeta, IvfField, Page, PageSource, Segment, SegmentCache, SegmentMerger, StoredSegment};

@@ -6,20 +6,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use dstore_json::{Node as _, Value};
 
-use crate::budget::{Budget, Scope};
-use crate::builder::Builder;
-use crate::documents::fields::{FieldPath, Fields};
-use crate::documents::{Content, Document, Documents, Selected, Selections, Visitor};
+use crate::budget::{Budget, ScopedBudget};
+use crate::builder::SegmentBuilder;
+use crate::documents::fields::{FieldPath, FieldsToLoad};
+use crate::documents::{Content, Document, Documents, JsonSelections, SelectedJson, Visitor};
 use crate::error::Error;
 use crate::index::IndexDefinition;
-use crate::index::field_values::covered_fields;
-use crate::schema::Source;
-use crate::segment::{Page, Pages, Segment, SegmentCache};
+use crate::index::field_values::fields_for_indexing;
+use crate::schema::DocumentType;
+use crate::segment::{Page, PageSource, Segment, SegmentCache};
 
 /// Hashes and JSON documents in memory.
 #[derive(Clone, Debug, Default)]
 pub struct MemoryDocuments {
-    values: BTreeMap<Vec<u8>, Stored>,
+    values: BTreeMap<Vec<u8>, StoredDocument>,
     pub(crate) segments: Vec<Segment>,
     /// The keys that are indexed in `segments`.
     covered: BTreeSet<Vec<u8>>,
@@ -28,7 +28,7 @@ pub struct MemoryDocuments {
 }
 
 #[derive(Clone, Debug)]
-enum Stored {
+enum StoredDocument {
     Hash(Vec<(Bytes, Bytes)>),
     Json(Value),
 }
@@ -36,12 +36,12 @@ enum Stored {
 impl MemoryDocuments {
     /// Replaces the value of a key with a hash.
     pub fn set_hash(&mut self, key: &[u8], pairs: Vec<(Bytes, Bytes)>) {
-        self.values.insert(key.to_vec(), Stored::Hash(pairs));
+        self.values.insert(key.to_vec(), StoredDocument::Hash(pairs));
     }
 
     /// Replaces the value of a key with a JSON document.
     pub fn set_json(&mut self, key: &[u8], value: Value) {
-        self.values.insert(key.to_vec(), Stored::Json(value));
+        self.values.insert(key.to_vec(), StoredDocument::Json(value));
     }
 
     /// Removes a key.
@@ -54,8 +54,8 @@ impl MemoryDocuments {
     #[must_use]
     pub fn with_segment(&self, index: &IndexDefinition, mut takes: impl FnMut(&[u8]) -> bool) -> MemoryDocuments {
         let (documents, mut result) =
-            (self.of(index), MemoryDocuments { cache: SegmentCache::new(1 << 20), ..self.clone() });
-        let built = Builder::new(index, self.segments.len() as u64, &documents).and_then(|mut builder| {
+            (self.index_view(index), MemoryDocuments { cache: SegmentCache::new(1 << 20), ..self.clone() });
+        let built = SegmentBuilder::new(index, self.segments.len() as u64, &documents).and_then(|mut builder| {
             documents.visit(&mut |document| {
                 if takes(document.key) && builder.add(document, None).is_ok() {
                     result.covered.insert(document.key.to_vec());
@@ -69,16 +69,21 @@ impl MemoryDocuments {
     }
 
     /// The documents of an index, with an unlimited budget.
-    pub fn of<'a>(&'a self, index: &'a IndexDefinition) -> impl Documents + 'a {
-        self.within(index, usize::MAX, usize::MAX)
+    pub fn index_view<'a>(&'a self, index: &'a IndexDefinition) -> impl Documents + 'a {
+        self.index_view_with_budget(index, usize::MAX, usize::MAX)
     }
 
     /// The documents of an index, with a budget for one command.
-    pub fn within<'a>(&'a self, index: &'a IndexDefinition, work_max: usize, bytes_max: usize) -> impl Documents + 'a {
+    pub fn index_view_with_budget<'a>(
+        &'a self,
+        index: &'a IndexDefinition,
+        work_max: usize,
+        bytes_max: usize,
+    ) -> impl Documents + 'a {
         IndexView {
             documents: self,
             index,
-            covered: covered_fields(index),
+            covered: fields_for_indexing(index),
             work_left: Cell::new(work_max),
             bytes_left: Cell::new(bytes_max),
         }
@@ -88,7 +93,7 @@ impl MemoryDocuments {
 struct IndexView<'a> {
     documents: &'a MemoryDocuments,
     index: &'a IndexDefinition,
-    covered: Fields,
+    covered: FieldsToLoad,
     work_left: Cell<usize>,
     bytes_left: Cell<usize>,
 }
@@ -114,31 +119,33 @@ impl IndexView<'_> {
     fn visit_document(
         &self,
         key: &[u8],
-        stored: &Stored,
-        fields: &Fields,
+        stored: &StoredDocument,
+        fields: &FieldsToLoad,
         each: &mut Visitor<'_>,
     ) -> Result<(), Error> {
         let mut visit_document =
             |content: Content<'_>| each(Document { key, version: 1, content, exceeds_limits: false });
-        match (stored, self.index.source()) {
+        match (stored, self.index.document_type()) {
             _ if !self.index.prefixes().iter().any(|prefix| key.starts_with(prefix)) => Ok(()),
-            (Stored::Hash(pairs), Source::Hash) => visit_document(Content::Hash(&Vec::from_iter(
+            (StoredDocument::Hash(pairs), DocumentType::Hash) => visit_document(Content::Hash(&Vec::from_iter(
                 pairs.iter().filter(|(name, _)| fields.has(name)).cloned(),
             ))),
-            (Stored::Json(root), Source::Json) => visit_document(Content::Json(&self.select(root, fields)?)),
-            (Stored::Hash(_), Source::Json) | (Stored::Json(_), Source::Hash) => Ok(()),
+            (StoredDocument::Json(root), DocumentType::Json) => {
+                visit_document(Content::Json(&self.select_json_paths(root, fields)?))
+            }
+            (StoredDocument::Hash(_), DocumentType::Json) | (StoredDocument::Json(_), DocumentType::Hash) => Ok(()),
         }
     }
 
-    fn select(&self, root: &Value, fields: &Fields) -> Result<Selections, Error> {
-        let (scope, mut selections) = (Scope::new(self), Selections::new());
+    fn select_json_paths(&self, root: &Value, fields: &FieldsToLoad) -> Result<JsonSelections, Error> {
+        let (scope, mut selections) = (ScopedBudget::new(self), JsonSelections::new());
         for (identifier, FieldPath { path, is_only_shown }) in fields.paths() {
             let selected = selections.entry(identifier.clone()).or_default();
             for value in path.select(root, &scope)? {
                 scope.hold(value.memory_bytes())?;
                 selected.push(match *is_only_shown && value.type_of().is_container() {
-                    true => Selected::Compact(value.to_string().into()),
-                    false => Selected::Parsed(value.clone()),
+                    true => SelectedJson::Compact(value.to_string().into()),
+                    false => SelectedJson::Parsed(value.clone()),
                 });
             }
         }
@@ -146,7 +153,7 @@ impl IndexView<'_> {
     }
 }
 
-impl Pages for IndexView<'_> {
+impl PageSource for IndexView<'_> {
     fn cache(&self) -> &SegmentCache {
         &self.documents.cache
     }
@@ -175,7 +182,7 @@ impl Documents for IndexView<'_> {
         self.load_fields(key, &self.covered, each)
     }
 
-    fn load_fields(&self, key: &[u8], fields: &Fields, each: &mut Visitor<'_>) -> Result<(), Error> {
+    fn load_fields(&self, key: &[u8], fields: &FieldsToLoad, each: &mut Visitor<'_>) -> Result<(), Error> {
         self.documents.values.get(key).map_or(Ok(()), |stored| self.visit_document(key, stored, fields, each))
     }
 }

@@ -25,16 +25,16 @@ pub(crate) fn format_significant(number: f64, digits: usize) -> String {
     if !number.is_finite() {
         return number.to_string().to_ascii_lowercase();
     }
-    fn trimmed(text: &str) -> &str {
+    fn trim_fraction_zeros(text: &str) -> &str {
         if text.contains('.') { text.trim_end_matches('0').trim_end_matches('.') } else { text }
     }
     let scientific = format!("{number:.*e}", digits - 1);
     let (mantissa, exponent) = scientific.split_once('e').expect("the format has an exponent");
     let exponent: i32 = exponent.parse().expect("an exponent is an integer");
     if (-4..digits as i32).contains(&exponent) {
-        trimmed(&format!("{number:.*}", (digits as i32 - 1 - exponent) as usize)).to_owned()
+        trim_fraction_zeros(&format!("{number:.*}", (digits as i32 - 1 - exponent) as usize)).to_owned()
     } else {
-        format!("{}e{exponent:+03}", trimmed(mantissa))
+        format!("{}e{exponent:+03}", trim_fraction_zeros(mantissa))
     }
 }
 

@@ -109,7 +109,7 @@ fn heading(identity: Identity) -> String {
 }
 
 fn checksum_line(text: &str) -> String {
-    let hash = dstore_backup::hash(text.as_bytes());
+    let hash = dstore_backup::sha256(text.as_bytes());
     format!("checksum {:016x}\n", u64::from_be_bytes(std::array::from_fn(|at| hash[at])))
 }
 

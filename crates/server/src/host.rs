@@ -8,7 +8,7 @@ use bytes::Bytes;
 use dstore_config::data_dir::DataDir;
 use dstore_config::tls::Certificates;
 use dstore_config::{memory, secrets};
-use dstore_node::{CertificateExpiry, Host, LogUse, Scratch, Usage};
+use dstore_node::{CertificateExpiry, Host, LogUse, ScratchStorage, Usage};
 use dstore_rpc::Secrets;
 use dstore_storage::Log;
 
@@ -74,7 +74,7 @@ impl Host for Process {
         LogUse { bytes: stats.segments * self.segment_bytes, entries: stats.entries, sync_us: stats.sync_us }
     }
 
-    fn scratch(&self) -> Arc<dyn Scratch> {
+    fn scratch(&self) -> Arc<dyn ScratchStorage> {
         Arc::new(self.scratch.clone())
     }
 

@@ -6,7 +6,7 @@ use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
 
 use dstore_config::space;
-use dstore_node::{Scratch, ScratchFile};
+use dstore_node::{ScratchFile, ScratchStorage};
 
 /// The free space is measured again after so many bytes.
 const MEASURE_AFTER_BYTES: usize = 1 << 20;
@@ -34,7 +34,7 @@ impl DiskScratch {
     }
 }
 
-impl Scratch for DiskScratch {
+impl ScratchStorage for DiskScratch {
     fn create(&self) -> io::Result<Box<dyn ScratchFile>> {
         let file = tempfile::tempfile_in(&self.dir)?;
         Ok(Box::new(DiskFile { scratch: self.clone(), file, unmeasured_bytes: MEASURE_AFTER_BYTES }))

@@ -8,12 +8,12 @@
 use fearless_simd::prelude::*;
 use fearless_simd::{Level, dispatch, f32x16};
 
-use crate::cluster::cluster_of;
+use crate::cluster::build_cluster;
 use crate::codes::{Code, code_bytes};
 use crate::kernels::prefetch;
-use crate::list::{BLOCK_ENTRIES, ListWriter, add_bias, block_bytes};
+use crate::list::{BLOCK_ENTRIES, ListWriter, add_distance_bias, block_bytes};
 use crate::metric::Metric;
-use crate::scan::{ListId, PREFETCH_BLOCKS, Scan, radius_penalty};
+use crate::scan::{IvfScan, ListId, PREFETCH_BLOCKS, radius_penalty};
 
 /// A scan chooses its next list among at least this many unread centroids, plus a third of the number of lists that it has read.
 const LOOKAHEAD_CENTROIDS_MIN: usize = 32;
@@ -21,25 +21,25 @@ const LOOKAHEAD_CENTROIDS_MIN: usize = 32;
 const BATCH_CENTROIDS_MIN: usize = 80;
 
 /// Builds the 1-bit index over `centroids`, which holds their concatenated 8-bit codes.
-pub fn centroid_index(centroids: &[u8], dimensions: usize, metric: Metric) -> Vec<u8> {
+pub fn build_centroid_index(centroids: &[u8], dimensions: usize, metric: Metric) -> Vec<u8> {
     let centroids = Vec::from_iter(centroids.chunks_exact(code_bytes(dimensions)));
-    let Some(all) = cluster_of(&centroids, Vec::from_iter(0..centroids.len() as u32)) else { return Vec::new() };
+    let Some(all) = build_cluster(&centroids, Vec::from_iter(0..centroids.len() as u32)) else { return Vec::new() };
     let (mut writer, mut list) = (ListWriter::new(&all.centroid, metric), Vec::new());
     for (number, centroid) in (0..).zip(centroids) {
         writer.push(number, centroid, &mut list);
-        add_bias(&mut list, dimensions, number as usize, radius_penalty(Code::new(centroid), metric) as f32);
+        add_distance_bias(&mut list, dimensions, number as usize, radius_penalty(Code::new(centroid), metric) as f32);
     }
     [all.centroid, list].concat()
 }
 
-/// Feeds centroids to a [`Scan`] on demand, roughly in the order of their 1-bit distance estimates.
+/// Feeds centroids to a [`IvfScan`] on demand, roughly in the order of their 1-bit distance estimates.
 ///
 /// Sorting all estimates would take longer than computing them. So each batch is the centroids below a threshold taken from a sample.
 #[derive(Debug, Default)]
 pub struct CoarseQuantizer<'a> {
     /// The concatenated centroid codes of each IVF index, by `ListId::source`.
     sources: Vec<&'a [u8]>,
-    blocks: Vec<Estimates>,
+    blocks: Vec<CentroidBlockEstimates>,
     /// The first estimate of each block, for choosing thresholds. Estimates up to the last threshold have been removed.
     sample: Vec<f32>,
     waiting: usize,
@@ -49,7 +49,7 @@ pub struct CoarseQuantizer<'a> {
 
 /// The 1-bit estimates for one block of 16 centroids. Lists with lower `ranks` are probed first.
 #[derive(Debug)]
-struct Estimates {
+struct CentroidBlockEstimates {
     ranks: [f32; BLOCK_ENTRIES],
     first: ListId,
     /// A bit mask of the block's centroids that have not been passed to the scan yet.
@@ -59,7 +59,7 @@ struct Estimates {
 impl<'a> CoarseQuantizer<'a> {
     /// Adds the centroids of one IVF index, with their 1-bit index from [`centroid_index`]. Each call takes the next
     /// `ListId::source`, from 0. All calls must precede the first `next_list`.
-    pub fn add(&mut self, scan: &mut Scan, centroids: &'a [u8], centroid_index: &[u8]) {
+    pub fn add_centroids(&mut self, scan: &mut IvfScan, centroids: &'a [u8], centroid_index: &[u8]) {
         let (dimensions, source) = (scan.dimensions(), self.sources.len() as u32);
         let (mean, list) = centroid_index.split_at_checked(code_bytes(dimensions)).unwrap_or_default();
         let blocks = list.chunks_exact(block_bytes(dimensions));
@@ -70,27 +70,26 @@ impl<'a> CoarseQuantizer<'a> {
             let distance = scan.distance_and_rank(simd, Code::new(mean)).0;
             for (first, block) in (0..count).step_by(BLOCK_ENTRIES).zip(blocks) {
                 prefetch(simd, ahead.next().unwrap_or_default());
-                let ranks = (scan.tables.estimate(simd, block).offsets + distance).to_array();
+                let ranks = (scan.tables.estimate_block_distances(simd, block).offsets + distance).to_array();
                 let waiting = (1 << BLOCK_ENTRIES.min(count - first)) - 1;
                 self.sample.push(ranks[0]);
-                self.blocks.push(Estimates { ranks, first: ListId { source, number: first as u32 }, waiting });
+                self.blocks.push(CentroidBlockEstimates { ranks, first: ListId { source, number: first as u32 }, waiting });
             }
         });
         self.sources.push(centroids);
         self.waiting += count;
-        scan.expect_lists(count);
+        scan.add_to_list_count(count);
     }
 
-    /// Like [`Scan::next_list`], but first gives the scan more centroids if it needs them.
-    pub fn next_list(&mut self, scan: &mut Scan) -> Option<ListId> {
+    /// Like [`IvfScan::next_list`], but first gives the scan more centroids if it needs them.
+    pub fn next_list(&mut self, scan: &mut IvfScan) -> Option<ListId> {
         while self.waiting > 0
             && self.given < self.used + LOOKAHEAD_CENTROIDS_MIN + self.used / 3
-            && !scan.is_satisfied()
+            && !scan.can_stop_early()
         {
-            let threshold = self.next_threshold();
-            let batch =
-                dispatch!(Level::new(), simd => self.take_below(simd, threshold, code_bytes(scan.dimensions())));
-            scan.push_centroids(&batch);
+            let threshold = self.next_batch_rank_threshold();
+            let batch = dispatch!(Level::new(), simd => self.take_centroids_below(simd, threshold, code_bytes(scan.dimensions())));
+            scan.rank_and_enqueue_centroids(&batch);
             self.waiting -= batch.len();
             self.given += batch.len();
         }
@@ -98,7 +97,7 @@ impl<'a> CoarseQuantizer<'a> {
         scan.next_list()
     }
 
-    fn next_threshold(&mut self) -> f32 {
+    fn next_batch_rank_threshold(&mut self) -> f32 {
         let passed = BATCH_CENTROIDS_MIN.max(self.given / 4) / BLOCK_ENTRIES;
         let Some(left) = self.sample.len().checked_sub(passed) else { return f32::INFINITY };
         let threshold = *self.sample.select_nth_unstable_by(left, |a, b| b.total_cmp(a)).1;
@@ -108,9 +107,9 @@ impl<'a> CoarseQuantizer<'a> {
 
     /// Takes the waiting centroids whose estimates do not exceed the threshold `threshold`. `bytes` is the size of a centroid's code.
     #[inline(always)]
-    fn take_below<S: Simd>(&mut self, simd: S, threshold: f32, bytes: usize) -> Vec<(ListId, &'a [u8])> {
+    fn take_centroids_below<S: Simd>(&mut self, simd: S, threshold: f32, bytes: usize) -> Vec<(ListId, &'a [u8])> {
         let mut batch = Vec::with_capacity(2 * BATCH_CENTROIDS_MIN);
-        for Estimates { ranks, first, waiting } in &mut self.blocks {
+        for CentroidBlockEstimates { ranks, first, waiting } in &mut self.blocks {
             let mut taken = *waiting & !f32x16::load_array_ref(simd, ranks).simd_gt(threshold).to_bitmask();
             *waiting ^= taken;
             while taken != 0 {

@@ -9,15 +9,15 @@ use crate::codes::{Code, WideCode};
 use crate::metric::Metric;
 
 /// The maximum number of clusters that one split produces.
-const BRANCHES_MAX: usize = 24;
-/// The k-means iterations of one split. They run on a sample of `TRAINING_CODES` codes per centroid.
+const CLUSTERS_PER_SPLIT_MAX: usize = 24;
+/// The k-means iterations of one split. They run on a sample of `TRAINING_CODES_PER_CENTROID` codes per centroid.
 const TRAINING_ROUNDS: usize = 4;
-const TRAINING_CODES: usize = 32;
+const TRAINING_CODES_PER_CENTROID: usize = 32;
 /// The maximum recursion depth. Codes that still share a cluster there are nearly equal, and are cut into chunks of equal size.
-const DEPTH_MAX: usize = 6;
+const SPLIT_DEPTH_MAX: usize = 6;
 /// The number of reassignment rounds. In each, a code may move to one of the `NEIGHBOURS` clusters nearest to its own.
 const REASSIGNMENT_ROUNDS: usize = 4;
-const NEIGHBOURS: usize = 48;
+const REASSIGNMENT_NEIGHBOURS: usize = 48;
 /// Squared distances that differ by less than this fraction of the squared norm count as equal: the difference is rounding noise.
 const TIE_TOLERANCE: f64 = 1e-6;
 
@@ -33,7 +33,7 @@ pub struct Cluster {
 /// Groups codes into clusters of about `size` members, deterministically. All codes must have the same length and a finite error.
 ///
 /// The running time has a term quadratic in the number of clusters, which should stay within a few thousand.
-pub fn cluster(codes: &[&[u8]], size: usize) -> Vec<Cluster> {
+pub fn cluster_codes(codes: &[&[u8]], size: usize) -> Vec<Cluster> {
     let mut clusters = Vec::new();
     split_recursively(codes, Vec::from_iter(0..codes.len() as u32), size.max(1), 0, &mut clusters);
     for _ in 0..REASSIGNMENT_ROUNDS {
@@ -45,12 +45,12 @@ pub fn cluster(codes: &[&[u8]], size: usize) -> Vec<Cluster> {
 /// The index of the centroid nearest to `code`. The first wins a tie. Returns 0 if `centroids` is empty.
 pub fn nearest_centroid(code: &[u8], centroids: &[&[u8]]) -> usize {
     let centroids = Vec::from_iter(centroids.iter().map(|centroid| Code::new(centroid)));
-    dispatch!(Level::new(), simd => nearest(simd, &mut WideCode::default(), code, &centroids))
+    dispatch!(Level::new(), simd => nearest_centroid_simd(simd, &mut WideCode::default(), code, &centroids))
 }
 
 #[inline(always)]
-fn nearest<S: Simd>(simd: S, scratch: &mut WideCode, code: &[u8], centroids: &[Code<'_>]) -> usize {
-    scratch.load(code);
+fn nearest_centroid_simd<S: Simd>(simd: S, scratch: &mut WideCode, code: &[u8], centroids: &[Code<'_>]) -> usize {
+    scratch.decode_from(code);
     let (mut best, mut threshold) = (0, f64::INFINITY);
     for (at, &centroid) in centroids.iter().enumerate() {
         let distance = scratch.squared_distance(simd, centroid);
@@ -63,33 +63,37 @@ fn nearest<S: Simd>(simd: S, scratch: &mut WideCode, code: &[u8], centroids: &[C
 }
 
 /// Partitions `members` by their nearest centroid.
-fn assign<'c>(codes: &[&[u8]], members: &[u32], centroids: impl Iterator<Item = &'c Cluster>) -> Vec<Vec<u32>> {
+fn assign_to_centroids<'c>(
+    codes: &[&[u8]],
+    members: &[u32],
+    centroids: impl Iterator<Item = &'c Cluster>,
+) -> Vec<Vec<u32>> {
     let centroids = Vec::from_iter(centroids.map(|cluster| Code::new(&cluster.centroid)));
     let (mut parts, mut scratch) = (vec![Vec::new(); centroids.len()], WideCode::default());
     for &member in members {
-        parts[dispatch!(Level::new(), simd => nearest(simd, &mut scratch, codes[member as usize], &centroids))]
+        parts[dispatch!(Level::new(), simd => nearest_centroid_simd(simd, &mut scratch, codes[member as usize], &centroids))]
             .push(member);
     }
     parts
 }
 
 /// Builds the cluster of `members` by computing their centroid. `None` if there are no members.
-pub(crate) fn cluster_of(codes: &[&[u8]], members: Vec<u32>) -> Option<Cluster> {
+pub(crate) fn build_cluster(codes: &[&[u8]], members: Vec<u32>) -> Option<Cluster> {
     let dimensions = Code::new(codes[*members.first()? as usize]).elements.len();
     let (mut mean, mut squares, share) = (vec![0.0; dimensions], 0.0, (members.len() as f64).recip());
     for &member in &members {
         let code = Code::new(codes[member as usize]);
-        dispatch!(Level::new(), _simd => code.add_to(&mut mean, share));
+        dispatch!(Level::new(), _simd => code.add_scaled_to(&mut mean, share));
         squares += code.norm * code.norm * share;
     }
     let (mean, mut centroid) = (Vec::from_iter(mean.into_iter().map(f64::from)), Vec::new());
-    let error = (squares - crate::kernels::sum(&mean, &mean, |a, b| a * b)).max(0.0).sqrt();
-    WideCode { error, ..WideCode::of(&mean, Metric::L2, i8::MAX.into()) }.store(&mut centroid);
+    let error = (squares - crate::kernels::deterministic_zip_sum(&mean, &mean, |a, b| a * b)).max(0.0).sqrt();
+    WideCode { error, ..WideCode::quantize(&mean, Metric::L2, i8::MAX.into()) }.encode_into(&mut centroid);
     Some(Cluster { centroid, members })
 }
 
 /// A stratified sample: one member from each of `count` equal chunks. The offset within the chunk varies, since data may be periodic.
-fn sample(members: &[u32], count: usize) -> Vec<u32> {
+fn stratified_sample(members: &[u32], count: usize) -> Vec<u32> {
     let count = count.min(members.len());
     Vec::from_iter((0..count).map(|run| {
         let (start, end) = (run * members.len() / count, (run + 1) * members.len() / count);
@@ -99,19 +103,22 @@ fn sample(members: &[u32], count: usize) -> Vec<u32> {
 
 fn split_recursively(codes: &[&[u8]], members: Vec<u32>, size: usize, depth: usize, out: &mut Vec<Cluster>) {
     let parts = ((members.len() + size / 2) / size).max(1);
-    if parts == 1 || depth == DEPTH_MAX {
+    if parts == 1 || depth == SPLIT_DEPTH_MAX {
         let runs = members.chunks(members.len().div_ceil(parts).max(1));
-        return out.extend(runs.filter_map(|run| cluster_of(codes, run.to_vec())));
+        return out.extend(runs.filter_map(|run| build_cluster(codes, run.to_vec())));
     }
-    let branches = if parts <= BRANCHES_MAX { parts } else { parts.isqrt().min(BRANCHES_MAX) };
-    let training = sample(&members, TRAINING_CODES * branches);
-    let mut clusters =
-        Vec::from_iter(sample(&training, branches).into_iter().filter_map(|seed| cluster_of(codes, vec![seed])));
+    let branches = if parts <= CLUSTERS_PER_SPLIT_MAX { parts } else { parts.isqrt().min(CLUSTERS_PER_SPLIT_MAX) };
+    let training = stratified_sample(&members, TRAINING_CODES_PER_CENTROID * branches);
+    let mut clusters = Vec::from_iter(
+        stratified_sample(&training, branches).into_iter().filter_map(|seed| build_cluster(codes, vec![seed])),
+    );
     for _ in 0..TRAINING_ROUNDS {
-        clusters =
-            assign(codes, &training, clusters.iter()).into_iter().filter_map(|part| cluster_of(codes, part)).collect();
+        clusters = assign_to_centroids(codes, &training, clusters.iter())
+            .into_iter()
+            .filter_map(|part| build_cluster(codes, part))
+            .collect();
     }
-    for part in assign(codes, &members, clusters.iter()) {
+    for part in assign_to_centroids(codes, &members, clusters.iter()) {
         split_recursively(codes, part, size, depth + 1, out);
     }
 }
@@ -119,18 +126,18 @@ fn split_recursively(codes: &[&[u8]], members: Vec<u32>, size: usize, depth: usi
 fn reassign_to_neighbours(codes: &[&[u8]], clusters: &[Cluster]) -> Vec<Cluster> {
     let (mut parts, mut centroid) = (vec![Vec::new(); clusters.len()], WideCode::default());
     for (own, cluster) in clusters.iter().enumerate() {
-        centroid.load(&cluster.centroid);
+        centroid.decode_from(&cluster.centroid);
         let mut around = Vec::from_iter(clusters.iter().enumerate().map(|(at, other)| {
             let distance = dispatch!(Level::new(), simd => centroid.squared_distance(simd, Code::new(&other.centroid)));
             // The cluster's own centroid sorts first, so that ties do not move codes. Non-negative floats sort as their bits do.
             (if at == own { 0 } else { distance.abs().to_bits() + 1 }, at)
         }));
-        if around.len() > NEIGHBOURS {
-            around.select_nth_unstable(NEIGHBOURS);
-            around.truncate(NEIGHBOURS);
+        if around.len() > REASSIGNMENT_NEIGHBOURS {
+            around.select_nth_unstable(REASSIGNMENT_NEIGHBOURS);
+            around.truncate(REASSIGNMENT_NEIGHBOURS);
         }
         around.sort_unstable();
-        let moved = assign(codes, &cluster.members, around.iter().map(|&(_, at)| &clusters[at]));
+        let moved = assign_to_centroids(codes, &cluster.members, around.iter().map(|&(_, at)| &clusters[at]));
         for (members, (_, at)) in moved.into_iter().zip(around) {
             parts[at].extend(members);
         }
@@ -138,5 +145,5 @@ fn reassign_to_neighbours(codes: &[&[u8]], clusters: &[Cluster]) -> Vec<Cluster>
     for part in &mut parts {
         part.sort_unstable();
     }
-    parts.into_iter().filter_map(|part| cluster_of(codes, part)).collect()
+    parts.into_iter().filter_map(|part| build_cluster(codes, part)).collect()
 }

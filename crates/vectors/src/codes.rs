@@ -15,21 +15,21 @@ use std::ops::RangeInclusive;
 
 use fearless_simd::{Level, Simd, dispatch};
 
-use crate::kernels::{dot, sum};
+use crate::kernels::{deterministic_zip_sum, dot};
 use crate::metric::Metric;
 
 const HEADER_BYTES: usize = 12;
 /// With a norm outside this range, computing an exact distance may overflow or underflow. A non-zero vector with such a norm gets a code with an
 /// infinite error.
-const SAFE_NORMS: RangeInclusive<f64> = 1e-12..=1e15;
+const QUANTIZABLE_NORM_RANGE: RangeInclusive<f64> = 1e-12..=1e15;
 /// An upper bound on the total underflow error of one sum.
-const UNDERFLOW: f64 = 1e-36;
+const SUM_UNDERFLOW_ERROR_MAX: f64 = 1e-36;
 /// Adding this constant rounds a small float to an integer, held in the low mantissa bits. Unlike a cast, the addition vectorizes.
 const ROUNDING_BIAS: f64 = (3u64 << 51) as f64;
 
 /// An interval that contains an exact distance. Both bounds are NaN if the distance is known to be NaN.
 #[derive(Clone, Copy, Debug)]
-pub struct Bounds {
+pub struct DistanceBounds {
     /// The lower bound, inclusive.
     pub low: f64,
     /// The upper bound, inclusive.
@@ -43,7 +43,7 @@ pub const fn code_bytes(dimensions: usize) -> usize {
 
 /// Quantizes a vector to 8 bits per element, and appends the resulting code to `out`.
 pub fn encode(numbers: &[f64], metric: Metric, out: &mut Vec<u8>) {
-    WideCode::of(numbers, metric, i8::MAX.into()).store(out);
+    WideCode::quantize(numbers, metric, i8::MAX.into()).encode_into(out);
 }
 
 /// Dequantizes a code into an approximation of its vector.
@@ -54,7 +54,7 @@ pub fn decode(code: &[u8]) -> Vec<f64> {
 
 /// A code's quantization error, or a centroid's RMS distance from its members. A code with an infinite error bounds no distance, and must not be
 /// added to an IVF list.
-pub fn error_of(code: &[u8]) -> f64 {
+pub fn quantization_error(code: &[u8]) -> f64 {
     Code::new(code).error
 }
 
@@ -77,7 +77,7 @@ impl Code<'_> {
 
     /// Adds `multiple` times the dequantized vector to `numbers`.
     #[inline(always)]
-    pub(crate) fn add_to(self, numbers: &mut [f32], multiple: f64) {
+    pub(crate) fn add_scaled_to(self, numbers: &mut [f32], multiple: f64) {
         let factor = (self.step * multiple) as f32;
         for (number, &element) in numbers.iter_mut().zip(self.elements) {
             *number += f32::from(element as i8) * factor;
@@ -96,14 +96,15 @@ pub(crate) struct WideCode {
 
 impl WideCode {
     /// Quantizes a vector so that the element with the largest magnitude becomes `±steps_max`.
-    pub(crate) fn of(numbers: &[f64], metric: Metric, steps_max: i16) -> WideCode {
-        dispatch!(Level::new(), _simd => WideCode::round(numbers, metric, steps_max))
+    pub(crate) fn quantize(numbers: &[f64], metric: Metric, steps_max: i16) -> WideCode {
+        dispatch!(Level::new(), _simd => WideCode::quantize_inner(numbers, metric, steps_max))
     }
 
     #[inline(always)]
-    fn round(numbers: &[f64], metric: Metric, steps_max: i16) -> WideCode {
-        let (norm, mut elements) = (sum(numbers, numbers, |a, b| a * b).sqrt(), vec![0; numbers.len()]);
-        if !SAFE_NORMS.contains(&norm) {
+    fn quantize_inner(numbers: &[f64], metric: Metric, steps_max: i16) -> WideCode {
+        let (norm, mut elements) =
+            (deterministic_zip_sum(numbers, numbers, |a, b| a * b).sqrt(), vec![0; numbers.len()]);
+        if !QUANTIZABLE_NORM_RANGE.contains(&norm) {
             let is_zero = numbers.iter().all(|number| *number == 0.0);
             let has_distances = !(norm.is_nan() || (is_zero && metric == Metric::Cosine));
             let error = if is_zero && has_distances { 0.0 } else { f64::INFINITY };
@@ -119,14 +120,16 @@ impl WideCode {
         for (element, number) in elements.iter_mut().zip(numbers) {
             *element = (number * factor + ROUNDING_BIAS).to_bits() as i16;
         }
-        let squares = sum(&elements, &elements, |a, b| f64::from(a) * f64::from(b));
-        let errors = sum(numbers, &elements, |number, element| (number * scale - f64::from(element) * step).powi(2));
+        let squares = deterministic_zip_sum(&elements, &elements, |a, b| f64::from(a) * f64::from(b));
+        let errors = deterministic_zip_sum(numbers, &elements, |number, element| {
+            (number * scale - f64::from(element) * step).powi(2)
+        });
         WideCode { step, norm: squares.sqrt() * step, error: errors.sqrt(), elements }
     }
 
     /// Overwrites `self` with a stored code, reusing the allocation.
     #[inline(always)]
-    pub(crate) fn load(&mut self, stored: &[u8]) {
+    pub(crate) fn decode_from(&mut self, stored: &[u8]) {
         let Code { step, norm, error, elements: narrow } = Code::new(stored);
         let mut elements = std::mem::take(&mut self.elements);
         elements.resize(narrow.len(), 0);
@@ -137,25 +140,25 @@ impl WideCode {
     }
 
     /// Appends the stored form to `out`. The elements must fit in 8 bits.
-    pub(crate) fn store(&self, out: &mut Vec<u8>) {
+    pub(crate) fn encode_into(&self, out: &mut Vec<u8>) {
         out.extend([self.step, self.norm, self.error].into_iter().flat_map(|number| (number as f32).to_le_bytes()));
         out.extend(self.elements.iter().map(|&element| element as u8));
     }
 
     #[inline(always)]
-    pub(crate) fn product<S: Simd>(&self, simd: S, code: Code<'_>) -> f64 {
+    pub(crate) fn dot_product<S: Simd>(&self, simd: S, code: Code<'_>) -> f64 {
         f64::from(dot(simd, &self.elements, code.elements)) * code.step * self.step
     }
 
     #[inline(always)]
     pub(crate) fn squared_distance<S: Simd>(&self, simd: S, code: Code<'_>) -> f64 {
-        code.norm * code.norm + self.norm * self.norm - 2.0 * self.product(simd, code)
+        code.norm * code.norm + self.norm * self.norm - 2.0 * self.dot_product(simd, code)
     }
 }
 
 /// Computes bounds on the distance between a query vector and 8-bit codes.
 #[derive(Debug)]
-pub struct Estimator {
+pub struct DistanceEstimator {
     pub(crate) metric: Metric,
     /// The query vector, quantized as finely as possible without overflowing a 32-bit dot product.
     pub(crate) query: WideCode,
@@ -164,48 +167,48 @@ pub struct Estimator {
     level: Level,
 }
 
-impl Estimator {
+impl DistanceEstimator {
     /// Creates an estimator for the query vector `numbers`, which must not be empty.
-    pub fn new(numbers: &[f64], metric: Metric) -> Estimator {
+    pub fn new(numbers: &[f64], metric: Metric) -> DistanceEstimator {
         let steps_max = i16::try_from(i32::MAX as usize / 128 / numbers.len()).unwrap_or(i16::MAX);
         let slack = (numbers.len() / 8 + 64) as f64 * f64::from(f32::EPSILON);
-        Estimator { metric, query: WideCode::of(numbers, metric, steps_max), slack, level: Level::new() }
+        DistanceEstimator { metric, query: WideCode::quantize(numbers, metric, steps_max), slack, level: Level::new() }
     }
 
     /// The cost of comparing one code, roughly in nanoseconds.
-    pub fn work(&self) -> usize {
+    pub fn cost_per_code(&self) -> usize {
         15 + self.query.elements.len() / 16
     }
 
     /// Whether codes can bound the distances to this query. False for a zero vector under COSINE, for example.
-    pub fn is_useful(&self) -> bool {
+    pub fn can_bound_distances(&self) -> bool {
         self.query.error.is_finite()
     }
 
     /// Bounds on the query's distance to the nearest of the concatenated `codes`. `None` if `codes` is empty.
-    pub fn bounds(&self, mut codes: &[u8]) -> Option<Bounds> {
+    pub fn nearest_distance_bounds(&self, mut codes: &[u8]) -> Option<DistanceBounds> {
         let each = std::iter::from_fn(|| codes.split_off(..code_bytes(self.query.elements.len())));
-        each.map(|code| dispatch!(self.level, simd => self.bounds_of(simd, Code::new(code))))
-            .reduce(|a, b| Bounds { low: a.low.min(b.low), high: a.high.min(b.high) })
+        each.map(|code| dispatch!(self.level, simd => self.code_distance_bounds(simd, Code::new(code))))
+            .reduce(|a, b| DistanceBounds { low: a.low.min(b.low), high: a.high.min(b.high) })
     }
 
     #[inline(always)]
-    fn bounds_of<S: Simd>(&self, simd: S, code: Code<'_>) -> Bounds {
-        let (Estimator { query, slack, .. }, Code { norm, error, .. }) = (self, code);
+    fn code_distance_bounds<S: Simd>(&self, simd: S, code: Code<'_>) -> DistanceBounds {
+        let (DistanceEstimator { query, slack, .. }, Code { norm, error, .. }) = (self, code);
         if norm.is_nan() {
-            return Bounds { low: f64::NAN, high: f64::NAN };
+            return DistanceBounds { low: f64::NAN, high: f64::NAN };
         } else if (error + query.error).is_infinite() {
-            return Bounds { low: f64::NEG_INFINITY, high: f64::INFINITY };
+            return DistanceBounds { low: f64::NEG_INFINITY, high: f64::INFINITY };
         }
         let (rounded, width) = if self.metric == Metric::L2 {
             let (rounded, errors) = (query.squared_distance(simd, code), error + query.error);
-            let noise = 4.0 * slack * (norm * norm + query.norm * query.norm) + UNDERFLOW;
+            let noise = 4.0 * slack * (norm * norm + query.norm * query.norm) + SUM_UNDERFLOW_ERROR_MAX;
             (rounded, errors * (2.0 * (rounded + noise).sqrt() + errors) + noise)
         } else {
             let whole = query.norm + query.error;
             let width = whole * error + query.error * norm + slack * (1.0 + whole * (norm + error));
-            (1.0 - query.product(simd, code), width)
+            (1.0 - query.dot_product(simd, code), width)
         };
-        Bounds { low: rounded - width, high: rounded + width }
+        DistanceBounds { low: rounded - width, high: rounded + width }
     }
 }

@@ -9,9 +9,9 @@ use fearless_simd::prelude::*;
 use fearless_simd::{f32x16, i8x16, i8x32, i16x16, i16x32, i32x16, u8x16, u8x32, u8x64, u16x8, u16x32, u32x16};
 
 /// Vectors are padded to a multiple of this many elements before rotation.
-pub(crate) const STRIDE: usize = 32;
+pub(crate) const DIMENSION_ALIGNMENT: usize = 32;
 /// The largest value in a lookup table of [`fast_scan`], chosen so that the sum of two fits in a byte.
-pub(crate) const TABLE_MAX: u8 = 127;
+pub(crate) const LOOKUP_TABLE_VALUE_MAX: u8 = 127;
 
 /// Asks the processor to load these bytes into its cache, without waiting for them. Stable Rust has this only for x86.
 #[inline(always)]
@@ -37,7 +37,7 @@ fearless_simd::kernel!(
 /// Sums `term(left[i], right[i])` in a fixed order, so that all CPUs give the same result. It keeps 16 partial sums,
 /// and adds them last.
 #[inline(always)]
-pub(crate) fn sum<A: Copy, B: Copy, T>(left: &[A], right: &[B], term: impl Fn(A, B) -> T) -> T
+pub(crate) fn deterministic_zip_sum<A: Copy, B: Copy, T>(left: &[A], right: &[B], term: impl Fn(A, B) -> T) -> T
 where
     T: Copy + Default + Add<Output = T>,
 {
@@ -74,7 +74,7 @@ pub(crate) fn dot<S: Simd>(simd: S, wide: &[i16], code: &[u8]) -> i32 {
     sum
 }
 
-/// The pseudo-random sign flips of [`rotate`]. Stored IVF lists depend on them, so they must never change.
+/// The pseudo-random sign flips of [`apply_random_rotation`]. Stored IVF lists depend on them, so they must never change.
 static SIGNS: [[f32; 16]; 61] = {
     let (mut signs, mut at, mut state) = ([[1.0; 16]; 61], 0, 1u64);
     while at < 16 * signs.len() {
@@ -87,17 +87,17 @@ static SIGNS: [[f32; 16]; 61] = {
     signs
 };
 
-/// A fixed pseudo-random rotation, which spreads each element over all dimensions. The vector's length must be a multiple of [`STRIDE`].
+/// A fixed pseudo-random rotation, which spreads each element over all dimensions. The vector's length must be a multiple of [`DIMENSION_ALIGNMENT`].
 ///
 /// A round interleaves the sums and differences of the two halves. That is the Hadamard transform's butterfly, for any even length.
 #[inline(always)]
-pub(crate) fn rotate<S: Simd>(simd: S, vector: &mut Vec<f32>, scratch: &mut Vec<f32>) {
+pub(crate) fn apply_random_rotation<S: Simd>(simd: S, vector: &mut Vec<f32>, scratch: &mut Vec<f32>) {
     scratch.resize(vector.len(), 0.0);
     let mut signs = SIGNS.iter().cycle();
     for _ in 0..vector.len().ilog2() + 5 {
         let (first, second) = vector.split_at(vector.len() / 2);
         let halves = first.as_chunks().0.iter().zip(second.as_chunks().0);
-        for (((a, b), out), signs) in halves.zip(scratch.as_chunks_mut::<STRIDE>().0).zip(&mut signs) {
+        for (((a, b), out), signs) in halves.zip(scratch.as_chunks_mut::<DIMENSION_ALIGNMENT>().0).zip(&mut signs) {
             let signs = f32x16::load_array_ref(simd, signs) * std::f32::consts::FRAC_1_SQRT_2;
             let a = f32x16::load_array_ref(simd, a) * signs;
             let b = f32x16::load_array_ref(simd, b) * std::f32::consts::FRAC_1_SQRT_2;
@@ -116,9 +116,9 @@ pub(crate) fn rotate<S: Simd>(simd: S, vector: &mut Vec<f32>, scratch: &mut Vec<
 #[inline(always)]
 pub(crate) fn fast_scan<S: Simd>(simd: S, tables: &[[[u8; 64]; 2]], bits: &[[u8; 64]]) -> u32x16<S> {
     /// The number of 32-dimension chunks that can be accumulated before a 16-bit sum could overflow.
-    const STRIDES_MAX: usize = u16::MAX as usize / (8 * TABLE_MAX as usize);
+    const CHUNKS_PER_U16_SUM_MAX: usize = u16::MAX as usize / (8 * LOOKUP_TABLE_VALUE_MAX as usize);
     let mut sums = u32x16::splat(simd, 0);
-    for (tables, bits) in tables.chunks(STRIDES_MAX).zip(bits.chunks(STRIDES_MAX)) {
+    for (tables, bits) in tables.chunks(CHUNKS_PER_U16_SUM_MAX).zip(bits.chunks(CHUNKS_PER_U16_SUM_MAX)) {
         // Two adjacent entries share a 16-bit lane. The odd entry's sum is subtracted afterwards, which leaves the even entry's.
         let (mut both, mut odd) = (u16x32::splat(simd, 0), u16x32::splat(simd, 0));
         for ([low, high], bits) in tables.iter().zip(bits) {
@@ -163,7 +163,7 @@ mod tests {
                 let plain: i32 = wide.iter().zip(&code).map(|(&a, &b)| i32::from(a) * i32::from(b as i8)).sum();
                 assert_eq!(dispatch!(level, simd => dot(simd, &wide, &code)), plain);
             }
-            for (strides, least) in [(1, 0), (12, 0), (65, 0), (1024, TABLE_MAX)] {
+            for (strides, least) in [(1, 0), (12, 0), (65, 0), (1024, LOOKUP_TABLE_VALUE_MAX)] {
                 let values = Vec::from_iter(bytes(128 * strides, 7).iter().map(|value| least.max(value / 2)));
                 let (tables, bits, mut plain) = (values.as_chunks().0.as_chunks().0, bytes(64 * strides, 9), [0; 16]);
                 for (at, byte) in bits.iter().map(|&byte| usize::from(byte)).enumerate() {
@@ -181,12 +181,15 @@ mod tests {
             for at in 0..len {
                 let [basic, rotated] = [Level::baseline(), Level::new()].map(|level| {
                     let mut vector = Vec::from_iter((0..len).map(|other| f32::from(other == at)));
-                    dispatch!(level, simd => rotate(simd, &mut vector, &mut Vec::new()));
+                    dispatch!(level, simd => apply_random_rotation(simd, &mut vector, &mut Vec::new()));
                     vector
                 });
                 assert_eq!(basic, rotated);
-                assert!((sum(&rotated, &rotated, |a, b| a * b) - 1.0).abs() < 1e-4);
-                assert!(sum(&rotated, &rotated, |a, _| a.abs()) > 0.55 * (len as f32).sqrt(), "{at} of {len}");
+                assert!((deterministic_zip_sum(&rotated, &rotated, |a, b| a * b) - 1.0).abs() < 1e-4);
+                assert!(
+                    deterministic_zip_sum(&rotated, &rotated, |a, _| a.abs()) > 0.55 * (len as f32).sqrt(),
+                    "{at} of {len}"
+                );
             }
         }
     }

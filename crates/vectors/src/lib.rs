@@ -48,10 +48,10 @@ mod refinement;
 mod scan;
 mod top_k;
 
-pub use centroid_index::{CoarseQuantizer, centroid_index};
-pub use cluster::{Cluster, cluster, nearest_centroid};
-pub use codes::{Bounds, Estimator, code_bytes, decode, encode, error_of};
+pub use centroid_index::{CoarseQuantizer, build_centroid_index};
+pub use cluster::{Cluster, cluster_codes, nearest_centroid};
+pub use codes::{DistanceBounds, DistanceEstimator, code_bytes, decode, encode, quantization_error};
 pub use list::{BLOCK_ENTRIES, ListWriter, block_bytes, list_ids, remove_from_list};
 pub use metric::Metric;
 pub use refinement::refinement_bytes;
-pub use scan::{Candidate, Goal, ListId, Scan};
+pub use scan::{Candidate, IvfScan, ListId, SearchGoal};

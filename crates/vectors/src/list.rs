@@ -18,27 +18,29 @@ use fearless_simd::prelude::*;
 use fearless_simd::{Level, dispatch, f32x16, u8x64};
 
 use crate::codes::{Code, WideCode};
-use crate::kernels::{STRIDE, TABLE_MAX, fast_scan, rotate, sum};
+use crate::kernels::{
+    DIMENSION_ALIGNMENT, LOOKUP_TABLE_VALUE_MAX, apply_random_rotation, deterministic_zip_sum, fast_scan,
+};
 use crate::metric::Metric;
 use crate::refinement::Refinement;
 
 /// The number of vectors in one block of an IVF list. SIMD scans them together.
 pub const BLOCK_ENTRIES: usize = 16;
-const COLUMN_BYTES: usize = 4 * BLOCK_ENTRIES;
-const HEADER_BYTES: usize = 3 * COLUMN_BYTES;
-const UNUSED: [u8; 4] = [u8::MAX; 4];
+const HEADER_COLUMN_BYTES: usize = 4 * BLOCK_ENTRIES;
+const BLOCK_HEADER_BYTES: usize = 3 * HEADER_COLUMN_BYTES;
+const UNUSED_SLOT_MARKER: [u8; 4] = [u8::MAX; 4];
 /// The error variance of a 1-bit distance estimate, for a unit query and a `factor` of 1: `1 - 2/π`.
-const VARIANCE: f32 = 1.0 - std::f32::consts::FRAC_2_PI;
+const ONE_BIT_ERROR_VARIANCE: f32 = 1.0 - std::f32::consts::FRAC_2_PI;
 
 /// The size in bytes of one block of an IVF list.
 pub const fn block_bytes(dimensions: usize) -> usize {
-    HEADER_BYTES + dimensions.next_multiple_of(STRIDE) / 8 * BLOCK_ENTRIES
+    BLOCK_HEADER_BYTES + dimensions.next_multiple_of(DIMENSION_ALIGNMENT) / 8 * BLOCK_ENTRIES
 }
 
 /// The id of an entry; `None` if its slot is unused.
 #[inline(always)]
 pub(crate) fn id_at(block: &[u8], entry: usize) -> Option<u32> {
-    Some(block.as_chunks().0[entry]).filter(|id| *id != UNUSED).map(u32::from_le_bytes)
+    Some(block.as_chunks().0[entry]).filter(|id| *id != UNUSED_SLOT_MARKER).map(u32::from_le_bytes)
 }
 
 /// The ids of all vectors in an encoded IVF list.
@@ -52,8 +54,8 @@ pub fn remove_from_list(list: &mut Vec<u8>, dimensions: usize, id: u32) -> bool 
     let (bytes, last) = (block_bytes(dimensions), list_ids(list, dimensions).count() - 1);
     let bytes_of = |entry: usize| {
         let (start, at) = (entry / BLOCK_ENTRIES * bytes, entry % BLOCK_ENTRIES);
-        let head = (4 * at..HEADER_BYTES).step_by(COLUMN_BYTES).flat_map(|first| first..first + 4);
-        head.chain((HEADER_BYTES + at..bytes).step_by(BLOCK_ENTRIES)).map(move |byte| start + byte)
+        let head = (4 * at..BLOCK_HEADER_BYTES).step_by(HEADER_COLUMN_BYTES).flat_map(|first| first..first + 4);
+        head.chain((BLOCK_HEADER_BYTES + at..bytes).step_by(BLOCK_ENTRIES)).map(move |byte| start + byte)
     };
     for (to, from) in bytes_of(place).zip(bytes_of(last)) {
         list[to] = list[from];
@@ -64,8 +66,8 @@ pub fn remove_from_list(list: &mut Vec<u8>, dimensions: usize, id: u32) -> bool 
 }
 
 /// Adds `amount` to an entry's `base`, and so to every distance estimate for the entry.
-pub(crate) fn add_bias(list: &mut [u8], dimensions: usize, entry: usize, amount: f32) {
-    let bases = &mut list[entry / BLOCK_ENTRIES * block_bytes(dimensions) + COLUMN_BYTES..];
+pub(crate) fn add_distance_bias(list: &mut [u8], dimensions: usize, entry: usize, amount: f32) {
+    let bases = &mut list[entry / BLOCK_ENTRIES * block_bytes(dimensions) + HEADER_COLUMN_BYTES..];
     let base = &mut bases.as_chunks_mut().0[entry % BLOCK_ENTRIES];
     *base = (f32::from_le_bytes(*base) + amount).to_le_bytes();
 }
@@ -85,11 +87,11 @@ impl ListWriter {
     pub fn new(centroid: &[u8], metric: Metric) -> ListWriter {
         let (centroid, mut scratch) = (Code::new(centroid), Vec::new());
         let [negated_centroid, mut rotated_centroid] = [-1.0, 1.0].map(|multiple| {
-            let mut numbers = vec![0.0; centroid.elements.len().next_multiple_of(STRIDE)];
-            centroid.add_to(&mut numbers, multiple);
+            let mut numbers = vec![0.0; centroid.elements.len().next_multiple_of(DIMENSION_ALIGNMENT)];
+            centroid.add_scaled_to(&mut numbers, multiple);
             numbers
         });
-        dispatch!(Level::new(), simd => rotate(simd, &mut rotated_centroid, &mut scratch));
+        dispatch!(Level::new(), simd => apply_random_rotation(simd, &mut rotated_centroid, &mut scratch));
         ListWriter { metric, negated_centroid, rotated_centroid, residual: Vec::new(), scratch }
     }
 
@@ -103,29 +105,29 @@ impl ListWriter {
             list.resize(list.len() + bytes, u8::MAX);
         }
         let start = list.len() - bytes;
-        dispatch!(Level::new(), simd => self.write(simd, id, Code::new(code), &mut list[start..], free.unwrap_or(0)));
+        dispatch!(Level::new(), simd => self.write_entry(simd, id, Code::new(code), &mut list[start..], free.unwrap_or(0)));
     }
 
     /// Like `push`, but also appends the entry's second bit per element to `refinements`.
-    pub fn push_refined(&mut self, id: u32, code: &[u8], list: &mut Vec<u8>, refinements: &mut Vec<u8>) {
+    pub fn push_with_refinement(&mut self, id: u32, code: &[u8], list: &mut Vec<u8>, refinements: &mut Vec<u8>) {
         self.push(id, code, list);
         let ListWriter { metric, rotated_centroid, residual, scratch, .. } = self;
-        dispatch!(Level::new(), simd => Refinement::write(simd, (residual, rotated_centroid), *metric, scratch, refinements));
+        dispatch!(Level::new(), simd => Refinement::encode_residual(simd, (residual, rotated_centroid), *metric, scratch, refinements));
     }
 
     #[inline(always)]
-    fn write<S: Simd>(&mut self, simd: S, id: u32, code: Code<'_>, block: &mut [u8], entry: usize) {
+    fn write_entry<S: Simd>(&mut self, simd: S, id: u32, code: Code<'_>, block: &mut [u8], entry: usize) {
         let ListWriter { metric, negated_centroid, rotated_centroid, residual, scratch } = self;
         residual.clone_from(negated_centroid);
-        code.add_to(residual, 1.0);
-        rotate(simd, residual, scratch);
-        let [base, factor] = metric.base_and_factor(
-            sum(residual, residual, |a, b| a * b),
-            sum(residual, residual, |a, _| a.abs()),
-            sum(residual, rotated_centroid, |a, b| if a > 0.0 { b } else { -b }),
+        code.add_scaled_to(residual, 1.0);
+        apply_random_rotation(simd, residual, scratch);
+        let [base, factor] = metric.distance_coefficients(
+            deterministic_zip_sum(residual, residual, |a, b| a * b),
+            deterministic_zip_sum(residual, residual, |a, _| a.abs()),
+            deterministic_zip_sum(residual, rotated_centroid, |a, b| if a > 0.0 { b } else { -b }),
         );
-        let (head, bits) = block.split_at_mut(HEADER_BYTES);
-        for (column, word) in head.chunks_mut(COLUMN_BYTES).zip([id, base.to_bits(), factor.to_bits()]) {
+        let (head, bits) = block.split_at_mut(BLOCK_HEADER_BYTES);
+        for (column, word) in head.chunks_mut(HEADER_COLUMN_BYTES).zip([id, base.to_bits(), factor.to_bits()]) {
             column.as_chunks_mut().0[entry] = word.to_le_bytes();
         }
         for (numbers, rows) in residual.as_chunks().0.iter().zip(bits.chunks_exact_mut(2 * BLOCK_ENTRIES)) {
@@ -155,20 +157,21 @@ pub(crate) struct LookupTables {
 
 impl LookupTables {
     /// The table value that represents a dot product of 0.
-    const ZERO: f32 = (TABLE_MAX / 2) as f32;
+    const ZERO_POINT: f32 = (LOOKUP_TABLE_VALUE_MAX / 2) as f32;
 
     #[inline(always)]
     pub(crate) fn new<S: Simd>(simd: S, query: &WideCode) -> LookupTables {
         let mut rotated = Vec::from_iter(query.elements.iter().map(|&element| f32::from(element)));
-        rotated.resize(rotated.len().next_multiple_of(STRIDE), 0.0);
-        rotate(simd, &mut rotated, &mut Vec::new());
+        rotated.resize(rotated.len().next_multiple_of(DIMENSION_ALIGNMENT), 0.0);
+        apply_random_rotation(simd, &mut rotated, &mut Vec::new());
         let fours = rotated.as_chunks::<4>().0;
         let largest = fours.iter().map(|four| four.iter().map(|number| number.abs()).sum()).fold(1.0, f32::max);
-        let (mut values, factor) = (vec![[[0; 64]; 2]; rotated.len() / STRIDE], LookupTables::ZERO / largest);
+        let (mut values, factor) =
+            (vec![[[0; 64]; 2]; rotated.len() / DIMENSION_ALIGNMENT], LookupTables::ZERO_POINT / largest);
         let signs: [[f32; 16]; 4] =
             [1, 2, 4, 8].map(|bit| std::array::from_fn(|pattern| if pattern & bit == 0 { -factor } else { factor }));
         for (at, four) in fours.iter().enumerate() {
-            let mut products = f32x16::splat(simd, LookupTables::ZERO + 0.5);
+            let mut products = f32x16::splat(simd, LookupTables::ZERO_POINT + 0.5);
             for (signs, &number) in signs.iter().zip(four) {
                 products += f32x16::load_array_ref(simd, signs) * number;
             }
@@ -182,41 +185,49 @@ impl LookupTables {
 
     /// An estimate's standard deviation, divided by the entry's factor. `squares` is the query's squared distance from the centroid; for IP, the
     /// query's squared norm.
-    pub(crate) fn deviation(&self, squares: f32) -> f32 {
-        (VARIANCE * squares + self.rounding()).sqrt()
+    pub(crate) fn estimate_error_std_dev(&self, squares: f32) -> f32 {
+        (ONE_BIT_ERROR_VARIANCE * squares + self.quantization_variance()).sqrt()
     }
 
     /// The variance that quantizing the tables adds to a dot product.
-    fn rounding(&self) -> f32 {
+    fn quantization_variance(&self) -> f32 {
         self.step * self.step / 12.0 * (8 * self.values.len()) as f32
     }
 
     /// An entry's 2-bit distance estimate minus the centroid's distance, and its standard deviation. `product` is the entry's 1-bit dot product.
-    /// `squares` is as in [`LookupTables::deviation`].
-    pub(crate) fn refine(&self, refinement: &Refinement<'_>, product: f32, squares: f32) -> (f32, f32) {
+    /// `squares` is as in [`LookupTables::estimate_error_std_dev`].
+    pub(crate) fn two_bit_offset_and_std_dev(
+        &self,
+        refinement: &Refinement<'_>,
+        product: f32,
+        squares: f32,
+    ) -> (f32, f32) {
         let mut sum = 0;
         for ([low, high], bytes) in self.values.iter().zip(refinement.signs.as_chunks::<4>().0) {
             for (at, byte) in bytes.map(usize::from).into_iter().enumerate() {
                 sum += u32::from(low[16 * at + byte % 16]) + u32::from(high[16 * at + byte / 16]);
             }
         }
-        let second = (sum as f32 - self.zero_sum()) * self.step;
-        (refinement.offset(product, second), refinement.deviation(squares, self.rounding()))
+        let second = (sum as f32 - self.zero_point_sum()) * self.step;
+        (
+            refinement.distance_offset(product, second),
+            refinement.distance_std_dev(squares, self.quantization_variance()),
+        )
     }
 
     /// The sum of table values that represents a dot product of 0.
     #[inline(always)]
-    fn zero_sum(&self) -> f32 {
-        LookupTables::ZERO * (8 * self.values.len()) as f32
+    fn zero_point_sum(&self) -> f32 {
+        LookupTables::ZERO_POINT * (8 * self.values.len()) as f32
     }
 
     #[inline(always)]
-    pub(crate) fn estimate<S: Simd>(&self, simd: S, block: &[u8]) -> BlockEstimates<S> {
-        let (head, bits) = block.as_chunks().0.split_at(HEADER_BYTES / COLUMN_BYTES);
+    pub(crate) fn estimate_block_distances<S: Simd>(&self, simd: S, block: &[u8]) -> BlockEstimates<S> {
+        let (head, bits) = block.as_chunks().0.split_at(BLOCK_HEADER_BYTES / HEADER_COLUMN_BYTES);
         let bases: f32x16<S> = u8x64::load_array_ref(simd, &head[1]).bitcast();
         let factors: f32x16<S> = u8x64::load_array_ref(simd, &head[2]).bitcast();
         let sums: f32x16<S> = fast_scan(simd, &self.values, bits).cast_signed().to_float();
-        let products = (sums - self.zero_sum()) * self.step;
+        let products = (sums - self.zero_point_sum()) * self.step;
         BlockEstimates { offsets: bases - factors * products, factors, products }
     }
 }

@@ -27,7 +27,7 @@ impl Metric {
     /// The coefficients `base` and `factor` of the distance estimate for a residual (vector minus centroid). `squares` is the residual's squared
     /// norm. `with_residual` and `with_centroid` are the dot products of the quantized residual with the exact one and with the centroid.
     #[inline(always)]
-    pub(crate) fn base_and_factor(self, squares: f32, with_residual: f32, with_centroid: f32) -> [f32; 2] {
+    pub(crate) fn distance_coefficients(self, squares: f32, with_residual: f32, with_centroid: f32) -> [f32; 2] {
         let factor = squares / with_residual.max(f32::MIN_POSITIVE);
         // The centroid term makes the estimate's error proportional to the query's distance from the centroid, instead
         // of to the query's norm.

@@ -14,17 +14,17 @@
 use fearless_simd::f32x16;
 use fearless_simd::prelude::*;
 
-use crate::kernels::{STRIDE, sum};
+use crate::kernels::{DIMENSION_ALIGNMENT, deterministic_zip_sum};
 use crate::metric::Metric;
 
 const HEADER_BYTES: usize = 8;
-const SECOND_WEIGHT: f32 = 0.5;
+const SECOND_BIT_WEIGHT: f32 = 0.5;
 /// The error variance of a 2-bit distance estimate, for a unit query and a `factor` of 1.
-const VARIANCE: f32 = 0.106;
+const TWO_BIT_ERROR_VARIANCE: f32 = 0.106;
 
 /// The size in bytes of one vector's second quantization bits, including their header.
 pub const fn refinement_bytes(dimensions: usize) -> usize {
-    HEADER_BYTES + dimensions.next_multiple_of(STRIDE) / 8
+    HEADER_BYTES + dimensions.next_multiple_of(DIMENSION_ALIGNMENT) / 8
 }
 
 /// A borrowed view of one vector's second quantization bits, with the coefficients of its 2-bit distance estimate.
@@ -38,50 +38,54 @@ impl Refinement<'_> {
     /// Computes the second quantization bits of `residual`, and appends them to `out`. `residual` and `centroid` must
     /// be rotated already. `rounded` is a scratch buffer.
     #[inline(always)]
-    pub(crate) fn write<S: Simd>(
+    pub(crate) fn encode_residual<S: Simd>(
         simd: S,
         (residual, centroid): (&[f32], &[f32]),
         metric: Metric,
         rounded: &mut [f32],
         out: &mut Vec<u8>,
     ) {
-        let (squares, start) = (sum(residual, residual, |a, b| a * b), out.len());
+        let (squares, start) = (deterministic_zip_sum(residual, residual, |a, b| a * b), out.len());
         let (step, one) = ((squares / residual.len() as f32).sqrt(), f32x16::splat(simd, 1.0));
         out.extend([0; HEADER_BYTES]);
         for (numbers, rounded) in residual.as_chunks().0.iter().zip(rounded.chunks_exact_mut(16)) {
             let numbers = f32x16::load_array_ref(simd, numbers);
             let signs = numbers.simd_gt(0.0).select(one, -one);
             let are_above = numbers.simd_gt(signs * step);
-            (signs + are_above.select(one, -one) * SECOND_WEIGHT).store_slice(rounded);
+            (signs + are_above.select(one, -one) * SECOND_BIT_WEIGHT).store_slice(rounded);
             out.extend((are_above.to_bitmask() as u16).to_le_bytes());
         }
-        let head =
-            metric.base_and_factor(squares, sum(rounded, residual, |a, b| a * b), sum(rounded, centroid, |a, b| a * b));
+        let head = metric.distance_coefficients(
+            squares,
+            deterministic_zip_sum(rounded, residual, |a, b| a * b),
+            deterministic_zip_sum(rounded, centroid, |a, b| a * b),
+        );
         out[start..][..HEADER_BYTES].copy_from_slice(head.map(f32::to_le_bytes).as_flattened());
     }
 
     /// Decodes record number `entry` from the second quantization bits of an IVF list. `None` if it is out of range.
-    pub(crate) fn at(refinements: &[u8], dimensions: usize, entry: usize) -> Option<Refinement<'_>> {
+    pub(crate) fn decode_entry(refinements: &[u8], dimensions: usize, entry: usize) -> Option<Refinement<'_>> {
         let (head, signs) = refinements.chunks_exact(refinement_bytes(dimensions)).nth(entry)?.split_at(HEADER_BYTES);
         let [base, factor] = [0, 1].map(|at| f32::from_le_bytes(head.as_chunks().0[at]));
         Some(Refinement { base, factor, signs })
     }
 
     /// The vector's estimated distance minus the centroid's, given the query's dot products with the first and second signs.
-    pub(crate) fn offset(&self, first: f32, second: f32) -> f32 {
-        self.base - self.factor * (first + SECOND_WEIGHT * second)
+    pub(crate) fn distance_offset(&self, first: f32, second: f32) -> f32 {
+        self.base - self.factor * (first + SECOND_BIT_WEIGHT * second)
     }
 
-    /// The standard deviation of `offset`. `squares` is as in `LookupTables::deviation`; `rounding` is the variance that lookup tables add to a product.
-    pub(crate) fn deviation(&self, squares: f32, rounding: f32) -> f32 {
-        self.factor * (VARIANCE * squares + (1.0 + SECOND_WEIGHT * SECOND_WEIGHT) * rounding).sqrt()
+    /// The standard deviation of `offset`. `squares` is as in `LookupTables::estimate_error_std_dev`; `rounding` is the variance that lookup tables add to a product.
+    pub(crate) fn distance_std_dev(&self, squares: f32, rounding: f32) -> f32 {
+        self.factor
+            * (TWO_BIT_ERROR_VARIANCE * squares + (1.0 + SECOND_BIT_WEIGHT * SECOND_BIT_WEIGHT) * rounding).sqrt()
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Candidate, Estimator, Goal, ListWriter, Scan, encode};
+    use crate::{Candidate, DistanceEstimator, IvfScan, ListWriter, SearchGoal, encode};
 
     const DIMENSIONS: u64 = 150;
     const VECTORS: u32 = 1_000;
@@ -101,10 +105,11 @@ mod tests {
     /// Builds a test cluster, and returns its centroid, its IVF list, and the list's second quantization bits.
     fn write(metric: Metric) -> [Vec<u8>; 3] {
         let codes = Vec::from_iter((0..VECTORS).map(|id| code(&point(id), metric)));
-        let centroid = crate::cluster(&Vec::from_iter(codes.iter().map(Vec::as_slice)), codes.len()).remove(0).centroid;
+        let centroid =
+            crate::cluster_codes(&Vec::from_iter(codes.iter().map(Vec::as_slice)), codes.len()).remove(0).centroid;
         let (mut writer, mut list, mut refinements) = (ListWriter::new(&centroid, metric), Vec::new(), Vec::new());
         for (id, code) in (0..).zip(&codes) {
-            writer.push_refined(id, code, &mut list, &mut refinements);
+            writer.push_with_refinement(id, code, &mut list, &mut refinements);
         }
         [centroid, list, refinements]
     }
@@ -116,17 +121,19 @@ mod tests {
             // With an effort of 4, a lower bound is one standard deviation below its estimate, so about a sixth of the
             // true distances fall below it.
             let [coarse, fine] = [(); 2].map(|()| {
-                let mut scan = Scan::new(&query, metric, Goal::Nearest { count: VECTORS as usize, effort: 4 });
+                let mut scan = IvfScan::new(&query, metric, SearchGoal::Nearest { count: VECTORS as usize, effort: 4 });
                 scan.add_centroids(0, &centroid);
                 scan.next_list();
-                scan.read(&list, &mut |_| true);
+                scan.read_list(&list, &mut |_| true);
                 scan
             });
             let gap = |Candidate { id, low, .. }| {
-                let bounds = Estimator::new(&query, metric).bounds(&code(&point(id), metric)).unwrap();
+                let bounds =
+                    DistanceEstimator::new(&query, metric).nearest_distance_bounds(&code(&point(id), metric)).unwrap();
                 bounds.low.midpoint(bounds.high) - f64::from(low)
             };
-            let both = [coarse.into_candidates(), fine.into_refined(|_| Ok::<_, ()>(&refinements[..])).unwrap()];
+            let both =
+                [coarse.into_candidates(), fine.into_refined_candidates(|_| Ok::<_, ()>(&refinements[..])).unwrap()];
             let [coarse, fine] = both.map(|candidates| {
                 let gaps = Vec::from_iter(candidates.into_iter().map(gap));
                 let failures = gaps.iter().filter(|gap| **gap < 0.0).count();

@@ -1,4 +1,4 @@
-//! [`Scan`]: probes IVF lists, nearest centroid first, until further lists are unlikely to improve the result.
+//! [`IvfScan`]: probes IVF lists, nearest centroid first, until further lists are unlikely to improve the result.
 //!
 //! There is no fixed `nprobe`. A scan stops once it has read enough blocks without improving its top-k; the caller's
 //! `effort` scales that number. So it automatically reads more if the data clusters badly, if a filter is selective, or
@@ -11,7 +11,7 @@ use std::ops::Deref;
 use fearless_simd::prelude::*;
 use fearless_simd::{Level, dispatch};
 
-use crate::codes::{Code, Estimator, code_bytes};
+use crate::codes::{Code, DistanceEstimator, code_bytes};
 use crate::kernels::prefetch;
 use crate::list::{BLOCK_ENTRIES, BlockEstimates, LookupTables, block_bytes, id_at};
 use crate::metric::Metric;
@@ -21,28 +21,28 @@ use crate::top_k::{SortableF32, TopK};
 /// The minimum k of the top-k that a scan tracks. A smaller top-k changes too rarely to show progress.
 const TOP_K_MIN: usize = 10;
 /// A scan reads at least `effort * sqrt(max(lists, LISTS_MIN))` blocks without improvement before it stops early.
-const LISTS_MIN: usize = 64;
-/// Makes long scans more patient: each block read up to the last top-k improvement adds `PATIENCE_GROWTH * sqrt(effort)`
+const EARLY_STOP_LIST_COUNT_MIN: usize = 64;
+/// Makes long scans more patient: each block read up to the last top-k improvement adds `EARLY_STOP_PATIENCE_GROWTH * sqrt(effort)`
 /// blocks to the early-stopping window.
-const PATIENCE_GROWTH: f32 = 0.15;
+const EARLY_STOP_PATIENCE_GROWTH: f32 = 0.15;
 /// One entry every N blocks is sampled to estimate the filter's selectivity.
-const SAMPLE_INTERVAL_BLOCKS: usize = 4;
+const FILTER_SAMPLE_INTERVAL_BLOCKS: usize = 4;
 /// Lists are probed in order of centroid distance plus this fraction of the cluster's squared radius, since a wide
 /// cluster's members are farther away than its centroid. The value was tuned on text and image embeddings.
-const RADIUS_PENALTY: f64 = 0.35;
+const CLUSTER_RADIUS_PENALTY: f64 = 0.35;
 /// For ordering lists by inner product: a cluster's best member is assumed to lie this fraction of the radius from the
 /// centroid, in the query's direction.
-const IP_RADIUS_BONUS: f64 = 0.35;
+const INNER_PRODUCT_RADIUS_BONUS: f64 = 0.35;
 /// Converts the `epsilon` of a range search to the equivalent `effort` of a KNN search.
 const EFFORT_PER_EPSILON: f64 = 3000.0;
-const EFFORT_MAX: f32 = 1e9;
+const SEARCH_EFFORT_MAX: f32 = 1e9;
 /// The prefetch distances, in blocks and in centroids. A large index does not fit in the CPU cache.
 pub(crate) const PREFETCH_BLOCKS: usize = 3;
 const PREFETCH_CENTROIDS: usize = 6;
 
 /// The kind of search: k nearest neighbours, or all vectors within a radius.
 #[derive(Clone, Copy, Debug)]
-pub enum Goal {
+pub enum SearchGoal {
     /// A k-nearest-neighbour search.
     Nearest {
         /// The number of neighbours (k), counting distinct ids.
@@ -83,7 +83,7 @@ pub struct Candidate {
 #[derive(Clone, Copy, Debug)]
 struct RefinableCandidate {
     candidate: Candidate,
-    /// The index of the entry's centroid in `Scan::centroids`. `place` is the entry's index in its list.
+    /// The index of the entry's centroid in `IvfScan::centroids`. `place` is the entry's index in its list.
     centroid: u32,
     place: u32,
     product: f32,
@@ -101,7 +101,7 @@ struct Centroid {
 /// The query-independent penalty for a cluster's width, added to its centroid's distance to rank its list.
 #[inline(always)]
 pub(crate) fn radius_penalty(centroid: Code<'_>, metric: Metric) -> f64 {
-    let spread = RADIUS_PENALTY * centroid.error * centroid.error;
+    let spread = CLUSTER_RADIUS_PENALTY * centroid.error * centroid.error;
     match metric {
         Metric::L2 => spread,
         Metric::Cosine => spread / 2.0,
@@ -111,7 +111,7 @@ pub(crate) fn radius_penalty(centroid: Code<'_>, metric: Metric) -> f64 {
 
 /// The width of the confidence margin: how many standard deviations a candidate's lower bound lies below its estimated
 /// distance.
-fn deviations_for(effort: f32) -> f32 {
+fn confidence_margin_std_devs(effort: f32) -> f32 {
     (0.6 + 0.2 * effort.sqrt()).min(6.0)
 }
 
@@ -130,18 +130,18 @@ struct EarlyStopping {
 impl EarlyStopping {
     fn should_stop(&self) -> bool {
         let stalled = (self.blocks - self.last_improved_at) as f32;
-        let least = self.effort * (self.lists.max(LISTS_MIN) as f32).sqrt();
+        let least = self.effort * (self.lists.max(EARLY_STOP_LIST_COUNT_MIN) as f32).sqrt();
         // The second condition discounts entries that the filter rejected, by a geometric mean. The filter's matches
         // may all lie in lists that have not been probed yet.
-        stalled >= least + PATIENCE_GROWTH * self.effort.sqrt() * self.last_improved_at as f32
+        stalled >= least + EARLY_STOP_PATIENCE_GROWTH * self.effort.sqrt() * self.last_improved_at as f32
             && (stalled * self.admitted_blocks as f32).sqrt() >= least
     }
 }
 
 /// One approximate search over IVF lists. See the example of the [crate].
 #[derive(Debug)]
-pub struct Scan {
-    estimator: Estimator,
+pub struct IvfScan {
+    estimator: DistanceEstimator,
     pub(crate) tables: LookupTables,
     centroids: Vec<Centroid>,
     /// A min-heap of the unread lists: the rank in the high 32 bits, and the index in `centroids` in the low 32 bits.
@@ -151,36 +151,36 @@ pub struct Scan {
     stopping: EarlyStopping,
     /// An entry is a candidate if its estimate exceeds the pruning threshold by at most this many standard deviations.
     deviations: f32,
-    /// The pruning threshold for [`Goal::Within`].
+    /// The pruning threshold for [`SearchGoal::Within`].
     radius: Option<f32>,
-    /// The top-k estimates, each plus its quantization error and half a standard deviation. The largest is the threshold for [`Goal::Nearest`].
+    /// The top-k estimates, each plus its quantization error and half a standard deviation. The largest is the threshold for [`SearchGoal::Nearest`].
     best: TopK,
-    /// How many neighbours [`Goal::Nearest`] asks for.
+    /// How many neighbours [`SearchGoal::Nearest`] asks for.
     count: usize,
     near: Vec<RefinableCandidate>,
 }
 
-impl Scan {
-    /// Begins a scan for the query vector `numbers`. Its results are valid only if [`Estimator::is_useful`] holds for
+impl IvfScan {
+    /// Begins a scan for the query vector `numbers`. Its results are valid only if [`DistanceEstimator::can_bound_distances`] holds for
     /// that vector.
-    pub fn new(numbers: &[f64], metric: Metric, goal: Goal) -> Scan {
-        let estimator = Estimator::new(numbers, metric);
+    pub fn new(numbers: &[f64], metric: Metric, goal: SearchGoal) -> IvfScan {
+        let estimator = DistanceEstimator::new(numbers, metric);
         let (count, effort, radius) = match goal {
-            Goal::Nearest { count, effort } => (count, effort as f32, None),
-            Goal::Within { radius, epsilon } => {
-                let epsilon = epsilon.min(EFFORT_MAX.into());
+            SearchGoal::Nearest { count, effort } => (count, effort as f32, None),
+            SearchGoal::Within { radius, epsilon } => {
+                let epsilon = epsilon.min(SEARCH_EFFORT_MAX.into());
                 (0, (epsilon * EFFORT_PER_EPSILON) as f32, Some((radius + radius.abs() * epsilon) as f32))
             }
         };
-        let effort = effort.clamp(1.0, EFFORT_MAX);
-        Scan {
+        let effort = effort.clamp(1.0, SEARCH_EFFORT_MAX);
+        IvfScan {
             tables: dispatch!(Level::new(), simd => LookupTables::new(simd, &estimator.query)),
             estimator,
             centroids: Vec::new(),
             unread: BinaryHeap::new(),
             current: 0,
             stopping: EarlyStopping { effort, ..EarlyStopping::default() },
-            deviations: deviations_for(effort),
+            deviations: confidence_margin_std_devs(effort),
             radius,
             best: TopK::new(count.max(TOP_K_MIN)),
             count,
@@ -189,44 +189,44 @@ impl Scan {
     }
 
     /// Widens the margin for candidates by `deviations` standard deviations. Worthwhile if candidates are cheap to check.
-    pub fn widen(&mut self, deviations: f32) {
+    pub fn widen_confidence_margin(&mut self, deviations: f32) {
         self.deviations += deviations;
     }
 
     /// The cost of scanning `bytes` bytes of centroids or lists, roughly in nanoseconds.
-    pub fn work(bytes: usize) -> usize {
+    pub fn cost_of_scanning(bytes: usize) -> usize {
         50 + bytes / 12
     }
 
     /// The heap memory of the scan's centroids and candidates, in bytes.
-    pub fn bytes_len(&self) -> usize {
+    pub fn heap_bytes(&self) -> usize {
         self.centroids.capacity() * (size_of::<Centroid>() + size_of::<u64>())
             + self.near.capacity() * size_of::<RefinableCandidate>()
-            + self.best.bytes_len()
+            + self.best.heap_bytes()
     }
 
     /// Adds one list for each centroid code in `centroids`. More may be added while the scan runs.
     pub fn add_centroids(&mut self, source: u32, centroids: &[u8]) {
         let codes = centroids.chunks_exact(code_bytes(self.dimensions()));
-        self.expect_lists(codes.len());
-        self.push_centroids(&Vec::from_iter((0..).map(|number| ListId { source, number }).zip(codes)));
+        self.add_to_list_count(codes.len());
+        self.rank_and_enqueue_centroids(&Vec::from_iter((0..).map(|number| ListId { source, number }).zip(codes)));
     }
 
     pub(crate) fn dimensions(&self) -> usize {
         self.estimator.query.elements.len()
     }
 
-    pub(crate) fn expect_lists(&mut self, count: usize) {
+    pub(crate) fn add_to_list_count(&mut self, count: usize) {
         self.stopping.lists += count;
     }
 
-    pub(crate) fn push_centroids(&mut self, centroids: &[(ListId, &[u8])]) {
+    pub(crate) fn rank_and_enqueue_centroids(&mut self, centroids: &[(ListId, &[u8])]) {
         let mut added = Vec::with_capacity(centroids.len());
         dispatch!(Level::new(), simd => for (at, &(list, code)) in centroids.iter().enumerate() {
             prefetch(simd, centroids.get(at + PREFETCH_CENTROIDS).map_or(&[], |later| later.1));
             let code = Code::new(code);
             let (distance, rank) = self.distance_and_rank(simd, code);
-            added.push(Reverse(SortableF32::of(rank).with(self.centroids.len())));
+            added.push(Reverse(SortableF32::from_f32(rank).pack_with_index(self.centroids.len())));
             self.centroids.push(Centroid { list, distance, step: code.step as f32, error: code.error as f32 });
         });
         self.unread.extend(added);
@@ -235,26 +235,26 @@ impl Scan {
     /// The query's distance to a centroid, and the rank of the centroid's list. Lists with lower ranks are read first.
     #[inline(always)]
     pub(crate) fn distance_and_rank<S: Simd>(&self, simd: S, centroid: Code<'_>) -> (f32, f32) {
-        let Estimator { metric, query, .. } = &self.estimator;
+        let DistanceEstimator { metric, query, .. } = &self.estimator;
         let spread = radius_penalty(centroid, *metric);
         let (distance, penalty) = match metric {
             Metric::L2 => (query.squared_distance(simd, centroid), spread),
             Metric::Cosine => (query.squared_distance(simd, centroid) / 2.0, spread),
             Metric::InnerProduct => {
-                (1.0 - query.product(simd, centroid), -IP_RADIUS_BONUS * query.norm * centroid.error)
+                (1.0 - query.dot_product(simd, centroid), -INNER_PRODUCT_RADIUS_BONUS * query.norm * centroid.error)
             }
         };
         (distance as f32, (distance + penalty) as f32)
     }
 
     /// Whether the scan can stop: it has enough entries, and has found no better one for long enough.
-    pub fn is_satisfied(&self) -> bool {
+    pub fn can_stop_early(&self) -> bool {
         (self.radius.is_some() || self.best.is_full()) && self.stopping.should_stop()
     }
 
-    /// The next IVF list to pass to [`Scan::read`]. `None` if the scan stops early, or has read all lists.
+    /// The next IVF list to pass to [`IvfScan::read_list`]. `None` if the scan stops early, or has read all lists.
     pub fn next_list(&mut self) -> Option<ListId> {
-        if self.is_satisfied() {
+        if self.can_stop_early() {
             return None;
         }
         self.current = self.unread.pop()?.0 as u32;
@@ -266,9 +266,9 @@ impl Scan {
         self.unread.peek().map(|rank| self.centroids[rank.0 as u32 as usize].list)
     }
 
-    /// Reads the list that [`Scan::next_list`] has returned, or a piece of it. `admits` is the filter on ids. It is called for each entry within the
+    /// Reads the list that [`IvfScan::next_list`] has returned, or a piece of it. `admits` is the filter on ids. It is called for each entry within the
     /// pruning threshold, and for a sample of one entry in 64.
-    pub fn read(&mut self, list: &[u8], admits: &mut dyn FnMut(u32) -> bool) {
+    pub fn read_list(&mut self, list: &[u8], admits: &mut dyn FnMut(u32) -> bool) {
         self.read_and_prefetch(list, &[], admits);
     }
 
@@ -280,23 +280,24 @@ impl Scan {
     #[inline(always)]
     fn read_blocks<S: Simd>(&mut self, simd: S, list: &[u8], following: &[u8], admits: &mut dyn FnMut(u32) -> bool) {
         let centroid @ Centroid { list: ListId { source, .. }, distance, .. } = self.centroids[self.current as usize];
-        let (squares, rounding) = self.error_terms(centroid);
-        let deviation = self.tables.deviation(squares);
+        let (squares, rounding) = self.distance_error_terms(centroid);
+        let deviation = self.tables.estimate_error_std_dev(squares);
         let bytes = block_bytes(self.dimensions());
         for (at, block) in list.chunks_exact(bytes).enumerate() {
             let ahead = (at + PREFETCH_BLOCKS) * bytes;
             let later = if ahead < list.len() { list.get(ahead..) } else { following.get(ahead - list.len()..) };
             prefetch(simd, later.and_then(|later| later.get(..bytes)).unwrap_or_default());
             self.stopping.blocks += 1;
-            if self.stopping.blocks.is_multiple_of(SAMPLE_INTERVAL_BLOCKS) && id_at(block, 0).is_some_and(&mut *admits)
+            if self.stopping.blocks.is_multiple_of(FILTER_SAMPLE_INTERVAL_BLOCKS)
+                && id_at(block, 0).is_some_and(&mut *admits)
             {
-                self.stopping.admitted_blocks += SAMPLE_INTERVAL_BLOCKS;
+                self.stopping.admitted_blocks += FILTER_SAMPLE_INTERVAL_BLOCKS;
             }
-            let BlockEstimates { offsets, factors, products } = self.tables.estimate(simd, block);
+            let BlockEstimates { offsets, factors, products } = self.tables.estimate_block_distances(simd, block);
             let (estimates, deviations) = (offsets + distance, factors * deviation);
             let (lows, highs) =
                 (estimates - deviations * self.deviations - rounding, estimates + deviations * 0.5 + rounding);
-            let mut near = lows.simd_le(self.best.worst().max(self.threshold())).to_bitmask();
+            let mut near = lows.simd_le(self.best.kth_distance().max(self.distance_cutoff())).to_bitmask();
             while near != 0 {
                 let entry = near.trailing_zeros() as usize;
                 near &= near - 1;
@@ -308,17 +309,17 @@ impl Scan {
                         place: place as u32,
                         product: products[entry],
                     });
-                    self.note_progress(candidate, highs[entry], rounding);
+                    self.offer_to_top_k(candidate, highs[entry], rounding);
                 }
             }
         }
     }
 
-    /// Returns two inputs of a list's error bounds: `squares` for [`LookupTables::deviation`], and the extra error that
+    /// Returns two inputs of a list's error bounds: `squares` for [`LookupTables::estimate_error_std_dev`], and the extra error that
     /// arises because 1-bit codes are built from 8-bit codes, not from exact vectors. The latter matters only in a
     /// dense cluster, where the centroid's quantization step approximates those of the members.
-    fn error_terms(&self, Centroid { distance, step, error: radius, .. }: Centroid) -> (f32, f32) {
-        let Estimator { metric, query, .. } = &self.estimator;
+    fn distance_error_terms(&self, Centroid { distance, step, error: radius, .. }: Centroid) -> (f32, f32) {
+        let DistanceEstimator { metric, query, .. } = &self.estimator;
         let root = (self.dimensions() as f32).sqrt();
         // The norm of a code's quantization error, and the largest likely component of that error in one direction.
         let (error, directed) = (step * (0.3 * root + 0.5), 0.75 * step);
@@ -331,55 +332,56 @@ impl Scan {
         (squares, scale * (2.0 * directed * (squares + radius * radius).sqrt() + error * error))
     }
 
-    fn threshold(&self) -> f32 {
-        self.radius.unwrap_or_else(|| self.best.worst())
+    fn distance_cutoff(&self) -> f32 {
+        self.radius.unwrap_or_else(|| self.best.kth_distance())
     }
 
-    fn note_progress(&mut self, candidate: Candidate, high: f32, rounding: f32) {
+    fn offer_to_top_k(&mut self, candidate: Candidate, high: f32, rounding: f32) {
         let is_better = self.best.offer(candidate.source, candidate.id, high);
         // A tie within the 8-bit quantization error counts as an improvement, since either vector may be the nearer
         // one.
-        let is_tied = high - 2.0 * rounding <= self.best.worst();
+        let is_tied = high - 2.0 * rounding <= self.best.kth_distance();
         if is_better || is_tied || self.radius.is_some_and(|radius| candidate.low.midpoint(high) - rounding <= radius) {
             self.stopping.last_improved_at = self.stopping.blocks;
             self.stopping.admitted_blocks = 0;
         }
     }
 
-    /// The candidates by ascending `low`, each `(source, id)` once. For [`Goal::Nearest`] there are at least `count`, if enough entries pass the
+    /// The candidates by ascending `low`, each `(source, id)` once. For [`SearchGoal::Nearest`] there are at least `count`, if enough entries pass the
     /// filter. The caller checks them in this order, until `low` exceeds the exact distance of its k-th neighbour.
     pub fn into_candidates(self) -> Vec<Candidate> {
-        let threshold = self.threshold();
+        let threshold = self.distance_cutoff();
         dedup_and_sort(
             self.near.iter().map(|entry| entry.candidate).filter(|candidate| candidate.low <= threshold).collect(),
         )
     }
 
-    /// Like `into_candidates`, but tightens the bounds with 2-bit estimates, so that the caller checks fewer candidates. Only for [`Goal::Nearest`],
-    /// with lists that were read in one piece. [`Scan::widen`] decides which entries are refined, and does not loosen their new bounds. An entry
+    /// Like `into_candidates`, but tightens the bounds with 2-bit estimates, so that the caller checks fewer candidates. Only for [`SearchGoal::Nearest`],
+    /// with lists that were read in one piece. [`IvfScan::widen_confidence_margin`] decides which entries are refined, and does not loosen their new bounds. An entry
     /// without a refinement keeps its bound.
     ///
     /// # Errors
     ///
-    /// If `refinements_of` fails. It loads the refinements that [`ListWriter::push_refined`](crate::ListWriter::push_refined) wrote for a list.
-    pub fn into_refined<B: Deref<Target = [u8]>, E>(
+    /// If `refinements_of` fails. It loads the refinements that [`ListWriter::push_with_refinement`](crate::ListWriter::push_with_refinement) wrote for a list.
+    pub fn into_refined_candidates<B: Deref<Target = [u8]>, E>(
         mut self,
         mut refinements_of: impl FnMut(ListId) -> Result<B, E>,
     ) -> Result<Vec<Candidate>, E> {
-        let (threshold, mut best, mut candidates) = (self.threshold(), TopK::new(self.count), Vec::new());
+        let (threshold, mut best, mut candidates) = (self.distance_cutoff(), TopK::new(self.count), Vec::new());
         self.near.retain(|entry| entry.candidate.low <= threshold);
-        self.near.sort_by_key(|entry| SortableF32::of(entry.candidate.low));
+        self.near.sort_by_key(|entry| SortableF32::from_f32(entry.candidate.low));
         for &RefinableCandidate { mut candidate, centroid, place, product } in &self.near {
-            if candidate.low > best.worst() {
+            if candidate.low > best.kth_distance() {
                 break;
             }
             let centroid = self.centroids[centroid as usize];
-            if let Some(refinement) = Refinement::at(&refinements_of(centroid.list)?, self.dimensions(), place as usize)
+            if let Some(refinement) =
+                Refinement::decode_entry(&refinements_of(centroid.list)?, self.dimensions(), place as usize)
             {
-                let (squares, rounding) = self.error_terms(centroid);
-                let (offset, deviation) = self.tables.refine(&refinement, product, squares);
+                let (squares, rounding) = self.distance_error_terms(centroid);
+                let (offset, deviation) = self.tables.two_bit_offset_and_std_dev(&refinement, product, squares);
                 let estimate = centroid.distance + offset;
-                candidate.low = estimate - deviations_for(self.stopping.effort) * deviation - rounding;
+                candidate.low = estimate - confidence_margin_std_devs(self.stopping.effort) * deviation - rounding;
                 best.offer(candidate.source, candidate.id, estimate + rounding);
             }
             candidates.push(candidate);
@@ -390,8 +392,8 @@ impl Scan {
 
 /// Keeps the candidate with the smallest `low` for each `(source, id)`, and sorts by `low`.
 fn dedup_and_sort(mut candidates: Vec<Candidate>) -> Vec<Candidate> {
-    candidates.sort_unstable_by_key(|candidate| (candidate.source, candidate.id, SortableF32::of(candidate.low)));
+    candidates.sort_unstable_by_key(|candidate| (candidate.source, candidate.id, SortableF32::from_f32(candidate.low)));
     candidates.dedup_by_key(|candidate| (candidate.source, candidate.id));
-    candidates.sort_by_key(|candidate| SortableF32::of(candidate.low));
+    candidates.sort_by_key(|candidate| SortableF32::from_f32(candidate.low));
     candidates
 }

@@ -7,21 +7,25 @@ use std::collections::{BTreeSet, BinaryHeap};
 pub(crate) struct SortableF32(u32);
 
 impl SortableF32 {
-    const SIGN: u32 = 1 << 31;
+    const SIGN_BIT: u32 = 1 << 31;
 
     #[inline(always)]
-    pub(crate) fn of(number: f32) -> SortableF32 {
-        SortableF32(if number.is_sign_negative() { !number.to_bits() } else { number.to_bits() | SortableF32::SIGN })
+    pub(crate) fn from_f32(number: f32) -> SortableF32 {
+        SortableF32(if number.is_sign_negative() {
+            !number.to_bits()
+        } else {
+            number.to_bits() | SortableF32::SIGN_BIT
+        })
     }
 
     /// Packs this value (high 32 bits) and an index (low 32 bits) into one sort key.
     #[inline(always)]
-    pub(crate) fn with(self, place: usize) -> u64 {
+    pub(crate) fn pack_with_index(self, place: usize) -> u64 {
         u64::from(self.0) << 32 | place as u64
     }
 
-    fn number(self) -> f32 {
-        f32::from_bits(if self.0 < SortableF32::SIGN { !self.0 } else { self.0 ^ SortableF32::SIGN })
+    fn to_f32(self) -> f32 {
+        f32::from_bits(if self.0 < SortableF32::SIGN_BIT { !self.0 } else { self.0 ^ SortableF32::SIGN_BIT })
     }
 }
 
@@ -39,7 +43,7 @@ impl TopK {
         TopK { estimates: BinaryHeap::new(), count, counted: BTreeSet::new() }
     }
 
-    pub(crate) fn bytes_len(&self) -> usize {
+    pub(crate) fn heap_bytes(&self) -> usize {
         32 * self.counted.len()
     }
 
@@ -48,15 +52,15 @@ impl TopK {
     }
 
     /// The largest estimate in the heap; infinite until the heap is full.
-    pub(crate) fn worst(&self) -> f32 {
-        self.estimates.peek().filter(|_| self.is_full()).map_or(f32::INFINITY, |worst| worst.number())
+    pub(crate) fn kth_distance(&self) -> f32 {
+        self.estimates.peek().filter(|_| self.is_full()).map_or(f32::INFINITY, |worst| worst.to_f32())
     }
 
     /// Adds an estimate if it is below the threshold and its id is new. Returns whether it was added.
     pub(crate) fn offer(&mut self, source: u32, id: u32, estimate: f32) -> bool {
-        let is_better = estimate < self.worst() && self.counted.insert((source, id));
+        let is_better = estimate < self.kth_distance() && self.counted.insert((source, id));
         if is_better {
-            self.estimates.push(SortableF32::of(estimate));
+            self.estimates.push(SortableF32::from_f32(estimate));
             if self.estimates.len() > self.count {
                 self.estimates.pop();
             }

@@ -25,7 +25,12 @@ pub(crate) fn run(input: &[u8]) {
     assert!(cursor_options(&args).is_none_or(|options| options.count > 0));
     for definition in DEFINITIONS {
         let index = IndexDefinition::create(b"i", &words(definition.as_bytes())).unwrap();
-        let _ = aggregate(&index, &args, ProtocolVersion::Resp3, &documents.within(&index, WORK_MAX, BYTES_MAX));
+        let _ = aggregate(
+            &index,
+            &args,
+            ProtocolVersion::Resp3,
+            &documents.index_view_with_budget(&index, WORK_MAX, BYTES_MAX),
+        );
     }
 }
 

@@ -20,22 +20,34 @@ pub(crate) fn run(input: &[u8]) {
     });
     let Ok(mut index) = IndexDefinition::create(b"i", &definition) else { return };
     let _ = index.update_synonyms(&document);
-    assert_eq!(IndexDefinition::decode(&index.encode()).unwrap().commands(), index.commands());
+    assert_eq!(IndexDefinition::decode(&index.encode()).unwrap().to_create_commands(), index.to_create_commands());
     let mut documents = MemoryDocuments::default();
     documents.set_hash(b"hash", document.as_chunks().0.iter().cloned().map(|[name, value]| (name, value)).collect());
     documents.set_json(b"json", Value::parse(&document[0], &Unlimited).unwrap_or_default());
     for command in [search, hybrid, explain, info] {
-        let _ = command(&index, &args, ProtocolVersion::Resp3, &documents.within(&index, WORK_MAX, BYTES_MAX));
+        let _ = command(
+            &index,
+            &args,
+            ProtocolVersion::Resp3,
+            &documents.index_view_with_budget(&index, WORK_MAX, BYTES_MAX),
+        );
     }
     for command in [CommandId::FtSearch, CommandId::FtHybrid] {
-        let _ = execute_shard_request(command, &index, &args, true, &documents.within(&index, WORK_MAX, BYTES_MAX));
+        let _ = execute_shard_request(
+            command,
+            &index,
+            &args,
+            true,
+            &documents.index_view_with_budget(&index, WORK_MAX, BYTES_MAX),
+        );
     }
-    let dictionaries = Dictionaries::from([(&document[0], Dictionary::default().with(&document).unwrap_or_default())]);
+    let dictionaries =
+        Dictionaries::from([(&document[0], Dictionary::default().with_terms(&document).unwrap_or_default())]);
     let _ = spell_check(
         &index,
         &args,
         ProtocolVersion::Resp3,
-        &documents.within(&index, WORK_MAX, BYTES_MAX),
+        &documents.index_view_with_budget(&index, WORK_MAX, BYTES_MAX),
         &dictionaries,
     );
 }

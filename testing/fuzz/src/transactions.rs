@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use dstore_kv::{Change, ShardRequest};
-use dstore_range::{Shape, is_prepared, metadata_span, spans_of};
+use dstore_range::{LocalDescriptor, is_prepared, metadata_span, spans_of};
 use dstore_storage::RangeId;
 use dstore_storage::layout::key;
 use dstore_transaction::messages::fetch::{Fetch, SHARD_REQUEST_PREFIX};
@@ -70,8 +70,8 @@ pub(crate) fn records() -> Vec<Vec<u8>> {
 
 /// Decodes a shape. One that is accepted can be stored again, and a snapshot can hold it.
 pub(crate) fn span(stored: &[u8]) {
-    let Some(shape) = Shape::decode(stored) else { return };
-    assert_eq!(Shape::decode(&shape.encode()).as_ref(), Some(&shape));
+    let Some(shape) = LocalDescriptor::decode(stored) else { return };
+    assert_eq!(LocalDescriptor::decode(&shape.encode()).as_ref(), Some(&shape));
     spans_of(RangeId(3), Some(&shape));
     assert_eq!(KeySet::everything().within(&shape.span), shape.span.into());
 }
@@ -79,7 +79,7 @@ pub(crate) fn span(stored: &[u8]) {
 pub(crate) fn spans() -> Vec<Vec<u8>> {
     let (users, cut) = (key::user_span(), Bytes::from(key::encode_prefix(0, b"h")));
     [users.start.into()..cut.clone(), cut..users.end.into(), metadata_span()]
-        .map(|span| Shape::first(span).encode().to_vec())
+        .map(|span| LocalDescriptor::at_bootstrap(span).encode().to_vec())
         .into()
 }
 

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use dstore_rdb::{ModuleParts, dump_json, seal_payload};
 use dstore_resp::Reply;
-use dstore_search::{IndexDefinition, save_indexes, saved_commands};
+use dstore_search::{IndexDefinition, commands_from_rdb, save_indexes};
 
 use crate::rdb::{events, is_readable};
 use crate::store::{Store, words};
@@ -79,7 +79,7 @@ pub(crate) fn files() -> Vec<Vec<u8>> {
 
 /// Reads search indexes as a file has them. An index that can be saved again can be read again.
 pub(crate) fn saved_index(saved: &[u8]) {
-    let read = |saved: &[u8]| saved_commands(ModuleParts::new(saved, 1 << 20).ok()?);
+    let read = |saved: &[u8]| commands_from_rdb(ModuleParts::new(saved, 1 << 20).ok()?);
     for command in read(saved).unwrap_or_default() {
         if let Ok(index) = IndexDefinition::create(&command[1], &command[2..])
             && let Ok(again) = save_indexes(&[(index, Vec::new())])

@@ -62,7 +62,7 @@ impl Bug {
     pub(crate) fn choose_limits(self, limits: &mut dstore_node::NodeLimits) {
         limits.caches_prefetched = false;
         if self != Bug::Core(CoreBug::KeepMergedPage) {
-            limits.level_max = dstore_node::AUTOMATIC_MAX;
+            limits.level_max = dstore_node::AUTO_UPGRADE_LEVEL_MAX;
         }
     }
 

@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use dstore_kv::PerDatabase;
-use dstore_node::{Phase, Shape};
+use dstore_node::{LocalDescriptor, SplitMergePhase};
 use dstore_storage::RangeId;
 use dstore_storage::layout::head::Head;
 use dstore_storage::layout::{Generation, chunk, key, local};
@@ -42,12 +42,14 @@ struct Books<'a> {
 pub fn audit(replica: &Replica, range: RangeId, may_be_stale: bool) -> Result<(), String> {
     let mut books = Books { may_be_stale, ..Books::default() };
     for (key, value) in &replica.records {
-        if let (Some(Shape { span, phase, .. }), Some((_, data_key))) = (&replica.shape, local::decode_expiry(key)) {
+        if let (Some(LocalDescriptor { span, phase, .. }), Some((_, data_key))) =
+            (&replica.shape, local::decode_expiry(key))
+        {
             let is_own = (&span.start[..]..&span.end[..]).contains(&data_key);
             match phase {
-                Some(Phase::Dividing(child)) if local::range_of(key) == Some(RangeId(*child)) => continue,
+                Some(SplitMergePhase::Dividing(child)) if local::range_of(key) == Some(RangeId(*child)) => continue,
                 _ if is_own => {}
-                Some(Phase::Divided(_)) => continue,
+                Some(SplitMergePhase::Divided(_)) => continue,
                 _ => return Err(format!("the index names {}, which is in another range", printed(data_key))),
             }
         }

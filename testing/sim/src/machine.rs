@@ -7,8 +7,10 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use dstore_driver::{Fatal, Parts, PeerAdmission, SnapshotLimits};
-use dstore_node::{Administer, Applied, Join, Member, Node, NodeLimits, NodeParts, ServerInfo, Shape, Space};
-use dstore_node::{History, next_incarnation, ranges_in, spans_of, stored_shape};
+use dstore_node::{
+    Administer, AppliedState, Join, LocalDescriptor, Member, Node, NodeLimits, NodeParts, ServerInfo, Space,
+};
+use dstore_node::{History, next_incarnation, ranges_in, spans_of, stored_descriptor};
 use dstore_raft::Configuration;
 use dstore_rpc::driver::Rpc;
 use dstore_rpc::{ClusterId, Config, Identity, Incarnation, KeyPair, NodeId, Secret};
@@ -31,7 +33,7 @@ use crate::workload::FLOODED_DB;
 pub type Span = Option<Range<Bytes>>;
 
 /// The replicas with data on a node. The system range has no shape, nor has the only range of a cluster without cuts.
-pub type Shapes = BTreeMap<RangeId, Option<Shape>>;
+pub type Shapes = BTreeMap<RangeId, Option<LocalDescriptor>>;
 
 /// Log bytes after which a node flushes its engine. Most runs log less and only have the flushes that the seed causes.
 const UNFLUSHED_BYTES_MAX: usize = 1 << 20;
@@ -184,7 +186,7 @@ pub struct Machine {
     /// Its terms when the crash was planned.
     pub terms_then: Vec<u64>,
     /// The applied state of each replica when it was last looked at.
-    pub sampled: BTreeMap<RangeId, Applied>,
+    pub sampled: BTreeMap<RangeId, AppliedState>,
     /// The number of its engine's changes at that time.
     pub sampled_changes: Option<u64>,
     /// Whether it has power.
@@ -283,7 +285,7 @@ impl Machine {
             incarnation: self.incarnation,
             peer_address: self.address.clone(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
-            level: dstore_node::LEVEL,
+            level: dstore_node::LEVEL_MAX,
             key: Bytes::copy_from_slice(&self.key().public().0),
             token: Bytes::new(),
         };
@@ -396,7 +398,7 @@ impl Machine {
         let left = Some(settings.lossy_until.saturating_sub(around.moment)).filter(|left| *left > 0);
         let lossy = left.map(|left| LossyPost::new(self.random.fork(), around.now().mono.as_nanos() + left));
         let mut platform = SimPlatform::new(around.now(), settings.chunk_bytes, self.newer, lossy);
-        platform.loses_appointments = settings.limits.level_max <= dstore_node::AUTOMATIC_MAX;
+        platform.loses_appointments = settings.limits.level_max <= dstore_node::AUTO_UPGRADE_LEVEL_MAX;
         let parts = |client_limits| Parts {
             platform,
             node,
@@ -589,20 +591,23 @@ impl Machine {
     pub fn shapes(&self) -> Shapes {
         let data = self.data();
         let ranges = ranges_in(&*data).expect("memory does not fail").into_iter();
-        let has_data = |range: &RangeId| data.get(&Applied::key(*range)).expect("memory does not fail").is_some();
-        let all: Shapes =
-            ranges.filter(has_data).map(|range| (range, stored_shape(&*data, range).expect("it is a shape"))).collect();
-        let is_old =
-            |old: &Shape| all.values().flatten().any(|new| new.overlaps(old) && new.generation > old.generation);
-        let is_replaced = |(range, shape): &(RangeId, Option<Shape>)| {
+        let has_data = |range: &RangeId| data.get(&AppliedState::key(*range)).expect("memory does not fail").is_some();
+        let all: Shapes = ranges
+            .filter(has_data)
+            .map(|range| (range, stored_descriptor(&*data, range).expect("it is a shape")))
+            .collect();
+        let is_old = |old: &LocalDescriptor| {
+            all.values().flatten().any(|new| new.overlaps(old) && new.generation > old.generation)
+        };
+        let is_replaced = |(range, shape): &(RangeId, Option<LocalDescriptor>)| {
             shape.as_ref().is_some_and(is_old) && !self.running_ranges().contains(range)
         };
         all.clone().into_iter().filter(|replica| !is_replaced(replica)).collect()
     }
 
     /// The shape of one replica in its engine.
-    pub fn shape(&self, range: RangeId) -> Option<Shape> {
-        stored_shape(&*self.data(), range).expect("it is a shape")
+    pub fn shape(&self, range: RangeId) -> Option<LocalDescriptor> {
+        stored_descriptor(&*self.data(), range).expect("it is a shape")
     }
 
     /// The records of a range that are equal on all replicas at the same applied index, and that index.
@@ -661,9 +666,9 @@ impl Machine {
     }
 
     /// How far a range is applied in the engine, without the write buffer.
-    pub fn applied(&self, range: RangeId) -> Option<Applied> {
-        let stored = self.data().get(&Applied::key(range)).expect("memory does not fail")?;
-        Applied::decode(Some(&stored)).ok()
+    pub fn applied(&self, range: RangeId) -> Option<AppliedState> {
+        let stored = self.data().get(&AppliedState::key(range)).expect("memory does not fail")?;
+        AppliedState::decode(Some(&stored)).ok()
     }
 }
 

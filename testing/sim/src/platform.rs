@@ -11,7 +11,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use dstore_driver::{Job, Mail, Platform, SnapshotJob, Step};
 use dstore_net::{Address, Mailbox, Target};
-use dstore_node::{Entry, Now, Output, Shape, Witnessed};
+use dstore_node::{Entry, LocalDescriptor, Now, Output, Witnessed};
 use dstore_rpc::NodeId;
 use dstore_storage::{LogOp, MemoryEngine, RangeId};
 use dstore_wire::channels::APPOINTMENT;
@@ -135,7 +135,7 @@ impl SimPlatform {
             let LogOp::Append { range, entries } = op else { continue };
             for entry in entries {
                 let last = Entry::decode(&entry.payload).ok().and_then(|mut entry| entry.ops.pop());
-                if let Some(shape) = last.as_ref().and_then(Shape::written_by) {
+                if let Some(shape) = last.as_ref().and_then(LocalDescriptor::from_write_op) {
                     self.notes.push(format!("logs at entry {} of range {range}: {shape:?}", entry.position()));
                     *shapes_logged = true;
                 }

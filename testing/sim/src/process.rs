@@ -14,7 +14,7 @@ use dstore_driver::{
 };
 use dstore_net::sys::sim::SimWorld;
 use dstore_net::{EventLoop, LoopError};
-use dstore_node::{Host, LogUse, MemoryScratch, Node, Now, Scratch, Space, Usage};
+use dstore_node::{Host, LogUse, MemoryScratch, Node, Now, ScratchStorage, Space, Usage};
 use dstore_rpc::driver::Host as _;
 use dstore_rpc::{CallOptions, TraceId};
 use dstore_storage::{LogIndex, MemoryEngine, RangeId};
@@ -43,7 +43,7 @@ impl Host for NoHost {
         LogUse::default()
     }
 
-    fn scratch(&self) -> Arc<dyn Scratch> {
+    fn scratch(&self) -> Arc<dyn ScratchStorage> {
         Arc::new(MemoryScratch { file_bytes_max: usize::MAX })
     }
 

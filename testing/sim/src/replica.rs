@@ -1,15 +1,15 @@
 //! [`Replica`]: the data of a range on one node, for comparisons and audits.
 
 use bytes::Bytes;
-use dstore_node::{Applied, Shape};
+use dstore_node::{AppliedState, LocalDescriptor};
 
 /// The data of a range on one node.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Replica {
     /// The applied state.
-    pub applied: Option<Applied>,
+    pub applied: Option<AppliedState>,
     /// Its shape, if the key space is cut.
-    pub shape: Option<Shape>,
+    pub shape: Option<LocalDescriptor>,
     /// The records, in order.
     pub records: Vec<(Bytes, Bytes)>,
 }

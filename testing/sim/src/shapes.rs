@@ -1,6 +1,6 @@
 //! Checks which keys the replicas of one node own: during splits, merges and moves, and at rest.
 
-use dstore_node::{METADATA_RANGE, SYSTEM_RANGE, Shape};
+use dstore_node::{LocalDescriptor, METADATA_RANGE, SYSTEM_RANGE};
 use dstore_storage::layout::{index, key, local, tag};
 use dstore_storage::{Log, RangeId};
 
@@ -10,7 +10,8 @@ use crate::machine::{Machine, Shapes};
 pub fn overlap(shapes: &Shapes) -> Option<String> {
     let of_users = shapes.iter().filter(|(range, _)| **range != SYSTEM_RANGE);
     of_users.clone().find_map(|(range, shape)| {
-        let meets = |other: &Option<Shape>| shape.as_ref().zip(other.as_ref()).is_none_or(|(a, b)| a.overlaps(b));
+        let meets =
+            |other: &Option<LocalDescriptor>| shape.as_ref().zip(other.as_ref()).is_none_or(|(a, b)| a.overlaps(b));
         let (other, theirs) = of_users.clone().find(|(other, theirs)| *other > range && meets(theirs))?;
         Some(format!("ranges {range} and {other} overlap: {shape:?} and {theirs:?}"))
     })
@@ -70,7 +71,9 @@ mod tests {
     use super::*;
 
     fn shapes(spans: &[(&'static [u8], &'static [u8])]) -> Shapes {
-        let shape = |&(start, end): &(&'static [u8], &'static [u8])| Some(Shape::first(start.into()..end.into()));
+        let shape = |&(start, end): &(&'static [u8], &'static [u8])| {
+            Some(LocalDescriptor::at_bootstrap(start.into()..end.into()))
+        };
         let library = shape(&(&[tag::LIBRARY], &[tag::LIBRARY + 1]));
         let others = (3..).map(RangeId).zip(spans.iter().map(shape));
         [(SYSTEM_RANGE, None), (METADATA_RANGE, library)].into_iter().chain(others).collect()

@@ -5,10 +5,10 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::hash::{from_hex, hash, to_hex};
+use crate::hash::{from_hex, sha256, to_hex};
 
 /// The directory with all chunks.
-pub(crate) const CHUNKS: &str = "chunks";
+pub(crate) const CHUNKS_DIR: &str = "chunks";
 
 /// The SHA-256 of a chunk's records.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
@@ -17,8 +17,8 @@ pub struct ChunkId([u8; 32]);
 
 impl ChunkId {
     /// The id of a chunk with these records.
-    pub fn of(records: &[u8]) -> ChunkId {
-        ChunkId(hash(records))
+    pub fn from_records(records: &[u8]) -> ChunkId {
+        ChunkId(sha256(records))
     }
 
     /// The chunk's subdirectory: the first byte of its hash, in hexadecimal.
@@ -26,8 +26,8 @@ impl ChunkId {
         to_hex(&self.0[..1])
     }
 
-    pub(crate) fn file(&self) -> String {
-        format!("{CHUNKS}/{}/{self}", self.directory())
+    pub(crate) fn file_path(&self) -> String {
+        format!("{CHUNKS_DIR}/{}/{self}", self.directory())
     }
 }
 

@@ -1,7 +1,7 @@
 //! [`Chunker`]: content-defined chunking of a range's records, so that backups share their unchanged chunks.
 //!
 //! Where a chunk ends depends only on the record at its end: on the hash of its key, and on its size. So a change affects the chunk that it is in,
-//! and not the following chunks, and the next backup finds all other chunks already stored. Chunks have [`CHUNK_BYTES`] on average.
+//! and not the following chunks, and the next backup finds all other chunks already stored. Chunks have [`AVERAGE_CHUNK_BYTES`] on average.
 
 use std::hash::Hasher;
 use std::sync::{Arc, Mutex};
@@ -18,7 +18,7 @@ use crate::manifest::encode_first_key;
 use crate::store::Store;
 
 /// The average size of a chunk: small enough that scattered changes do not touch all of them, large enough that there are not too many files.
-const CHUNK_BYTES: u64 = 1 << 20;
+const AVERAGE_CHUNK_BYTES: u64 = 1 << 20;
 /// A chunk is ended when it reaches this size. Otherwise about one chunk in 3,000 would be larger.
 const CHUNK_BYTES_MAX: usize = 8 << 20;
 
@@ -49,10 +49,10 @@ pub(crate) struct Chunker {
 }
 
 /// Whether a chunk ends after a record, which it does with a probability of `bytes / CHUNK_BYTES`.
-fn ends_chunk(key: &[u8], bytes: usize) -> bool {
+fn is_chunk_boundary(key: &[u8], bytes: usize) -> bool {
     let mut hasher = SipHasher13::new_with_keys(0, 0);
     hasher.write(key);
-    hasher.finish() < (u64::MAX / CHUNK_BYTES).saturating_mul(bytes as u64)
+    hasher.finish() < (u64::MAX / AVERAGE_CHUNK_BYTES).saturating_mul(bytes as u64)
 }
 
 impl Chunker {
@@ -64,7 +64,7 @@ impl Chunker {
         if self.records.is_empty() {
             return Ok(());
         }
-        let stored = self.store.put(&self.records);
+        let stored = self.store.put_chunk(&self.records);
         self.records.clear();
         let mut progress = lock(&self.progress);
         match stored {
@@ -81,7 +81,7 @@ impl Chunker {
         }
     }
 
-    fn count(&self, key: &[u8], value: &[u8]) {
+    fn add_record_to_progress(&self, key: &[u8], value: &[u8]) {
         if key::is_users(key) {
             lock(&self.progress).keys += u64::from(key::is_head(key).unwrap_or(false));
         } else if local::count_span(self.range).contains(&key.to_vec()) {
@@ -92,13 +92,13 @@ impl Chunker {
 
 impl Stage for Chunker {
     fn put(&mut self, key: &[u8], value: &[u8]) -> Result<(), EngineError> {
-        self.count(key, value);
+        self.add_record_to_progress(key, value);
         let before = self.records.len();
         if before == 0 {
             lock(&self.progress).starts.push(encode_first_key(key));
         }
         Records::push(&mut self.records, key, value);
-        if self.records.len() >= CHUNK_BYTES_MAX || ends_chunk(key, self.records.len() - before) {
+        if self.records.len() >= CHUNK_BYTES_MAX || is_chunk_boundary(key, self.records.len() - before) {
             return self.store_chunk();
         }
         Ok(())

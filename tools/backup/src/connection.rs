@@ -20,14 +20,14 @@ pub(crate) fn dial(target: &Target, address: &str) -> anyhow::Result<Client> {
     Ok(client)
 }
 
-pub(crate) fn number(reply: &Reply) -> anyhow::Result<u64> {
+pub(crate) fn parse_u64_reply(reply: &Reply) -> anyhow::Result<u64> {
     let Reply::Bulk(text) = reply else { bail!("{reply:?} is no number") };
     Ok(std::str::from_utf8(text)?.parse()?)
 }
 
-pub(crate) fn numbers<const N: usize>(reply: Reply) -> anyhow::Result<[u64; N]> {
+pub(crate) fn parse_u64_array_reply<const N: usize>(reply: Reply) -> anyhow::Result<[u64; N]> {
     let Reply::Array(parts) = reply else { bail!("{reply:?} is no list of numbers") };
-    let numbers = parts.iter().map(number).collect::<anyhow::Result<Vec<u64>>>()?;
+    let numbers = parts.iter().map(parse_u64_reply).collect::<anyhow::Result<Vec<u64>>>()?;
     numbers.try_into().map_err(|other| anyhow::anyhow!("{other:?} are not {N} numbers"))
 }
 

@@ -9,10 +9,10 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use crate::compression::read_at_most;
-use crate::error::{StoreError, at};
+use crate::error::{StoreError, io_error_context};
 use crate::files::{AccessMode, DirEntry, StorageBackend, StoreLock, now_ms, random_id, unix_ms};
 
-const LOCK: &str = "LOCK";
+const LOCK_FILE: &str = "LOCK";
 /// The suffix of temporary files, which are renamed when they are complete.
 const TEMP_SUFFIX: &str = ".new";
 
@@ -29,9 +29,9 @@ impl Directory {
     /// Opens a directory. With `creates`, makes it if it does not exist.
     pub(crate) fn open(path: &Path, creates: bool) -> Result<Directory, StoreError> {
         if creates {
-            make_directory(path)?;
+            create_private_directory(path)?;
         }
-        fs::read_dir(path).map_err(at("read", path))?;
+        fs::read_dir(path).map_err(io_error_context("read", path))?;
         Ok(Directory { path: path.to_owned() })
     }
 }
@@ -46,7 +46,7 @@ impl StorageBackend for Directory {
         match File::open(&path).and_then(|file| read_at_most(file, bytes_max)) {
             Ok(bytes) => Ok(Some(bytes)),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(at("read", &path)(error)),
+            Err(error) => Err(io_error_context("read", &path)(error)),
         }
     }
 
@@ -56,7 +56,7 @@ impl StorageBackend for Directory {
 
     fn write(&self, name: &str, bytes: Vec<u8>) -> Result<(), StoreError> {
         let path = self.display_path(name);
-        make_directory(path.parent().unwrap_or(&self.path))?;
+        create_private_directory(path.parent().unwrap_or(&self.path))?;
         let mut beside = path.as_os_str().to_owned();
         // Two backups may store the same chunk at the same time, also from different machines.
         beside.push(format!(".{:016x}{TEMP_SUFFIX}", random_id()));
@@ -66,7 +66,7 @@ impl StorageBackend for Directory {
         let renamed = written.and_then(|()| fs::rename(&beside, &path));
         renamed.map_err(|error| {
             let _ = fs::remove_file(&beside); // listings skip a leftover temporary file
-            at("write", &path)(error)
+            io_error_context("write", &path)(error)
         })
     }
 
@@ -79,11 +79,11 @@ impl StorageBackend for Directory {
         let directory = path.parent().unwrap_or(&self.path);
         let is_new = !path.exists();
         if is_new {
-            make_directory(directory)?;
+            create_private_directory(directory)?;
         }
         let file = OpenOptions::new().append(true).create(true).mode(0o600).open(&path);
         let added = file.and_then(|mut file| file.write_all(bytes).and_then(|()| file.sync_data()));
-        added.map_err(at("write", &path))?;
+        added.map_err(io_error_context("write", &path))?;
         // The ancestor directories of a new file may be new too, so they are synced as well.
         if is_new { directory.ancestors().take(name.split('/').count()).try_for_each(sync_directory) } else { Ok(()) }
     }
@@ -96,11 +96,11 @@ impl StorageBackend for Directory {
         let path = self.display_path(directory);
         let entries = match fs::read_dir(&path) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
-            entries => entries.map_err(at("read", &path))?,
+            entries => entries.map_err(io_error_context("read", &path))?,
         };
         let mut found = Vec::new();
         for entry in entries {
-            let entry = entry.map_err(at("read", &path))?;
+            let entry = entry.map_err(io_error_context("read", &path))?;
             let name = entry.file_name().to_string_lossy().into_owned();
             // Another process may have removed the file by now.
             let Ok(metadata) = entry.metadata() else { continue };
@@ -138,11 +138,11 @@ impl StorageBackend for Directory {
 
     fn remove(&self, name: &str) -> Result<(), StoreError> {
         let path = self.display_path(name);
-        fs::remove_file(&path).map_err(at("remove", &path))
+        fs::remove_file(&path).map_err(io_error_context("remove", &path))
     }
 
     fn acquire_lock(&self, purpose: AccessMode) -> Result<Box<dyn StoreLock>, StoreError> {
-        let path = self.display_path(LOCK);
+        let path = self.display_path(LOCK_FILE);
         let open = |writes: bool| {
             OpenOptions::new().read(true).write(writes).create(writes).truncate(false).mode(0o600).open(&path)
         };
@@ -151,34 +151,34 @@ impl StorageBackend for Directory {
             Err(error) if purpose == AccessMode::Reads && error.kind() == ErrorKind::ReadOnlyFilesystem => open(false),
             opened => opened,
         };
-        let file = file.map_err(at("write", &path))?;
+        let file = file.map_err(io_error_context("write", &path))?;
         let locked = if purpose == AccessMode::Removes { file.try_lock() } else { file.try_lock_shared() };
         match locked {
             Ok(()) => Ok(Box::new(file)),
             Err(TryLockError::WouldBlock) => Err(StoreError::InUse { path: self.path.clone(), may_be_dead: false }),
-            Err(TryLockError::Error(error)) => Err(at("write", &path)(error)),
+            Err(TryLockError::Error(error)) => Err(io_error_context("write", &path)(error)),
         }
     }
 }
 
 fn remove_temp_files(directory: &Path) -> Result<(), StoreError> {
-    for entry in fs::read_dir(directory).map_err(at("read", directory))? {
-        let entry = entry.map_err(at("read", directory))?;
-        let (path, kind) = (entry.path(), entry.file_type().map_err(at("read", directory))?);
+    for entry in fs::read_dir(directory).map_err(io_error_context("read", directory))? {
+        let entry = entry.map_err(io_error_context("read", directory))?;
+        let (path, kind) = (entry.path(), entry.file_type().map_err(io_error_context("read", directory))?);
         if kind.is_dir() {
             remove_temp_files(&path)?;
         } else if kind.is_file() && entry.file_name().to_string_lossy().ends_with(TEMP_SUFFIX) {
-            fs::remove_file(&path).map_err(at("remove", &path))?;
+            fs::remove_file(&path).map_err(io_error_context("remove", &path))?;
         }
     }
     Ok(())
 }
 
 /// Only the owner may read a backup: it has all data, and the hashes of the users' passwords.
-fn make_directory(path: &Path) -> Result<(), StoreError> {
-    fs::DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(at("write", path))
+fn create_private_directory(path: &Path) -> Result<(), StoreError> {
+    fs::DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(io_error_context("write", path))
 }
 
 fn sync_directory(path: &Path) -> Result<(), StoreError> {
-    File::open(path).and_then(|directory| directory.sync_all()).map_err(at("write", path))
+    File::open(path).and_then(|directory| directory.sync_all()).map_err(io_error_context("write", path))
 }

@@ -32,13 +32,13 @@ impl Download {
     }
 
     /// Sums a progress counter over all ranges.
-    pub(crate) fn sum(&self, figure: impl Fn(&ChunkProgress) -> u64) -> u64 {
+    pub(crate) fn sum_progress_counter(&self, figure: impl Fn(&ChunkProgress) -> u64) -> u64 {
         lock(&self.range_progress).iter().map(|progress| figure(&lock(progress))).sum()
     }
 
     /// Downloads and stores the range snapshot that is open on `client`. `watch` runs after each chunk. On return, the
     /// reply to one pipelined `NEXT` is still unread.
-    pub(crate) fn range(
+    pub(crate) fn download_range_snapshot(
         &self,
         client: &mut Client,
         (range, start): (RangeId, &[u8]),
@@ -53,27 +53,27 @@ impl Download {
         let chunker = Chunker::new(range, self.store.clone(), progress.clone());
         let mut install = Install::into_stage(Box::new(chunker), 0, spans.clone());
         install.add(&first)?;
-        client.put(&next);
+        client.queue_command(&next);
         loop {
-            let chunk = match client.reply()? {
+            let chunk = match client.read_reply()? {
                 Reply::Bulk(chunk) => chunk,
                 Reply::Error(text) => bail!("{}", String::from_utf8_lossy(&text)),
                 _ => bail!("the backup ended too early"),
             };
             // The node reads the next chunk while this one is stored.
-            client.put(&next);
-            client.send()?;
+            client.queue_command(&next);
+            client.send_queued()?;
             let added = install.add(&chunk);
             lock(&progress).read_bytes = install.received().bytes;
             match added {
                 Ok(false) => {}
                 Ok(true) => break,
-                Err(error) => return Err(failure(&progress, error)),
+                Err(error) => return Err(prefer_store_error(&progress, error)),
             }
             watch()?;
-            self.pace(chunk.len());
+            self.throttle(chunk.len());
         }
-        let sum = install.finish(&[]).map_err(|error| failure(&progress, error))?;
+        let sum = install.finish(&[]).map_err(|error| prefer_store_error(&progress, error))?;
         let mut progress = lock(&progress);
         let spans = spans.iter().map(|span| [to_hex(&span.start), to_hex(&span.end)]);
         Ok(RangeBackup {
@@ -93,7 +93,7 @@ impl Download {
     }
 
     /// Sleeps as long as the rate limit requires for `bytes`.
-    fn pace(&self, bytes: usize) {
+    fn throttle(&self, bytes: usize) {
         let Some(nanos) = (bytes as u64 * 1_000_000_000).checked_div(self.bytes_per_second) else { return };
         let (now, mut due) = (Instant::now(), lock(&self.due));
         *due = now.max(*due) + Duration::from_nanos(nanos);
@@ -104,6 +104,6 @@ impl Download {
 }
 
 /// Returns the store's original error if the chunker has recorded one, and `error` otherwise.
-fn failure(progress: &Mutex<ChunkProgress>, error: impl Into<anyhow::Error>) -> anyhow::Error {
+fn prefer_store_error(progress: &Mutex<ChunkProgress>, error: impl Into<anyhow::Error>) -> anyhow::Error {
     lock(progress).failure.take().map_or_else(|| error.into(), anyhow::Error::from)
 }

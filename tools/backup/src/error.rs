@@ -109,7 +109,7 @@ impl StoreError {
 }
 
 /// Returns a function for `map_err` that adds the operation and the path to an I/O error.
-pub(crate) fn at(verb: &'static str, path: &Path) -> impl FnOnce(io::Error) -> StoreError {
+pub(crate) fn io_error_context(verb: &'static str, path: &Path) -> impl FnOnce(io::Error) -> StoreError {
     let path = path.to_owned();
     move |error| StoreError::Io { verb, path, error }
 }

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
-use dstore_range::{Entry, Shape};
+use dstore_range::{Entry, LocalDescriptor};
 use dstore_storage::layout::{Stamp, key, local};
 use dstore_storage::{RangeId, WriteOp};
 use dstore_transaction::messages::{Part, Record, WireChange};
@@ -26,11 +26,11 @@ use crate::store::Store;
 use crate::transactions::TransactionResolution;
 
 /// The search for a complete restore point first looks this far past the target time, and then widens.
-const LOOK_AHEAD_MS: u64 = 1000;
+const RESTORE_POINT_LOOK_AHEAD_MS: u64 = 1000;
 
 /// One log entry's writes to user data and to the feature level, divided at the replay's target timestamp.
 #[derive(Debug, Default)]
-pub struct Effects {
+pub struct WritesAroundCutoff {
     /// The last timestamp of the entry.
     pub stamp: Stamp,
     /// The writes that belong to the state before the target timestamp.
@@ -42,7 +42,7 @@ pub struct Effects {
 
 /// Where a replay has ended.
 #[derive(Debug)]
-pub struct Replayed {
+pub struct ReplayEnd {
     /// The time until which the archive was read, in milliseconds since the Unix epoch.
     pub end_ms: u64,
     /// The lagging ranges and open transactions, if no complete restore point follows the target timestamp.
@@ -50,37 +50,41 @@ pub struct Replayed {
 }
 
 /// Sorts the writes of several ranges into those before the timestamp `end` and the later ones.
-struct WriteSplitter {
+struct CutoffWriteSplitter {
     end: Stamp,
     spans: BTreeMap<RangeId, Range<Bytes>>,
     /// The prepared writes of the transactions with timestamps before `end`, by the key of their transaction record.
     prepared: BTreeMap<Bytes, Part>,
 }
 
-impl WriteSplitter {
-    fn divide(&mut self, range: RangeId, entry: Entry) -> Result<Effects, String> {
-        let finished = self.follow_transactions(&entry)?;
-        let (Entry { last_stamp: stamp, mut ops, .. }, span) = (entry, self.span(range)?);
-        if let Some(shape) = ops.last().and_then(Shape::written_by) {
-            self.spans.extend(shape.child().map(|(child, shape)| (child, shape.span)));
+impl CutoffWriteSplitter {
+    fn split_entry_at_cutoff(&mut self, range: RangeId, entry: Entry) -> Result<WritesAroundCutoff, String> {
+        let finished = self.track_transaction_commits(&entry)?;
+        let (Entry { last_stamp: stamp, mut ops, .. }, span) = (entry, self.range_key_span(range)?);
+        if let Some(shape) = ops.last().and_then(LocalDescriptor::from_write_op) {
+            self.spans.extend(shape.split_child().map(|(child, shape)| (child, shape.span)));
             self.spans.insert(range, shape.span);
         }
         ops.retain(|(WriteOp::Put { key, .. } | WriteOp::Delete { key } | WriteOp::DeleteRange { start: key, .. })| {
             span.contains(key) || local::is_level(key)
         });
         if stamp < self.end {
-            return Ok(Effects { stamp, earlier: ops, later: Vec::new() });
+            return Ok(WritesAroundCutoff { stamp, earlier: ops, later: Vec::new() });
         }
-        Ok(Effects { stamp, earlier: finished.iter().flat_map(|part| writes(part, &span)).collect(), later: ops })
+        Ok(WritesAroundCutoff {
+            stamp,
+            earlier: finished.iter().flat_map(|part| commit_ops_in_span(part, &span)).collect(),
+            later: ops,
+        })
     }
 
-    fn span(&self, range: RangeId) -> Result<Range<Bytes>, String> {
+    fn range_key_span(&self, range: RangeId) -> Result<Range<Bytes>, String> {
         self.spans.get(&range).cloned().ok_or_else(|| format!("it has no range {range}"))
     }
 
     /// Tracks the transaction records in `entry`. Returns the prepared writes that the entry commits and whose
     /// timestamps are before `end`, oldest first.
-    fn follow_transactions(&mut self, entry: &Entry) -> Result<Vec<Part>, String> {
+    fn track_transaction_commits(&mut self, entry: &Entry) -> Result<Vec<Part>, String> {
         let mut finished = Vec::new();
         for op in &entry.ops {
             let Some(key) = op.key().filter(|key| local::decode_transaction(key).is_some()) else { continue };
@@ -102,7 +106,7 @@ impl WriteSplitter {
 
 /// The operations that a prepared transaction applies to one range on commit. A FLUSHDB or FLUSHALL is clipped to the
 /// range's span, `owned`.
-fn writes(part: &Part, owned: &Range<Bytes>) -> Vec<WriteOp> {
+fn commit_ops_in_span(part: &Part, owned: &Range<Bytes>) -> Vec<WriteOp> {
     let write = |WireChange { key, record, .. }| match record {
         Some(value) => Some(WriteOp::Put { key, value }),
         None if key::is_users(&key) && key.len() <= 2 => {
@@ -117,81 +121,86 @@ fn writes(part: &Part, owned: &Range<Bytes>) -> Vec<WriteOp> {
 
 impl Store {
     /// Passes the effects of the entries after a backup to `take`, divided at the timestamp `end`. It reads on until
-    /// all writes before `end` are known. A gap also ends the replay, so the caller must check [`Replayed::end_ms`].
+    /// all writes before `end` are known. A gap also ends the replay, so the caller must check [`ReplayEnd::end_ms`].
     ///
     /// # Errors
     ///
     /// The archive cannot be read or is damaged, or `take` has failed.
-    pub fn replay_around<E: From<StoreError>>(
+    pub fn replay_split_at_timestamp<E: From<StoreError>>(
         &self,
         backup: &Manifest,
         end: Stamp,
-        mut take: impl FnMut(Effects) -> Result<(), E>,
-    ) -> Result<Replayed, E> {
+        mut take: impl FnMut(WritesAroundCutoff) -> Result<(), E>,
+    ) -> Result<ReplayEnd, E> {
         if !backup.uses_restore_points() {
             return self.replay_single_range(backup, end, take);
         }
-        let damaged = |why: String| self.damaged("", why);
+        let damaged = |why: String| self.damaged_file_error("", why);
         backup.check_covers_all_keys().map_err(damaged)?;
         let spans = backup.ranges.iter().map(|stored| Ok((RangeId(stored.range), stored.data_span()?)));
         let spans = spans.collect::<Result<_, String>>().map_err(damaged)?;
-        let mut divider = WriteSplitter { end, spans, prepared: BTreeMap::new() };
+        let mut divider = CutoffWriteSplitter { end, spans, prepared: BTreeMap::new() };
         let route = self.plan_replay_past(backup, end.ms())?;
-        self.replay::<E>((backup, &route), |range, entry| take(divider.divide(range, entry).map_err(damaged)?))?;
+        self.replay::<E>((backup, &route), |range, entry| {
+            take(divider.split_entry_at_cutoff(range, entry).map_err(damaged)?)
+        })?;
         let settlement = self.resolve_transactions((backup, &route))?;
         for (range, part) in settlement.iter().flat_map(|settlement| &settlement.unfinished) {
             let stamp = Stamp::from_u64(part.assumptions.stamp);
             if stamp < end {
-                take(Effects {
+                take(WritesAroundCutoff {
                     stamp,
-                    earlier: writes(part, &divider.span(*range).map_err(damaged)?),
+                    earlier: commit_ops_in_span(part, &divider.range_key_span(*range).map_err(damaged)?),
                     later: Vec::new(),
                 })?;
             }
         }
         let settlement = settlement.filter(|settlement| settlement.complete_ms.saturating_add(1) < end.ms());
-        Ok(Replayed { end_ms: route.end_ms().unwrap_or(0).max(backup.state_ms()), settlement })
+        Ok(ReplayEnd { end_ms: route.end_ms().unwrap_or(0).max(backup.snapshot_time_ms()), settlement })
     }
 
     /// Plans a replay to a complete restore point soon after `time_ms`; without such a point, as far as the archive
     /// reaches.
     pub(crate) fn plan_replay_past(&self, backup: &Manifest, time_ms: u64) -> Result<ReplayPlan, StoreError> {
-        let whole = self.route_until_gap(backup, u64::MAX)?;
-        let Some(last_ms) = whole.complete_ms().filter(|ms| *ms > time_ms) else { return Ok(whole) };
-        let mut ahead_ms = LOOK_AHEAD_MS;
+        let whole = self.plan_replay_until_gap(backup, u64::MAX)?;
+        let Some(last_ms) = whole.last_complete_point_ms().filter(|ms| *ms > time_ms) else { return Ok(whole) };
+        let mut ahead_ms = RESTORE_POINT_LOOK_AHEAD_MS;
         while ahead_ms < last_ms - time_ms {
-            let route = self.route_until_gap(backup, time_ms + ahead_ms)?;
-            if route.complete_ms() > Some(time_ms) {
+            let route = self.plan_replay_until_gap(backup, time_ms + ahead_ms)?;
+            if route.last_complete_point_ms() > Some(time_ms) {
                 return Ok(route);
             }
             ahead_ms = ahead_ms.saturating_mul(4);
         }
-        self.route_until_gap(backup, last_ms)
+        self.plan_replay_until_gap(backup, last_ms)
     }
 
     fn replay_single_range<E: From<StoreError>>(
         &self,
         backup: &Manifest,
         end: Stamp,
-        mut take: impl FnMut(Effects) -> Result<(), E>,
-    ) -> Result<Replayed, E> {
-        let [range] = &backup.ranges[..] else { return Err(self.damaged("", "it does not have one range").into()) };
-        let (mut seen_ms, mut taken) = (backup.state_ms(), Ok(()));
+        mut take: impl FnMut(WritesAroundCutoff) -> Result<(), E>,
+    ) -> Result<ReplayEnd, E> {
+        let [range] = &backup.ranges[..] else {
+            return Err(self.damaged_file_error("", "it does not have one range").into());
+        };
+        let (mut seen_ms, mut taken) = (backup.snapshot_time_ms(), Ok(()));
         let read = self.read_log::<StoreError>((backup, range), u64::MAX, |payload| {
             if payload.is_empty() {
                 return Ok(ControlFlow::Continue(()));
             }
             let entry = Entry::decode(&Bytes::copy_from_slice(payload));
-            let Entry { last_stamp: stamp, ops, .. } = entry.map_err(|error| self.damaged("", error.to_string()))?;
+            let Entry { last_stamp: stamp, ops, .. } =
+                entry.map_err(|error| self.damaged_file_error("", error.to_string()))?;
             let (earlier, later) = if stamp < end { (ops, Vec::new()) } else { (Vec::new(), ops) };
             seen_ms = seen_ms.max(stamp.ms());
-            taken = take(Effects { stamp, earlier, later });
+            taken = take(WritesAroundCutoff { stamp, earlier, later });
             Ok(if taken.is_ok() && stamp < end { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
         });
         taken?;
         match read {
             Ok(covered_ms) | Err(StoreError::NotArchived { covered_ms, .. }) => {
-                Ok(Replayed { end_ms: covered_ms.max(seen_ms), settlement: None })
+                Ok(ReplayEnd { end_ms: covered_ms.max(seen_ms), settlement: None })
             }
             Err(error) => Err(error.into()),
         }
@@ -224,7 +233,7 @@ mod tests {
     #[test]
     fn a_transaction_counts_by_its_evaluation_and_only_if_it_commits() {
         let spans = [(RANGE, name("a")..name("m"))].into();
-        let mut divider = WriteSplitter { end: Stamp::from_u64(10), spans, prepared: BTreeMap::new() };
+        let mut divider = CutoffWriteSplitter { end: Stamp::from_u64(10), spans, prepared: BTreeMap::new() };
         let flush = WriteOp::DeleteRange { start: name("a"), end: name("m") };
         let abort = WriteOp::Delete { key: local::transaction_key(RANGE, [1, 1, 3]) };
         for (stamp, ops, expected) in [
@@ -237,7 +246,10 @@ mod tests {
         ] {
             let stamp = Stamp::from_u64(stamp);
             assert_eq!(
-                divider.divide(RANGE, Entry { stamp: Stamp::ZERO, last_stamp: stamp, ops }).unwrap().earlier,
+                divider
+                    .split_entry_at_cutoff(RANGE, Entry { stamp: Stamp::ZERO, last_stamp: stamp, ops })
+                    .unwrap()
+                    .earlier,
                 expected
             );
         }

@@ -1,4 +1,4 @@
-//! [`follow`] continuously archives the Raft log of a running cluster, for point-in-time recovery.
+//! [`run_log_archiver`] continuously archives the Raft log of a running cluster, for point-in-time recovery.
 //!
 //! Twice a second, the archiver asks the leader for the newest timestamp, and a node for the log up to that timestamp.
 //! Then the archive has every write that was acknowledged before. If a node fails, another node takes over: committed
@@ -22,27 +22,27 @@ use dstore_import::Client;
 use dstore_resp::Reply;
 
 use self::points::MultiRangeState;
-pub use self::resumption::Resumption;
+pub use self::resumption::ArchiveResumePosition;
 use self::single_range::SingleRangeArchiver;
 use crate::archive::{ArchiveWriter, MultiRangeWriter};
-use crate::connection::{RETRY_INTERVAL, has_code, number};
+use crate::connection::{RETRY_INTERVAL, has_code, parse_u64_reply};
 use crate::files::lock;
 use crate::follow_ranges::MultiRangeArchiver;
 use crate::gaps::Gaps;
 use crate::location::StoreLocation;
-use crate::log_source::{DIVERGED, GONE, is_error_reply};
+use crate::log_source::{LOG_DIVERGED_ERROR_CODE, LOG_GONE_ERROR_CODE, is_error_reply};
 use crate::manifest::Manifest;
-use crate::reporter::Reporter;
-use crate::take::{BackupSession, Cluster, Progress, SHARDED};
+use crate::reporter::BackupStatusReporter;
+use crate::take::{BackupSession, Progress, SHARDED_ERROR_CODE, SourceCluster};
 
 /// Pause between two polls of the log. The writes of this interval may be lost if the whole cluster is lost.
-const FOLLOW_INTERVAL: Duration = Duration::from_millis(500);
+const LOG_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// After a stop request, failed attempts are still retried for this time, which is enough for an election.
 const SHUTDOWN_RETRY_TIMEOUT: Duration = Duration::from_secs(5);
 /// While the cluster is idle, a frame without entries advances the archive's covered time at this interval.
-const IDLE_FRAME_MS: u64 = 10_000;
+const IDLE_FRAME_INTERVAL_MS: u64 = 10_000;
 /// Reading the log pauses while the upload backlog exceeds this size.
-const BACKLOG_BYTES_MAX: usize = 256 << 20;
+const UPLOAD_BACKLOG_BYTES_MAX: usize = 256 << 20;
 /// After a stop request, each remaining upload is given up after this time, or after `SHUTDOWN_UPLOAD_ROUNDS` failed rounds of retries.
 const SHUTDOWN_UPLOAD_TIMEOUT: Duration = Duration::from_secs(60);
 const SHUTDOWN_UPLOAD_ROUNDS: u64 = 5;
@@ -85,9 +85,9 @@ struct WrongCluster;
 /// # Errors
 ///
 /// A directory cannot be written, or the user may not read the log.
-pub fn follow(
+pub fn run_log_archiver(
     place: &StoreLocation,
-    cluster: &Cluster<'_>,
+    cluster: &SourceCluster<'_>,
     (backup, gaps): (&Manifest, Option<&Gaps>),
     should_stop: &AtomicBool,
     show: &mut dyn FnMut(&Progress<'_>),
@@ -96,17 +96,17 @@ pub fn follow(
     let tail = if backup.uses_restore_points() {
         ArchiverState::Ranges(Box::new(MultiRangeState::new(MultiRangeArchiver::new(
             MultiRangeWriter::begin(files, backup)?,
-            backup.point(),
+            backup.restore_point(),
         ))))
     } else {
         ArchiverState::Range(SingleRangeArchiver::begin(files, backup)?)
     };
-    let reporter = Reporter::new(cluster, backup, gaps);
-    let control = ArchiverControl { should_stop, shown_failure: None, reporter, catch_up: CatchUp::Done };
-    follow_from(BackupSession::new(cluster, show), tail, backup, control)
+    let reporter = BackupStatusReporter::new(cluster, backup, gaps);
+    let control = ArchiverControl { should_stop, shown_failure: None, reporter, catch_up: CatchUpState::Done };
+    run_archiver_from_state(BackupSession::new(cluster, show), tail, backup, control)
 }
 
-fn follow_from(
+fn run_archiver_from_state(
     mut session: BackupSession<'_>,
     mut tail: ArchiverState,
     backup: &Manifest,
@@ -116,23 +116,23 @@ fn follow_from(
     let (mut stopped_at, mut lacking) = (None, BTreeSet::new());
     let followed = session.retry(Duration::MAX, |session| {
         // Upload the buffered frames before a retry: the failure may mean that the cluster is lost.
-        tail.archive().flush();
+        tail.archive_writer().flush();
         if control.should_stop.load(Ordering::Relaxed)
             && stopped_at.get_or_insert_with(Instant::now).elapsed() >= SHUTDOWN_RETRY_TIMEOUT
         {
             return Ok(None);
         }
-        let (node, followed) = session.attempt(&mut tail, backup.cluster_id(), &mut control)?;
-        let end = tail.archive().last();
+        let (node, followed) = session.run_archiver_on_best_node(&mut tail, backup.cluster_id(), &mut control)?;
+        let end = tail.archive_writer().last_index();
         lacking.retain(|(_, behind)| *behind == end);
         match followed {
             Ok(covered_ms) => Ok(Some(ArchiverOutcome::Stopped { covered_ms })),
             Err(error) if error.is::<UploadStalled>() => Ok(None),
-            Err(error) if has_code(&error, SHARDED) => Ok(Some(ArchiverOutcome::Sharded)),
+            Err(error) if has_code(&error, SHARDED_ERROR_CODE) => Ok(Some(ArchiverOutcome::Sharded)),
             Err(error) if error.is::<WrongCluster>() => Ok(Some(ArchiverOutcome::Lost)),
-            Err(error) if has_code(&error, DIVERGED) => Ok(Some(ArchiverOutcome::Diverged)),
+            Err(error) if has_code(&error, LOG_DIVERGED_ERROR_CODE) => Ok(Some(ArchiverOutcome::Diverged)),
             // A node that got a snapshot lacks entries that the others have.
-            Err(error) if has_code(&error, GONE) => {
+            Err(error) if has_code(&error, LOG_GONE_ERROR_CODE) => {
                 session.deprioritize(&node);
                 let is_new = lacking.insert((node.clone(), end));
                 if is_new { session.record_failure(&node, Err(error)) } else { Ok(Some(ArchiverOutcome::Lost)) }
@@ -141,7 +141,7 @@ fn follow_from(
         }
     });
     // Store the entries that were read, also after an error.
-    let archive = tail.archive();
+    let archive = tail.archive_writer();
     archive.flush();
     let is_stored = session.wait_for_uploads(archive, 0, &mut control).is_ok();
     let incomplete =
@@ -156,7 +156,7 @@ enum ArchiverState {
 }
 
 impl ArchiverState {
-    fn archive(&mut self) -> &mut ArchiveWriter {
+    fn archive_writer(&mut self) -> &mut ArchiveWriter {
         match self {
             ArchiverState::Range(log) => &mut log.archive,
             ArchiverState::Ranges(points) => &mut points.logs.sequence.archive,
@@ -166,7 +166,7 @@ impl ArchiverState {
 
 /// The progress of a resumed archiver in catching up with the cluster's log.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum CatchUp {
+enum CatchUpState {
     Reading,
     /// The log is read up to this time, but not yet uploaded.
     Storing(u64),
@@ -178,16 +178,16 @@ struct ArchiverControl<'a> {
     should_stop: &'a AtomicBool,
     /// The failure of the bucket that was shown last.
     shown_failure: Option<String>,
-    reporter: Reporter<'a>,
-    catch_up: CatchUp,
+    reporter: BackupStatusReporter<'a>,
+    catch_up: CatchUpState,
 }
 
 impl ArchiverControl<'_> {
     /// Called when a polling round has caught up with the cluster. After a resumption, the first such round is uploaded at once.
-    fn end_round(&mut self, archive: &mut ArchiveWriter) {
-        if self.catch_up == CatchUp::Reading {
+    fn finish_polling_round(&mut self, archive: &mut ArchiveWriter) {
+        if self.catch_up == CatchUpState::Reading {
             archive.flush();
-            self.catch_up = CatchUp::Storing(archive.covered_ms());
+            self.catch_up = CatchUpState::Storing(archive.appended_until_ms());
         }
     }
 }
@@ -195,14 +195,14 @@ impl ArchiverControl<'_> {
 impl BackupSession<'_> {
     /// Runs the archiver against the node with the fewest failures, over a spare connection if possible. Returns the
     /// node's address, and the time archived up to or the error.
-    fn attempt(
+    fn run_archiver_on_best_node(
         &mut self,
         tail: &mut ArchiverState,
         cluster: &str,
         control: &mut ArchiverControl<'_>,
     ) -> anyhow::Result<(String, anyhow::Result<u64>)> {
         if let ArchiverState::Ranges(points) = tail
-            && let Some((node, slot)) = points.standby.best(&self.failures)
+            && let Some((node, slot)) = points.standby.node_with_fewest_failures(&self.failures)
             && let spare = &mut *lock(&slot)
             && let Some(client) = spare
         {
@@ -237,12 +237,12 @@ impl BackupSession<'_> {
                 (self.show)(&Progress::Failed(why));
             }
             control.shown_failure = stored.failure;
-            if matches!(control.catch_up, CatchUp::Storing(ms) if ms <= stored.covered_ms) {
-                control.catch_up = CatchUp::Done;
+            if matches!(control.catch_up, CatchUpState::Storing(ms) if ms <= stored.covered_ms) {
+                control.catch_up = CatchUpState::Done;
                 (self.show)(&Progress::Resumed);
             }
-            if stored.covered_ms > 0 && control.catch_up == CatchUp::Done {
-                control.reporter.note_archived(stored.covered_ms);
+            if stored.covered_ms > 0 && control.catch_up == CatchUpState::Done {
+                control.reporter.report_archive_if_due(stored.covered_ms);
                 (self.show)(&Progress::Following(stored.covered_ms));
             }
             if stored.backlog_bytes <= bytes_max {
@@ -264,7 +264,7 @@ impl BackupSession<'_> {
 fn node_time_ms(client: &mut Client) -> anyhow::Result<u64> {
     let Reply::Array(parts) = client.call(&["TIME"])? else { bail!("the time is no list") };
     match &parts[..] {
-        [seconds, micros] => Ok(number(seconds)? * 1000 + number(micros)? / 1000),
+        [seconds, micros] => Ok(parse_u64_reply(seconds)? * 1000 + parse_u64_reply(micros)? / 1000),
         other => bail!("the time is described by {other:?}"),
     }
 }

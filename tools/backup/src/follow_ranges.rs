@@ -15,9 +15,9 @@ use dstore_storage::snapshot::Records;
 
 use crate::archive::{ArchiveWriter, MultiRangeWriter};
 use crate::connection::has_code;
-use crate::log_source::{DIVERGED, GONE, LogEnd, LogSource, NotYetApplied};
+use crate::log_source::{LOG_DIVERGED_ERROR_CODE, LOG_GONE_ERROR_CODE, LogEnd, LogSource, NotYetApplied};
 use crate::manifest::Manifest;
-use crate::point::{LastTerm, LogIndexes, RestorePoint, advance, range_absorbed_by};
+use crate::point::{LastTerm, LogIndexes, RestorePoint, advance_log_indexes, range_absorbed_by};
 use crate::store::Store;
 use crate::transactions::TransactionTracker;
 
@@ -53,18 +53,18 @@ impl LaggingRanges {
     }
 
     /// Whether some range has a leader, but a log that is truncated or has diverged from the archive.
-    pub(crate) fn is_broken(&self) -> bool {
+    pub(crate) fn has_truncated_or_diverged_log(&self) -> bool {
         !self.broken.is_empty()
     }
 
-    fn has(&self, range: u64) -> bool {
+    fn contains(&self, range: u64) -> bool {
         self.leaderless.contains(&range) || self.broken.contains(&range)
     }
 }
 
 /// Whether to read a log all the way to the target index, or to stop early.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum ReadExtent {
+enum LogReadLimit {
     All,
     /// Stop once no committed transaction lacks its record in this range. Reading on could reveal further commits, and
     /// so never end.
@@ -92,15 +92,15 @@ impl MultiRangeArchiver {
         backup: &Manifest,
         make_room: impl Fn(&ArchiveWriter),
     ) -> anyhow::Result<MultiRangeArchiver> {
-        let route = store.route_until_gap(backup, u64::MAX)?;
-        let complete = route.last_complete().cloned().unwrap_or_else(|| backup.point());
-        let sequence = MultiRangeWriter::begin_at(store.place().open(false)?, &backup.cluster, &complete)?;
+        let route = store.plan_replay_until_gap(backup, u64::MAX)?;
+        let complete = route.last_complete_point().cloned().unwrap_or_else(|| backup.restore_point());
+        let sequence = MultiRangeWriter::begin_at(store.location().open(false)?, &backup.cluster, &complete)?;
         let mut logs = MultiRangeArchiver::new(sequence, complete.clone());
-        let Some(end) = route.end().filter(|end| !end.is_complete()) else { return Ok(logs) };
+        let Some(end) = route.last_restore_point().filter(|end| !end.is_complete()) else { return Ok(logs) };
         logs.reached = store.replay_last_segment(&complete, &route, |at, payload, entry| {
             make_room(&logs.sequence.archive);
             logs.sequence.add_entry(at, payload)?;
-            entry.map_or(Ok(()), |entry| logs.transactions.note(at.0, &entry).map_err(anyhow::Error::msg))
+            entry.map_or(Ok(()), |entry| logs.transactions.track_entry(at.0, &entry).map_err(anyhow::Error::msg))
         })?;
         // In some ranges, the backup may be ahead of the archive.
         logs.terms.extend(end.terms.iter().filter(|(range, _)| end.indexes.get(range) == logs.reached.get(range)));
@@ -109,11 +109,11 @@ impl MultiRangeArchiver {
     }
 
     /// The last restore point that was written to the archive.
-    pub(crate) fn last_point(&self) -> &RestorePoint {
+    pub(crate) fn last_restore_point(&self) -> &RestorePoint {
         &self.last_point
     }
 
-    fn end_of(&self, range: u64) -> Option<LogEnd> {
+    fn archived_log_end(&self, range: u64) -> Option<LogEnd> {
         Some(LogEnd {
             range,
             index: *self.reached.get(&range)?,
@@ -125,14 +125,15 @@ impl MultiRangeArchiver {
     ///
     /// Fetching entries also checks that a log has not diverged from the archive. A log that disaster recovery has
     /// truncated may have no new entries to fetch. So if `after_pause` is set, idle logs are checked explicitly.
-    pub(crate) fn archive_to(
+    pub(crate) fn archive_to_restore_point(
         &mut self,
         point: &RestorePoint,
         after_pause: bool,
         source: &mut dyn LogSource,
     ) -> anyhow::Result<()> {
         for (&range, &index) in &point.indexes {
-            if let Some(end) = self.end_of(range).filter(|end| index < end.index || (after_pause && index == end.index))
+            if let Some(end) =
+                self.archived_log_end(range).filter(|end| index < end.index || (after_pause && index == end.index))
             {
                 source.commit_position(end)?;
             }
@@ -141,7 +142,7 @@ impl MultiRangeArchiver {
             point.indexes.iter().find(|(range, index)| reached.get(range).is_some_and(|last| last < index))
         };
         while let Some((&range, &index)) = next(&self.reached) {
-            self.archive_range_to((range, index), ReadExtent::All, &mut BTreeSet::new(), source)?;
+            self.archive_range_to((range, index), LogReadLimit::All, &mut BTreeSet::new(), source)?;
         }
         ensure!(self.reached.keys().eq(point.indexes.keys()), "its logs do not lead to the ranges that it has");
         Ok(())
@@ -156,11 +157,11 @@ impl MultiRangeArchiver {
         let mut lag = self.archive_each_range(source)?;
         // A committed transaction involves an unknown range, which was split off after its parent was read. Read all
         // logs again.
-        if self.transactions.awaited().any(|range| !self.reached.contains_key(&range)) {
+        if self.transactions.ranges_with_awaited_records().any(|range| !self.reached.contains_key(&range)) {
             lag = self.archive_each_range(source)?;
         }
         for range in &lag.broken {
-            self.transactions.give_up(*range);
+            self.transactions.stop_awaiting_range(*range);
         }
         lag.leaderless.retain(|range| self.reached.contains_key(range));
         Ok((lag.leaderless.len() < self.reached.len()).then_some(lag))
@@ -170,33 +171,37 @@ impl MultiRangeArchiver {
         let (mut lag, mut visited) = (LaggingRanges::default(), 0);
         // A split gives the new range a higher id than its parent, so ascending order visits new ranges too.
         while let Some((&range, _)) = self.reached.range(visited + 1..).next() {
-            self.archive_committed(range, ReadExtent::All, &mut lag, source)?;
+            self.archive_committed(range, LogReadLimit::All, &mut lag, source)?;
             visited = range;
         }
         let mut exhausted = BTreeSet::new();
         loop {
             let is_readable = |range: &u64| self.reached.contains_key(range) && !exhausted.contains(range);
-            let Some(range) = self.transactions.awaited().find(is_readable) else { return Ok(lag) };
-            self.archive_committed(range, ReadExtent::Awaited, &mut lag, source)?;
-            exhausted.extend(self.transactions.awaits(range).then_some(range));
+            let Some(range) = self.transactions.ranges_with_awaited_records().find(is_readable) else { return Ok(lag) };
+            self.archive_committed(range, LogReadLimit::Awaited, &mut lag, source)?;
+            exhausted.extend(self.transactions.awaits_record_from(range).then_some(range));
         }
     }
 
     fn archive_committed(
         &mut self,
         range: u64,
-        extent: ReadExtent,
+        extent: LogReadLimit,
         lag: &mut LaggingRanges,
         source: &mut dyn LogSource,
     ) -> anyhow::Result<()> {
-        let Some(end) = self.end_of(range) else { return Ok(()) };
+        let Some(end) = self.archived_log_end(range) else { return Ok(()) };
         let read = source.commit_position(end).and_then(|tip| {
             lag.leaderless.extend((!tip.has_leader).then_some(range));
             self.archive_range_to((range, tip.index), extent, &mut BTreeSet::new(), source)
         });
         match read {
-            Err(error) if has_code(&error, DIVERGED) || has_code(&error, GONE) || error.is::<NotYetApplied>() => {
-                lag.broken.extend((!lag.has(range)).then_some(range));
+            Err(error)
+                if has_code(&error, LOG_DIVERGED_ERROR_CODE)
+                    || has_code(&error, LOG_GONE_ERROR_CODE)
+                    || error.is::<NotYetApplied>() =>
+            {
+                lag.broken.extend((!lag.contains(range)).then_some(range));
                 Ok(())
             }
             read => read,
@@ -208,35 +213,39 @@ impl MultiRangeArchiver {
     fn archive_range_to(
         &mut self,
         (range, goal): (u64, u64),
-        extent: ReadExtent,
+        extent: LogReadLimit,
         waiting: &mut BTreeSet<u64>,
         source: &mut dyn LogSource,
     ) -> anyhow::Result<()> {
         ensure!(waiting.insert(range), "its logs say that range {range} absorbs itself");
-        'log: while let Some(end) = self.end_of(range).filter(|end| end.index < goal) {
+        'log: while let Some(end) = self.archived_log_end(range).filter(|end| end.index < goal) {
             let (term, entries) = source.entries(&self.sequence.archive, end)?;
             ensure!(!entries.is_empty(), "it sent no entry of range {range}");
             // A large jump in the term marks disaster recovery. The range may then have lost keys, even if its log
             // continues the archive.
-            ensure!(term.saturating_sub(end.term) < RECOVERY_TERM_LEAP / 2, "{DIVERGED} range {range} was recovered");
+            ensure!(
+                term.saturating_sub(end.term) < RECOVERY_TERM_LEAP / 2,
+                "{LOG_DIVERGED_ERROR_CODE} range {range} was recovered"
+            );
             let wanted = usize::try_from(goal - end.index).unwrap_or(usize::MAX);
             for (index, payload) in Records::parse(&entries).map_err(anyhow::Error::msg)?.take(wanted) {
                 let at = (range, u64::from_be_bytes(index.try_into()?));
                 let entry = (!payload.is_empty()).then(|| Entry::decode(&entries.slice_ref(payload))).transpose()?;
                 if let Some(right) = entry.as_ref().and_then(range_absorbed_by) {
-                    self.archive_range_to(right, ReadExtent::All, waiting, source)?;
+                    self.archive_range_to(right, LogReadLimit::All, waiting, source)?;
                     self.terms.remove(&right.0);
                 }
-                advance(&mut self.reached, at, entry.as_ref()).map_err(|why| anyhow!("in its logs, {why}"))?;
+                advance_log_indexes(&mut self.reached, at, entry.as_ref())
+                    .map_err(|why| anyhow!("in its logs, {why}"))?;
                 self.sequence.add_entry(at, payload)?;
                 if term != end.term {
                     self.terms.insert(range, LastTerm { term, since: end.index + 1 });
                 }
                 if let Some(entry) = entry {
                     self.written_ms = self.written_ms.max(entry.last_stamp.ms());
-                    self.transactions.note(range, &entry).map_err(|why| anyhow!("in its logs, {why}"))?;
+                    self.transactions.track_entry(range, &entry).map_err(|why| anyhow!("in its logs, {why}"))?;
                 }
-                if extent == ReadExtent::Awaited && !self.transactions.awaits(range) {
+                if extent == LogReadLimit::Awaited && !self.transactions.awaits_record_from(range) {
                     break 'log;
                 }
             }
@@ -246,45 +255,46 @@ impl MultiRangeArchiver {
     }
 
     /// Whether entries were added since the last restore point.
-    pub(crate) fn has_grown(&self) -> bool {
+    pub(crate) fn has_entries_since_last_point(&self) -> bool {
         self.reached != self.last_point.indexes
     }
 
     /// The lagging ranges of the last restore point, each with the time until which it is archived; none if the point
     /// is complete.
-    pub(crate) fn behind(&self) -> Option<&BTreeMap<u64, u64>> {
+    pub(crate) fn lagging_range_times_ms(&self) -> Option<&BTreeMap<u64, u64>> {
         self.last_point.behind.as_ref()
     }
 
     /// Whether the set of lagging ranges has changed since the last restore point, or that point was complete.
     pub(crate) fn has_lag_changed(&self, lag: &LaggingRanges) -> bool {
-        self.behind().is_none_or(|behind| behind.keys().ne(self.reached.keys().filter(|range| lag.has(**range))))
+        self.lagging_range_times_ms()
+            .is_none_or(|behind| behind.keys().ne(self.reached.keys().filter(|range| lag.contains(**range))))
     }
 
     /// Writes the current log positions as a complete restore point. They may include entries that the connected node
     /// has not applied; such entries change no data.
-    pub(crate) fn add_point(&mut self, at_ms: u64) -> anyhow::Result<()> {
+    pub(crate) fn add_complete_restore_point(&mut self, at_ms: u64) -> anyhow::Result<()> {
         self.transactions = TransactionTracker::default();
-        self.add(at_ms, None)
+        self.write_restore_point(at_ms, None)
     }
 
     /// Writes the current log positions as a partial restore point, in which the ranges of `lag` are marked as lagging.
-    pub(crate) fn add_partial_point(&mut self, at_ms: u64, lag: &LaggingRanges) -> anyhow::Result<()> {
-        let end_ms = |range: &u64| match self.behind().and_then(|behind| behind.get(range)) {
+    pub(crate) fn add_partial_restore_point(&mut self, at_ms: u64, lag: &LaggingRanges) -> anyhow::Result<()> {
+        let end_ms = |range: &u64| match self.lagging_range_times_ms().and_then(|behind| behind.get(range)) {
             Some(end_ms) => *end_ms,
             None if self.last_point.indexes.contains_key(range) => self.last_point.at_ms,
             // The range is new, and its parent may have lagged already. Only the last complete restore point is
             // certain.
-            None => self.sequence.archive.complete_ms(),
+            None => self.sequence.archive.all_ranges_appended_until_ms(),
         };
-        let behind = self.reached.keys().filter(|range| lag.has(**range)).map(|range| (*range, end_ms(range)));
-        self.add(at_ms.max(self.written_ms), Some(behind.collect()))
+        let behind = self.reached.keys().filter(|range| lag.contains(**range)).map(|range| (*range, end_ms(range)));
+        self.write_restore_point(at_ms.max(self.written_ms), Some(behind.collect()))
     }
 
-    fn add(&mut self, at_ms: u64, behind: Option<BTreeMap<u64, u64>>) -> anyhow::Result<()> {
+    fn write_restore_point(&mut self, at_ms: u64, behind: Option<BTreeMap<u64, u64>>) -> anyhow::Result<()> {
         // Keep the archive's time monotonic despite clock skew between nodes.
-        let at_ms = at_ms.max(self.sequence.archive.covered_ms() + 1);
+        let at_ms = at_ms.max(self.sequence.archive.appended_until_ms() + 1);
         self.last_point = RestorePoint { at_ms, indexes: self.reached.clone(), behind, terms: self.terms.clone() };
-        Ok(self.sequence.add_point(&self.last_point)?)
+        Ok(self.sequence.add_restore_point(&self.last_point)?)
     }
 }

@@ -33,11 +33,11 @@ pub struct Gaps {
 }
 
 /// Whether the archive of the backup `first`, which ends at `end`, has all writes of a later backup.
-fn reaches((first, end): &(Manifest, RestorePoint), later: &Manifest) -> bool {
-    let state = later.point();
+fn archive_reaches_backup((first, end): &(Manifest, RestorePoint), later: &Manifest) -> bool {
+    let state = later.restore_point();
     (&first.cluster, first.format) == (&later.cluster, later.format)
         && !state.diverges_from(end)
-        && (later.state_ms() <= end.at_ms || state.is_within(&end.indexes))
+        && (later.snapshot_time_ms() <= end.at_ms || state.is_at_or_before(&end.indexes))
 }
 
 impl Store {
@@ -46,20 +46,20 @@ impl Store {
     /// # Errors
     ///
     /// The archive cannot be read.
-    pub fn gaps(&self, cluster_id: &str) -> Result<Gaps, StoreError> {
+    pub fn find_archive_gaps(&self, cluster_id: &str) -> Result<Gaps, StoreError> {
         let mut gaps = Gaps { checked_ms: now_ms(), ..Gaps::default() };
         let (mut archive, mut restorable_ms) = (None, 0);
-        for found in self.backups_of(cluster_id)? {
+        for found in self.backups_of_cluster(cluster_id)? {
             let (name, backup) = found?;
-            let (state_ms, mut is_archived) = (backup.state_ms(), backup.begins_archive);
-            if archive.as_ref().is_none_or(|archive| !reaches(archive, &backup)) {
+            let (state_ms, mut is_archived) = (backup.snapshot_time_ms(), backup.begins_archive);
+            if archive.as_ref().is_none_or(|archive| !archive_reaches_backup(archive, &backup)) {
                 if gaps.has_archive && restorable_ms < state_ms {
                     gaps.trailing
                         .push(Gap { period: Period { from_ms: restorable_ms, to_ms: state_ms }, backup: name });
                 }
                 let end = self.archive_end(&backup)?;
                 is_archived |= end.is_some();
-                let end = end.unwrap_or_else(|| backup.point());
+                let end = end.unwrap_or_else(|| backup.restore_point());
                 restorable_ms = restorable_ms.max(end.at_ms);
                 archive = Some((backup, end));
             }

@@ -35,7 +35,7 @@
 //! | `exact` | replays the archive up to a stamp between two points |
 //! | `prefixes` | [`LogPrefixes`]: where a restore ends each log, for a time between two points |
 //! | `remove` | removes backups, and the files that only they need |
-//! | `reporter` | [`Reporter`]: tells the cluster what is stored |
+//! | `reporter` | [`BackupStatusReporter`]: tells the cluster what is stored |
 //! | `timeline` | finds flushes, bursts of deletions and the changes of a key in the archive |
 //!
 //! A chunk is stored once, under the hash of its content. So a backup writes only what has changed since an earlier one, and still stands by
@@ -77,22 +77,23 @@ mod transactions;
 pub use self::archive::ReplayPlan;
 pub use self::chunk::ChunkId;
 pub use self::error::StoreError;
-pub use self::exact::{Effects, Replayed};
+pub use self::exact::{ReplayEnd, WritesAroundCutoff};
 pub use self::files::AccessMode;
-pub use self::follow::{ArchiverOutcome, Resumption, follow};
+pub use self::follow::{ArchiveResumePosition, ArchiverOutcome, run_log_archiver};
 pub use self::gaps::{Gap, Gaps};
-pub use self::hash::hash;
+pub use self::hash::sha256;
 pub use self::location::StoreLocation;
-pub use self::manifest::{Manifest, RangeBackup, SpanText};
-pub use self::parallel::in_parallel;
+pub use self::manifest::{HexKeySpan, Manifest, RangeBackup};
+pub use self::parallel::try_map_in_parallel;
 pub use self::point::RestorePoint;
 pub use self::prefixes::LogPrefixes;
-pub use self::read::Verified;
-pub use self::reporter::Reporter;
+pub use self::read::VerificationTotals;
+pub use self::reporter::BackupStatusReporter;
 pub use self::spool::Spool;
 pub use self::store::Store;
-pub use self::take::{Cluster, ClusterMembers, NewBackup, Progress, take};
+pub use self::take::{ClusterMembers, NewBackup, Progress, SourceCluster, take_backup};
 pub use self::timeline::{
-    Burst, ChangeReader, Event, EventFilter, Events, KeyChange, KeyHistory, KeyState, LaterChange, Period, RemovalCause,
+    ChangeReader, ClientChange, DeletionBurst, Event, EventFilter, Events, KeyChange, KeyHistoryItem, KeyState, Period,
+    RemovalCause,
 };
 pub use self::transactions::{OpenTransaction, TransactionResolution};

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use crate::bucket::Bucket;
 use crate::directory::Directory;
-use crate::error::{StoreError, at};
+use crate::error::{StoreError, io_error_context};
 use crate::files::StorageBackend;
 
 const BUCKET_SCHEME: &str = "s3://";
@@ -63,7 +63,7 @@ impl StoreLocation {
             StoreLocation::Directory(path) => Ok(Arc::new(Directory::open(path, creates)?)),
             StoreLocation::Bucket { name, prefix } => {
                 let bucket = Bucket::new(name, prefix);
-                Ok(Arc::new(bucket.map_err(at("use", Path::new(&self.to_string())))?))
+                Ok(Arc::new(bucket.map_err(io_error_context("use", Path::new(&self.to_string())))?))
             }
         }
     }

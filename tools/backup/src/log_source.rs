@@ -14,14 +14,14 @@ use dstore_resp::Reply;
 use dstore_storage::snapshot::Records;
 
 use crate::archive::ArchiveWriter;
-use crate::connection::{RETRY_INTERVAL, has_code, number, numbers};
+use crate::connection::{RETRY_INTERVAL, has_code, parse_u64_array_reply, parse_u64_reply};
 
 /// The error code of a node whose log no longer has the requested entries.
-pub(crate) const GONE: &str = "GONE";
+pub(crate) const LOG_GONE_ERROR_CODE: &str = "GONE";
 /// The error code of a node whose log has diverged from the archive: the range has continued without an archived entry.
-pub(crate) const DIVERGED: &str = "DIVERGED";
+pub(crate) const LOG_DIVERGED_ERROR_CODE: &str = "DIVERGED";
 /// The backward search for the last non-empty entry reads at most this many entries. Elections, for example, log empty entries.
-const EMPTY_ENTRIES_MAX: u64 = 64;
+const EMPTY_ENTRY_LOOKBACK_MAX: u64 = 64;
 
 /// The error when no reachable node has applied the requested entries yet.
 #[derive(Debug, thiserror::Error)]
@@ -55,7 +55,7 @@ pub(crate) trait LogSource {
 }
 
 /// A `LogSource` that reads from a node. Older releases reply `ERR` to requests for a term or a commit index.
-pub(crate) struct NodeLogs<'a> {
+pub(crate) struct NodeLogSource<'a> {
     pub(crate) client: &'a mut Client,
     /// Looks up entries in the local spool file, before the node is asked. Returns their last position and the entries.
     pub(crate) saved: &'a dyn Fn(LogEnd) -> Option<(LogEnd, Bytes)>,
@@ -65,39 +65,40 @@ pub(crate) struct NodeLogs<'a> {
     pub(crate) make_room: &'a mut dyn FnMut(&ArchiveWriter) -> anyhow::Result<()>,
 }
 
-impl LogSource for NodeLogs<'_> {
+impl LogSource for NodeLogSource<'_> {
     fn entries(&mut self, archive: &ArchiveWriter, end: LogEnd) -> anyhow::Result<(u64, Bytes)> {
         (self.make_room)(archive)?;
         match (self.saved)(end) {
             // The `TIP` request fails if disaster recovery has discarded these entries.
             Some((last, saved)) => self.commit_position(last).map(|_| (last.term, saved)),
-            None => entries(self.client, "ENTRIES", end, self.timeout),
+            None => fetch_log_entries(self.client, "ENTRIES", end, self.timeout),
         }
     }
 
     fn commit_position(&mut self, end: LogEnd) -> anyhow::Result<CommitPosition> {
-        commit_position(self.client, end)
+        fetch_commit_position(self.client, end)
     }
 }
 
-pub(crate) fn commit_position(
+pub(crate) fn fetch_commit_position(
     client: &mut Client,
     LogEnd { range, index, term }: LogEnd,
 ) -> anyhow::Result<CommitPosition> {
-    match call(client, "TIP", &[range, index, term]) {
+    match call_backup_subcommand(client, "TIP", &[range, index, term]) {
         Err(error) if has_code(&error, "ERR") => Ok(CommitPosition::default()),
-        reply => numbers(reply?).map(|[index, has_leader]| CommitPosition { index, has_leader: has_leader == 1 }),
+        reply => parse_u64_array_reply(reply?)
+            .map(|[index, has_leader]| CommitPosition { index, has_leader: has_leader == 1 }),
     }
 }
 
 /// Sends `KV.BACKUP` with a subcommand and numbers.
-pub(crate) fn call(client: &mut Client, subcommand: &str, numbers: &[u64]) -> anyhow::Result<Reply> {
+pub(crate) fn call_backup_subcommand(client: &mut Client, subcommand: &str, numbers: &[u64]) -> anyhow::Result<Reply> {
     let words = ["KV.BACKUP", subcommand].map(str::to_owned);
     client.call(&Vec::from_iter(words.into_iter().chain(numbers.iter().map(u64::to_string))))
 }
 
 /// Fetches the entries after a log position, and waits up to `timeout` for them. Returns their term too; 0 if the reply has none.
-pub(crate) fn entries(
+pub(crate) fn fetch_log_entries(
     client: &mut Client,
     subcommand: &str,
     LogEnd { range, index, term }: LogEnd,
@@ -105,14 +106,14 @@ pub(crate) fn entries(
 ) -> anyhow::Result<(u64, Bytes)> {
     let until = Instant::now() + timeout;
     loop {
-        let reply = match call(client, subcommand, &[range, index, term]) {
-            Err(error) if has_code(&error, "ERR") => call(client, subcommand, &[range, index]),
+        let reply = match call_backup_subcommand(client, subcommand, &[range, index, term]) {
+            Err(error) if has_code(&error, "ERR") => call_backup_subcommand(client, subcommand, &[range, index]),
             reply => reply,
         };
         match reply? {
             Reply::Bulk(entries) => return Ok((0, entries)),
             Reply::Array(parts) => match &parts[..] {
-                [term, Reply::Bulk(entries)] => return Ok((number(term)?, entries.clone())),
+                [term, Reply::Bulk(entries)] => return Ok((parse_u64_reply(term)?, entries.clone())),
                 other => bail!("log entries are described by {other:?}"),
             },
             Reply::Null if Instant::now() < until => std::thread::sleep(RETRY_INTERVAL),
@@ -125,21 +126,26 @@ pub(crate) fn entries(
 /// Fails with [`DIVERGED`] if the node's last non-empty entry up to `end` has a timestamp outside `written_ms`. This
 /// detects that all disks were rolled back to older copies, which terms do not show. Fails with [`NotYetApplied`] if the log
 /// is shorter.
-pub(crate) fn check_not_rewritten(
+pub(crate) fn check_log_not_rewritten(
     client: &mut Client,
     subcommand: &str,
     (end, written_ms): (LogEnd, RangeInclusive<u64>),
     timeout: Duration,
 ) -> anyhow::Result<()> {
-    for index in (end.index.saturating_sub(EMPTY_ENTRIES_MAX)..end.index).rev() {
-        let piece = match entries(client, subcommand, LogEnd { index, ..end }, timeout) {
+    for index in (end.index.saturating_sub(EMPTY_ENTRY_LOOKBACK_MAX)..end.index).rev() {
+        let piece = match fetch_log_entries(client, subcommand, LogEnd { index, ..end }, timeout) {
             // The node's log may be truncated up to this entry, which leaves nothing to compare.
-            Err(error) if has_code(&error, GONE) => break,
+            Err(error) if has_code(&error, LOG_GONE_ERROR_CODE) => break,
             read => read?.1,
         };
         if let Some((_, payload @ [_, ..])) = Records::parse(&piece).map_err(anyhow::Error::msg)?.next() {
             let ms = Entry::decode(&piece.slice_ref(payload))?.last_stamp.ms();
-            ensure!(written_ms.contains(&ms), "{DIVERGED} range {} has another entry {}", end.range, index + 1);
+            ensure!(
+                written_ms.contains(&ms),
+                "{LOG_DIVERGED_ERROR_CODE} range {} has another entry {}",
+                end.range,
+                index + 1
+            );
             break;
         }
     }
@@ -148,8 +154,8 @@ pub(crate) fn check_not_rewritten(
 
 /// Fails with [`DIVERGED`] if an unsplit cluster's range was recovered since `term`. A cluster with a node of an older
 /// release cannot have been recovered.
-pub(crate) fn check_not_recovered(client: &mut Client, range: u64, term: u64) -> anyhow::Result<()> {
-    match call(client, "LOG", &[range, u64::MAX, term]) {
+pub(crate) fn check_no_recovery_since_term(client: &mut Client, range: u64, term: u64) -> anyhow::Result<()> {
+    match call_backup_subcommand(client, "LOG", &[range, u64::MAX, term]) {
         Err(error) if !has_code(&error, "ERR") => Err(error),
         _ => Ok(()),
     }

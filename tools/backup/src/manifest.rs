@@ -10,20 +10,20 @@ use dstore_storage::snapshot::{SpanSum, Spans};
 use serde::{Deserialize, Serialize};
 
 use crate::chunk::ChunkId;
-use crate::hash::{from_hex, hash, to_hex};
+use crate::hash::{from_hex, sha256, to_hex};
 use crate::point::{LastTerm, RestorePoint};
 
 /// The format version of a single-range backup's manifest and chunks.
-pub(crate) const FORMAT: u32 = 1;
+pub(crate) const FORMAT_SINGLE_RANGE: u32 = 1;
 /// The format for a cluster with several ranges. The fields are the same, but the logs may only be replayed up to a
 /// restore point.
 pub(crate) const FORMAT_MULTI_RANGE: u32 = 2;
 /// The limit for log indexes, timestamps and sizes in a manifest. Real values are far lower; the limit keeps additions
 /// from overflowing.
-const NUMBER_MAX: u64 = 1 << 62;
+const NUMERIC_FIELD_MAX: u64 = 1 << 62;
 
 /// Separates a cluster's id from its epoch, the number of its recoveries. Older programs accept only letters and digits there.
-const EPOCH_SEPARATOR: &str = "epoch";
+const RECOVERY_EPOCH_SEPARATOR: &str = "epoch";
 
 /// The description of a backup: its ranges, with their log positions and chunks.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
@@ -55,7 +55,7 @@ pub struct RangeBackup {
     /// The last timestamp of the entry at `index`. No record has a higher version.
     pub stamp: u64,
     /// The key spans that the records cover.
-    pub spans: Vec<SpanText>,
+    pub spans: Vec<HexKeySpan>,
     /// Number of user keys.
     pub keys: u64,
     /// Number of records.
@@ -80,7 +80,7 @@ pub(crate) fn encode_first_key(key: &[u8]) -> String {
 }
 
 /// The start and end keys of a span, in hexadecimal.
-pub type SpanText = [String; 2];
+pub type HexKeySpan = [String; 2];
 
 /// Whether `id` is a valid cluster id, and so is safe as the name of a directory.
 pub(crate) fn is_cluster_id(id: &str) -> bool {
@@ -90,7 +90,7 @@ pub(crate) fn is_cluster_id(id: &str) -> bool {
 impl Manifest {
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut text = serde_json::to_vec(self).expect("texts and numbers have a JSON form");
-        let sum = to_hex(&hash(&text));
+        let sum = to_hex(&sha256(&text));
         text.extend_from_slice(format!("\n{sum}\n").as_bytes());
         text
     }
@@ -99,7 +99,7 @@ impl Manifest {
     pub(crate) fn decode(text: &[u8]) -> Result<Manifest, String> {
         let parts = text.strip_suffix(b"\n").and_then(|text| text.split_last_chunk::<65>());
         let Some((json, sum)) = parts else { return Err("it is incomplete".to_owned()) };
-        if sum[0] != b'\n' || to_hex(&hash(json)).as_bytes() != &sum[1..] {
+        if sum[0] != b'\n' || to_hex(&sha256(json)).as_bytes() != &sum[1..] {
             return Err("its checksum does not match".to_owned());
         }
         #[derive(Deserialize)]
@@ -107,7 +107,7 @@ impl Manifest {
             format: u32,
         }
         let form: FormatHeader = serde_json::from_slice(json).map_err(|error| error.to_string())?;
-        if ![FORMAT, FORMAT_MULTI_RANGE].contains(&form.format) {
+        if ![FORMAT_SINGLE_RANGE, FORMAT_MULTI_RANGE].contains(&form.format) {
             return Err(format!(
                 "it has format {}, and this version of dstore knows formats up to {FORMAT_MULTI_RANGE}",
                 form.format
@@ -116,31 +116,31 @@ impl Manifest {
         let manifest: Manifest = serde_json::from_slice(json).map_err(|error| error.to_string())?;
         let numbers = |range: &RangeBackup| [range.index, range.stamp, range.keys, range.records, range.bytes];
         if !is_cluster_id(&manifest.cluster)
-            || manifest.ranges.iter().flat_map(numbers).any(|number| number > NUMBER_MAX)
+            || manifest.ranges.iter().flat_map(numbers).any(|number| number > NUMERIC_FIELD_MAX)
         {
             return Err("no cluster has such a state".to_owned());
         }
         // An older release may have written the manifest without the epoch.
-        Ok(manifest.with_epoch())
+        Ok(manifest.with_recovery_epoch())
     }
 
     /// Appends the recovery epoch to the cluster's id. A recovered log reuses indexes, so it needs its own archive.
     /// Multi-range archives store terms in their restore points instead.
-    pub(crate) fn with_epoch(mut self) -> Manifest {
+    pub(crate) fn with_recovery_epoch(mut self) -> Manifest {
         let epoch = self.ranges.first().map_or(0, |range| range.term / RECOVERY_TERM_LEAP);
         if epoch > 0 && !self.uses_restore_points() {
-            self.cluster = format!("{}{EPOCH_SEPARATOR}{epoch}", self.cluster_id());
+            self.cluster = format!("{}{RECOVERY_EPOCH_SEPARATOR}{epoch}", self.cluster_id());
         }
         self
     }
 
     /// The cluster's id as its nodes report it, without the epoch.
     pub fn cluster_id(&self) -> &str {
-        self.cluster.split_once(EPOCH_SEPARATOR).map_or(&self.cluster, |(id, _)| id)
+        self.cluster.split_once(RECOVERY_EPOCH_SEPARATOR).map_or(&self.cluster, |(id, _)| id)
     }
 
     /// The time of the backup's state, in milliseconds since the Unix epoch. No earlier time can be restored from it.
-    pub fn state_ms(&self) -> u64 {
+    pub fn snapshot_time_ms(&self) -> u64 {
         self.began_ms.max(self.last_write_ms())
     }
 
@@ -150,7 +150,7 @@ impl Manifest {
     }
 
     /// The backup's log positions as a complete restore point, at the time of its latest timestamp.
-    pub(crate) fn point(&self) -> RestorePoint {
+    pub(crate) fn restore_point(&self) -> RestorePoint {
         RestorePoint {
             at_ms: self.last_write_ms(),
             indexes: self.ranges.iter().map(|range| (range.range, range.index)).collect(),
@@ -185,12 +185,12 @@ impl Manifest {
     }
 
     /// Number of user keys.
-    pub fn keys(&self) -> u64 {
+    pub fn key_count(&self) -> u64 {
         self.ranges.iter().map(|range| range.keys).sum()
     }
 
     /// Bytes of all records, uncompressed.
-    pub fn bytes(&self) -> u64 {
+    pub fn uncompressed_bytes(&self) -> u64 {
         self.ranges.iter().map(|range| range.bytes).sum()
     }
 
@@ -212,7 +212,7 @@ impl RangeBackup {
     }
 
     /// The count, size and checksum of the records.
-    pub fn sum(&self) -> SpanSum {
+    pub fn record_totals_and_checksum(&self) -> SpanSum {
         SpanSum { records: self.records, bytes: self.bytes, crc32c: self.crc32c }
     }
 
@@ -238,16 +238,22 @@ mod tests {
             start: String::new(),
             index: 7,
             term: 2,
-            stamp: NUMBER_MAX,
+            stamp: NUMERIC_FIELD_MAX,
             spans: vec![["03".to_owned(), "04".to_owned()]],
             keys: 1,
             records: 2,
             bytes: 3,
             crc32c: 4,
-            chunks: vec![ChunkId::of(b"records")],
+            chunks: vec![ChunkId::from_records(b"records")],
             starts: vec![encode_first_key(b"key")],
         };
-        Manifest { format: FORMAT, began_ms: 5, cluster: "c".to_owned(), ranges: vec![range], begins_archive: true }
+        Manifest {
+            format: FORMAT_SINGLE_RANGE,
+            began_ms: 5,
+            cluster: "c".to_owned(),
+            ranges: vec![range],
+            begins_archive: true,
+        }
     }
 
     #[test]
@@ -266,7 +272,7 @@ mod tests {
     fn a_backup_of_a_recovered_range_names_another_archive() {
         let mut recovered = manifest();
         recovered.ranges[0].term += 2 * RECOVERY_TERM_LEAP;
-        for written in [recovered.clone(), recovered.with_epoch()] {
+        for written in [recovered.clone(), recovered.with_recovery_epoch()] {
             let read = Manifest::decode(&written.encode()).unwrap();
             assert_eq!((&read.cluster[..], read.cluster_id()), ("cepoch2", "c"));
         }

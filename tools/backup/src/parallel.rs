@@ -1,4 +1,4 @@
-//! [`in_parallel`] processes several ranges on a few threads. Results keep the order of the input, and the first error
+//! [`try_map_in_parallel`] processes several ranges on a few threads. Results keep the order of the input, and the first error
 //! cancels the remaining work.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 /// Number of ranges that are read or written in parallel.
 const THREADS: usize = 4;
 /// Interval at which the calling thread looks at the progress.
-const WATCH_INTERVAL: Duration = Duration::from_millis(200);
+const PROGRESS_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Does `work` for each item on some threads, and returns the results in order. Each thread has a state of its own. `watch` runs on the
 /// calling thread now and then.
@@ -17,7 +17,7 @@ const WATCH_INTERVAL: Duration = Duration::from_millis(200);
 /// # Errors
 ///
 /// The first failure of `work` or `watch`. A failure sets the flag that is passed to `work`, and `work` should then return soon.
-pub fn in_parallel<I: Sync, S: Default, T: Send, E: Send>(
+pub fn try_map_in_parallel<I: Sync, S: Default, T: Send, E: Send>(
     items: &[I],
     work: impl Fn(&mut S, &I, &AtomicBool) -> Result<T, E> + Sync,
     mut watch: impl FnMut() -> Result<(), E>,
@@ -41,12 +41,12 @@ pub fn in_parallel<I: Sync, S: Default, T: Send, E: Send>(
         let (mut done, mut watched) = (Vec::new(), Instant::now());
         let fail = |_: &E| has_failed.store(true, Ordering::Relaxed);
         loop {
-            match results.recv_timeout(WATCH_INTERVAL) {
+            match results.recv_timeout(PROGRESS_POLL_INTERVAL) {
                 Ok((at, result)) => done.push((at, result.inspect_err(fail)?)),
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => return Ok(done),
             }
-            if watched.elapsed() >= WATCH_INTERVAL {
+            if watched.elapsed() >= PROGRESS_POLL_INTERVAL {
                 watch().inspect_err(fail)?;
                 watched = Instant::now();
             }
@@ -63,13 +63,16 @@ mod tests {
     #[test]
     fn results_are_in_order_and_a_failure_stops_the_other_threads() {
         let items = Vec::from_iter(0..100);
-        assert_eq!(in_parallel(&items, |(): &mut (), item, _| Ok::<_, u8>(*item), || Ok(())), Ok(items.clone()));
+        assert_eq!(
+            try_map_in_parallel(&items, |(): &mut (), item, _| Ok::<_, u8>(*item), || Ok(())),
+            Ok(items.clone())
+        );
         let fail = |(): &mut (), item: &u8, has_failed: &AtomicBool| {
             while *item != 2 && !has_failed.load(Ordering::Relaxed) {
                 thread::yield_now();
             }
             Err::<(), _>(*item)
         };
-        assert_eq!(in_parallel(&items, fail, || Ok(())), Err(2));
+        assert_eq!(try_map_in_parallel(&items, fail, || Ok(())), Err(2));
     }
 }

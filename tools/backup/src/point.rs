@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use dstore_range::{Entry, Phase, Shape};
+use dstore_range::{Entry, LocalDescriptor, SplitMergePhase};
 
 /// The initial log index of a range that a split creates. Its first entry has the next index.
 pub(crate) const INITIAL_LOG_INDEX: u64 = 1;
@@ -53,7 +53,7 @@ impl RestorePoint {
 
     /// Encodes five little-endian u64 for each range: id, index, term, the term's first index, and the time until which
     /// a lagging range is archived (otherwise 0).
-    pub(crate) fn encode_details(&self) -> Vec<u8> {
+    pub(crate) fn encode_with_terms_and_lag(&self) -> Vec<u8> {
         let row = |(range, index): (&u64, &u64)| {
             let LastTerm { term, since } = self.terms.get(range).copied().unwrap_or_default();
             let end_ms = self.behind.as_ref().and_then(|behind| behind.get(range));
@@ -62,8 +62,8 @@ impl RestorePoint {
         self.indexes.iter().flat_map(row).flat_map(u64::to_le_bytes).collect()
     }
 
-    /// Decodes the output of `encode_details`. The result is always marked as a partial restore point.
-    pub(crate) fn decode_details(at_ms: u64, stored: &[u8]) -> Option<RestorePoint> {
+    /// Decodes the output of `encode_with_terms_and_lag`. The result is always marked as a partial restore point.
+    pub(crate) fn decode_with_terms_and_lag(at_ms: u64, stored: &[u8]) -> Option<RestorePoint> {
         let (numbers, []) = stored.as_chunks::<8>() else { return None };
         let (rows @ [_, ..], []) = numbers.as_chunks::<5>() else { return None };
         let mut point = RestorePoint { at_ms, ..RestorePoint::default() };
@@ -82,11 +82,11 @@ impl RestorePoint {
     /// Whether the two restore points lie on divergent histories, because a range was recovered between them and has
     /// lost entries. Terms never fall along a log.
     pub(crate) fn diverges_from(&self, other: &RestorePoint) -> bool {
-        self.replaces(other) || other.replaces(self)
+        self.supersedes_after_recovery(other) || other.supersedes_after_recovery(self)
     }
 
     /// Whether this restore point follows disaster recovery that has discarded entries of the point `old`.
-    pub(crate) fn replaces(&self, old: &RestorePoint) -> bool {
+    pub(crate) fn supersedes_after_recovery(&self, old: &RestorePoint) -> bool {
         self.terms.iter().any(|(range, new)| {
             let old = old.terms.get(range).zip(old.indexes.get(range));
             old.is_some_and(|(old, index)| (1..new.term).contains(&old.term) && new.since <= *index)
@@ -95,27 +95,30 @@ impl RestorePoint {
 
     /// Whether no log index of this restore point exceeds the same range's index in `later`. A range that only one side
     /// has needs no check: its split or merge also advances a range that both sides have.
-    pub(crate) fn is_within(&self, later: &LogIndexes) -> bool {
+    pub(crate) fn is_at_or_before(&self, later: &LogIndexes) -> bool {
         self.indexes.iter().all(|(range, index)| later.get(range).is_none_or(|later| index <= later))
     }
 }
 
 /// If the entry merges two ranges, returns the absorbed range's id and the log index at which it stopped taking writes.
 pub(crate) fn range_absorbed_by(entry: &Entry) -> Option<(u64, u64)> {
-    match entry.ops.last().and_then(Shape::written_by)?.phase? {
-        Phase::Absorbed(absorbed) => Some((absorbed.range, absorbed.seal.index)),
-        Phase::Dividing(_) | Phase::Divided(_) | Phase::Sharded(()) | Phase::Sealed(_) => None,
+    match entry.ops.last().and_then(LocalDescriptor::from_write_op)?.phase? {
+        SplitMergePhase::Absorbed(absorbed) => Some((absorbed.range, absorbed.seal.index)),
+        SplitMergePhase::Dividing(_)
+        | SplitMergePhase::Divided(_)
+        | SplitMergePhase::Sharded(())
+        | SplitMergePhase::Sealed(_) => None,
     }
 }
 
 /// The range that an entry splits off.
 pub(crate) fn range_created_by(entry: &Entry) -> Option<u64> {
-    Shape::written_by(entry.ops.last()?)?.child().map(|(child, _)| child.0)
+    LocalDescriptor::from_write_op(entry.ops.last()?)?.split_child().map(|(child, _)| child.0)
 }
 
 /// Advances a range's position in `indexes` by one entry, and adds or removes a range if the entry splits or merges.
 /// `entry` is none for an empty entry.
-pub(crate) fn advance(
+pub(crate) fn advance_log_indexes(
     indexes: &mut LogIndexes,
     (range, index): (u64, u64),
     entry: Option<&Entry>,

@@ -65,11 +65,11 @@ fn transaction_records(entry: &Entry) -> Result<Vec<(Id, Record)>, String> {
 }
 
 impl CutoffScan {
-    fn note(&mut self, (range, index): (u64, u64), entry: &Entry) -> Result<(), String> {
+    fn classify_entry(&mut self, (range, index): (u64, u64), entry: &Entry) -> Result<(), String> {
         let records = transaction_records(entry)?;
-        if !self.is_late(range, entry, &records) {
+        if !self.is_after_cutoff(range, entry, &records) {
             self.end.indexes.insert(range, index);
-            return self.transactions.note(range, entry);
+            return self.transactions.track_entry(range, entry);
         }
         self.first_late.entry(range).or_insert(index);
         self.first_late.extend(range_created_by(entry).map(|child| (child, INITIAL_LOG_INDEX)));
@@ -86,13 +86,13 @@ impl CutoffScan {
         Ok(())
     }
 
-    fn is_late(&self, range: u64, entry: &Entry, records: &[(Id, Record)]) -> bool {
+    fn is_after_cutoff(&self, range: u64, entry: &Entry, records: &[(Id, Record)]) -> bool {
         let lacks_seal = |(right, seal)| self.first_late.get(&right).is_some_and(|first| *first <= seal);
         // The entry that aborts a transaction may contain other commands' writes to its keys. These writes are not a
         // commit.
         let is_aborted =
             |id| entry.ops.iter().any(|op| matches!(op, WriteOp::Delete { .. }) && transaction_of(op) == Some(id));
-        let mut begun = entry.ops.iter().filter_map(|op| self.transactions.writer_of(range, op));
+        let mut begun = entry.ops.iter().filter_map(|op| self.transactions.transaction_starting_with(range, op));
         let mut finished = records.iter().filter(|(_, record)| record.is_committed).map(|(id, _)| id);
         entry.last_stamp.ms() > self.end.at_ms
             || self.first_late.contains_key(&range)
@@ -103,11 +103,11 @@ impl CutoffScan {
 
     /// Resolves the transactions that are open at the target time. `whole` is the resolution at the end of the replay;
     /// only its transactions and lagging ranges that affect the target time are kept.
-    fn settle(&mut self, mut whole: TransactionResolution) -> TransactionResolution {
+    fn resolve_open_transactions(&mut self, mut whole: TransactionResolution) -> TransactionResolution {
         for id in self.committed.difference(&self.late_transactions) {
-            self.transactions.commit(*id);
+            self.transactions.mark_committed(*id);
         }
-        let mut own = std::mem::take(&mut self.transactions).settle(0, BTreeMap::new());
+        let mut own = std::mem::take(&mut self.transactions).resolve_open_transactions(0, BTreeMap::new());
         let open = BTreeSet::from_iter(own.torn.iter().chain(&own.undecided).map(|open| open.id));
         for listed in [&mut whole.torn, &mut whole.undecided] {
             listed.retain(|it| open.contains(&it.id) && !self.late_transactions.contains(&it.id));
@@ -128,22 +128,23 @@ impl Store {
     /// # Errors
     ///
     /// The archive cannot be read, or is damaged.
-    pub fn prefixes(
+    pub fn consistent_log_prefixes(
         &self,
         (backup, before): (&Manifest, &ReplayPlan),
         at_ms: u64,
     ) -> Result<Option<LogPrefixes>, StoreError> {
-        if at_ms == u64::MAX || before.end_ms().unwrap_or(0).max(backup.state_ms()) >= at_ms {
+        if at_ms == u64::MAX || before.end_ms().unwrap_or(0).max(backup.snapshot_time_ms()) >= at_ms {
             return Ok(None);
         }
         let route = self.plan_replay_past(backup, at_ms)?;
         let Some(end_ms) = route.end_ms().filter(|ms| *ms > at_ms) else { return Ok(None) };
         let mut start = backup.clone();
-        if before.complete_ms() > Some(backup.state_ms()) {
-            before.advance(&mut start);
+        if before.last_complete_point_ms() > Some(backup.snapshot_time_ms()) {
+            before.advance_manifest_positions(&mut start);
         }
-        let mut pass = self.scan_to_fixpoint((&start, &self.route_until_gap(&start, end_ms)?), at_ms)?;
-        let settlement = pass.settle(self.resolve_transactions((backup, &route))?.unwrap_or_default());
+        let mut pass = self.scan_to_fixpoint((&start, &self.plan_replay_until_gap(&start, end_ms)?), at_ms)?;
+        let settlement =
+            pass.resolve_open_transactions(self.resolve_transactions((backup, &route))?.unwrap_or_default());
         Ok(Some(LogPrefixes { end: pass.end, settlement, route, first_late: pass.first_late }))
     }
 
@@ -153,10 +154,13 @@ impl Store {
         let mut late_transactions = BTreeSet::new();
         loop {
             let known = late_transactions.len();
-            let mut pass =
-                CutoffScan { end: RestorePoint { at_ms, ..start.point() }, late_transactions, ..CutoffScan::default() };
-            self.replay_indexed((start, route), |at, entry| {
-                pass.note(at, &entry).map_err(|why| self.damaged("", why))
+            let mut pass = CutoffScan {
+                end: RestorePoint { at_ms, ..start.restore_point() },
+                late_transactions,
+                ..CutoffScan::default()
+            };
+            self.replay_with_log_positions((start, route), |at, entry| {
+                pass.classify_entry(at, &entry).map_err(|why| self.damaged_file_error("", why))
             })?;
             if pass.late_transactions.len() == known {
                 return Ok(pass);
@@ -170,12 +174,12 @@ impl Store {
     /// # Errors
     ///
     /// A file cannot be read, entries are missing, or `take` has failed.
-    pub fn replay_prefixes<E: From<StoreError>>(
+    pub fn replay_log_prefixes<E: From<StoreError>>(
         &self,
         (backup, prefixes): (&Manifest, &LogPrefixes),
         mut take: impl FnMut(RangeId, Entry) -> Result<(), E>,
     ) -> Result<(), E> {
-        self.replay_indexed((backup, &prefixes.route), |(range, index), entry| {
+        self.replay_with_log_positions((backup, &prefixes.route), |(range, index), entry| {
             let is_late = prefixes.first_late.get(&range).is_some_and(|first| *first <= index);
             if is_late { Ok(()) } else { take(RangeId(range), entry) }
         })

@@ -14,7 +14,7 @@ use crate::store::Store;
 
 /// The totals of a successful verification.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Verified {
+pub struct VerificationTotals {
     /// The number of chunks that were verified.
     pub chunks: usize,
     /// Total size of the keys and values in the chunks.
@@ -35,7 +35,7 @@ impl Store {
     /// # Errors
     ///
     /// A chunk is missing or damaged, the chunks are not those of one state, or `take` has failed.
-    pub fn read<E: From<StoreError>>(
+    pub fn read_range_records<E: From<StoreError>>(
         &self,
         range: &RangeBackup,
         mut take: impl FnMut(&[u8], &[u8]) -> Result<(), E>,
@@ -44,24 +44,25 @@ impl Store {
         read_files_in_order(
             &range.chunks,
             chunk_bytes_max(range),
-            |id, bytes_max| self.get_at_most(id, bytes_max),
+            |id, bytes_max| self.get_chunk_with_limit(id, bytes_max),
             |id, chunk| {
-                for (key, value) in self.records(id, &chunk)? {
+                for (key, value) in self.parse_chunk_records(id, &chunk)? {
                     sum.add(key, value);
                     take(key, value)?;
                 }
                 Ok::<_, E>(ControlFlow::Continue(()))
             },
         )?;
-        if sum != range.sum() {
-            let why = format!("the records of range {} are {sum}, not {}", range.range, range.sum());
-            return Err(self.damaged("", why).into());
+        if sum != range.record_totals_and_checksum() {
+            let why =
+                format!("the records of range {} are {sum}, not {}", range.range, range.record_totals_and_checksum());
+            return Err(self.damaged_file_error("", why).into());
         }
         Ok(())
     }
 
-    pub(crate) fn records<'a>(&self, id: &ChunkId, chunk: &'a [u8]) -> Result<Records<'a>, StoreError> {
-        Records::parse(chunk).map_err(|why| self.damaged("", format!("chunk {id} has {why}")))
+    pub(crate) fn parse_chunk_records<'a>(&self, id: &ChunkId, chunk: &'a [u8]) -> Result<Records<'a>, StoreError> {
+        Records::parse(chunk).map_err(|why| self.damaged_file_error("", format!("chunk {id} has {why}")))
     }
 
     /// Reads every chunk of these backups once, and all archived logs. `show` is told how many chunks are read, and how many there are.
@@ -69,7 +70,11 @@ impl Store {
     /// # Errors
     ///
     /// A chunk or log file is missing or damaged, or the totals of a manifest do not match its chunks.
-    pub fn verify(&self, backups: &[Manifest], mut show: impl FnMut(usize, usize)) -> Result<Verified, StoreError> {
+    pub fn verify(
+        &self,
+        backups: &[Manifest],
+        mut show: impl FnMut(usize, usize),
+    ) -> Result<VerificationTotals, StoreError> {
         let mut contents: BTreeMap<ChunkId, (u64, u64)> = BTreeMap::new();
         let all = backups.iter().flat_map(Manifest::chunks);
         contents.extend(all.map(|id| (*id, (0, 0))));
@@ -79,10 +84,10 @@ impl Store {
         read_files_in_order(
             &ids,
             bytes_max,
-            |id, bytes_max| self.get_at_most(id, bytes_max),
+            |id, bytes_max| self.get_chunk_with_limit(id, bytes_max),
             |id, chunk| {
                 let mut content = (0, 0);
-                for (key, value) in self.records(id, &chunk)? {
+                for (key, value) in self.parse_chunk_records(id, &chunk)? {
                     content = (content.0 + 1, content.1 + (key.len() + value.len()) as u64);
                 }
                 contents.insert(*id, content);
@@ -102,11 +107,11 @@ impl Store {
                     "range {} of a backup has {records} records with {bytes} bytes, not {} with {}",
                     range.range, range.records, range.bytes
                 );
-                return Err(self.damaged("", why));
+                return Err(self.damaged_file_error("", why));
             }
         }
         let bytes = contents.values().map(|(_, bytes)| bytes).sum();
-        Ok(Verified { chunks: count, bytes, log_files: self.verify_logs(backups)? })
+        Ok(VerificationTotals { chunks: count, bytes, log_files: self.verify_logs(backups)? })
     }
 }
 
@@ -124,9 +129,9 @@ mod tests {
         let (value, mut chunk, mut sum) = (vec![7; READ_AHEAD_BYTES_MAX as usize], Vec::new(), SpanSum::default());
         Records::push(&mut chunk, b"key", &value);
         sum.add(b"key", &value);
-        let (SpanSum { records, bytes, crc32c }, chunks) = (sum, vec![store.put(&chunk).unwrap().0]);
+        let (SpanSum { records, bytes, crc32c }, chunks) = (sum, vec![store.put_chunk(&chunk).unwrap().0]);
         let range = RangeBackup { records, bytes, crc32c, chunks, ..RangeBackup::default() };
-        let read = |range: &RangeBackup| store.read::<StoreError>(range, |_, _| Ok(()));
+        let read = |range: &RangeBackup| store.read_range_records::<StoreError>(range, |_, _| Ok(()));
         read(&range).unwrap();
         assert!(read(&RangeBackup { bytes: 1000, ..range }).unwrap_err().is_too_large());
     }

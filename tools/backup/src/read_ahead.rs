@@ -9,7 +9,7 @@ use std::thread;
 use crate::error::StoreError;
 
 /// Number of parallel reads. They overlap the latency of a bucket and the CPU time of decompression.
-const READERS: usize = 4;
+const READER_THREADS: usize = 4;
 /// Maximum size of a file that is read ahead. Only a single huge record or entry makes a larger one.
 pub(crate) const READ_AHEAD_BYTES_MAX: u64 = 16 << 20;
 
@@ -42,7 +42,9 @@ fn read_in_order<N: Sync, T: Send, R: Send, E: From<R>>(
         let read = &read;
         let (mut names, mut readers) = (names.iter(), VecDeque::new());
         loop {
-            readers.extend(names.by_ref().take(READERS - readers.len()).map(|name| scope.spawn(move || read(name))));
+            readers.extend(
+                names.by_ref().take(READER_THREADS - readers.len()).map(|name| scope.spawn(move || read(name))),
+            );
             let Some(next) = readers.pop_front() else { return Ok(()) };
             if take(next.join().unwrap_or_else(|panic| resume_unwind(panic))?)?.is_break() {
                 return Ok(());

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use crate::chunk::{CHUNKS, ChunkId};
+use crate::chunk::{CHUNKS_DIR, ChunkId};
 use crate::error::StoreError;
 use crate::manifest::Manifest;
-use crate::store::{BACKUPS, Store, directories, manifest_path};
+use crate::store::{MANIFESTS_DIR, Store, directory_name_set, manifest_path};
 
 impl Store {
     /// Removes backups, and all chunks that no other one needs. Returns the bytes that this frees. The store must be open for
@@ -14,26 +14,26 @@ impl Store {
     /// # Errors
     ///
     /// A named backup does not exist, or the manifest of a remaining backup cannot be read.
-    pub fn remove(&self, names: &[String]) -> Result<u64, StoreError> {
-        let all = self.names()?;
+    pub fn remove_backups(&self, names: &[String]) -> Result<u64, StoreError> {
+        let all = self.backup_names()?;
         // Only the names are checked, so that a damaged backup can be removed too.
         if let Some(name) = names.iter().find(|name| !all.contains(name)) {
-            return Err(StoreError::NoBackup { name: name.clone(), path: self.files().display_path("") });
+            return Err(StoreError::NoBackup { name: name.clone(), path: self.backend().display_path("") });
         }
         let others = all.iter().filter(|other| !names.contains(other)).map(|other| self.manifest(other));
         let others = others.collect::<Result<Vec<_>, _>>()?;
-        let needed: BTreeSet<String> = others.iter().flat_map(Manifest::chunks).map(ChunkId::file).collect();
-        names.iter().try_for_each(|name| self.files().remove(&manifest_path(name)))?;
-        self.files().sync(&directories([BACKUPS]))?;
+        let needed: BTreeSet<String> = others.iter().flat_map(Manifest::chunks).map(ChunkId::file_path).collect();
+        names.iter().try_for_each(|name| self.backend().remove(&manifest_path(name)))?;
+        self.backend().sync(&directory_name_set([MANIFESTS_DIR]))?;
         self.prune_log(&others)?;
-        self.files().remove_temp_files()?;
+        self.backend().remove_temp_files()?;
         let mut freed = 0;
-        for file in self.files().list_recursive(CHUNKS)?.iter().filter(|file| !needed.contains(&file.name)) {
+        for file in self.backend().list_recursive(CHUNKS_DIR)?.iter().filter(|file| !needed.contains(&file.name)) {
             self.check_lock()?;
-            self.files().remove(&file.name)?;
+            self.backend().remove(&file.name)?;
             freed += file.bytes;
         }
-        self.files().sync(&BTreeSet::new())?;
+        self.backend().sync(&BTreeSet::new())?;
         Ok(freed)
     }
 }
@@ -58,38 +58,38 @@ mod tests {
     }
 
     fn remove(path: &Path, name: &str) -> Result<u64, StoreError> {
-        open(path, AccessMode::Removes)?.remove(&[name.to_owned()])
+        open(path, AccessMode::Removes)?.remove_backups(&[name.to_owned()])
     }
 
     fn chunks(store: &Store) -> usize {
-        let directories = store.files().list(CHUNKS).unwrap();
-        directories.iter().map(|directory| store.files().list(&directory.name).unwrap().len()).sum()
+        let directories = store.backend().list(CHUNKS_DIR).unwrap();
+        directories.iter().map(|directory| store.backend().list(&directory.name).unwrap().len()).sum()
     }
 
     #[test]
     fn removing_a_backup_leaves_what_others_need() {
         let scratch = tempfile::tempdir().unwrap();
         let store = open(scratch.path(), AccessMode::Adds).unwrap();
-        let [one, both, other] = ["one", "both", "other"].map(|text| store.put(text.as_bytes()).unwrap().0);
-        store.put(b"of an interrupted backup").unwrap();
-        let unfinished = scratch.path().join(CHUNKS).join("ab.0123456789abcdef.new");
+        let [one, both, other] = ["one", "both", "other"].map(|text| store.put_chunk(text.as_bytes()).unwrap().0);
+        store.put_chunk(b"of an interrupted backup").unwrap();
+        let unfinished = scratch.path().join(CHUNKS_DIR).join("ab.0123456789abcdef.new");
         fs::write(&unfinished, "").unwrap();
-        store.add("1", &manifest(&[one, both])).unwrap();
-        store.add("2", &manifest(&[both, other])).unwrap();
-        assert_eq!((store.names().unwrap(), chunks(&store)), (vec!["1".to_owned(), "2".to_owned()], 4));
+        store.commit_backup("1", &manifest(&[one, both])).unwrap();
+        store.commit_backup("2", &manifest(&[both, other])).unwrap();
+        assert_eq!((store.backup_names().unwrap(), chunks(&store)), (vec!["1".to_owned(), "2".to_owned()], 4));
         drop(store);
         assert!(matches!(remove(scratch.path(), "3"), Err(StoreError::NoBackup { .. })));
         assert!(remove(scratch.path(), "1").unwrap() > 0);
         assert!(!unfinished.exists());
         let store = open(scratch.path(), AccessMode::Reads).unwrap();
-        assert_eq!((store.names().unwrap(), chunks(&store)), (vec!["2".to_owned()], 2));
-        assert_eq!(store.get(&both).unwrap(), b"both");
+        assert_eq!((store.backup_names().unwrap(), chunks(&store)), (vec!["2".to_owned()], 2));
+        assert_eq!(store.get_chunk(&both).unwrap(), b"both");
     }
 
     #[test]
     fn backups_in_use_are_not_removed_and_those_being_removed_not_used() {
         let scratch = tempfile::tempdir().unwrap();
-        open(scratch.path(), AccessMode::Adds).unwrap().add("1", &manifest(&[])).unwrap();
+        open(scratch.path(), AccessMode::Adds).unwrap().commit_backup("1", &manifest(&[])).unwrap();
         for purpose in [AccessMode::Reads, AccessMode::Adds] {
             let user = open(scratch.path(), purpose).unwrap();
             assert!(matches!(remove(scratch.path(), "1"), Err(StoreError::InUse { .. })));

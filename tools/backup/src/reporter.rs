@@ -1,4 +1,4 @@
-//! [`Reporter`]: tells the cluster what is durably stored, for its metrics and its console.
+//! [`BackupStatusReporter`]: tells the cluster what is durably stored, for its metrics and its console.
 //!
 //! Each report has its own thread and connection, so an unresponsive cluster never delays the archiver.
 
@@ -11,20 +11,20 @@ use dstore_resp::Reply;
 
 use crate::connection::{RETRY_INTERVAL, dial, has_code, is_permanent};
 use crate::gaps::Gaps;
-use crate::log_source::call;
+use crate::log_source::call_backup_subcommand;
 use crate::manifest::Manifest;
-use crate::take::Cluster;
+use crate::take::SourceCluster;
 
 /// Time between two reports of the archive. Each costs the cluster one small log entry.
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 /// A report is retried for this time, which is enough for an election.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 /// A report lists at most this many of the newest gaps, and only counts the others. Nodes accept no more.
-const GAPS_NAMED_MAX: usize = 100;
+const REPORTED_GAPS_MAX: usize = 100;
 
 /// Tells the cluster which backup and how much of the archive are durably stored.
-pub struct Reporter<'a> {
-    cluster: &'a Cluster<'a>,
+pub struct BackupStatusReporter<'a> {
+    cluster: &'a SourceCluster<'a>,
     backup: &'a Manifest,
     /// The archive's gaps. None if they are unknown; the cluster then keeps the gaps last reported.
     gaps: Option<&'a Gaps>,
@@ -32,10 +32,14 @@ pub struct Reporter<'a> {
     last: Option<(Instant, Receiver<anyhow::Result<()>>)>,
 }
 
-impl<'a> Reporter<'a> {
+impl<'a> BackupStatusReporter<'a> {
     /// Prepares the reports for a backup whose manifest is stored.
-    pub fn new(cluster: &'a Cluster<'a>, backup: &'a Manifest, gaps: Option<&'a Gaps>) -> Reporter<'a> {
-        Reporter { cluster, backup, gaps, last: None }
+    pub fn new(
+        cluster: &'a SourceCluster<'a>,
+        backup: &'a Manifest,
+        gaps: Option<&'a Gaps>,
+    ) -> BackupStatusReporter<'a> {
+        BackupStatusReporter { cluster, backup, gaps, last: None }
     }
 
     /// Reports a finished backup to the cluster, without any progress of the log archive. Waits for a few seconds at
@@ -45,41 +49,41 @@ impl<'a> Reporter<'a> {
     ///
     /// The cluster has not confirmed the report. A cluster of an older release needs none.
     pub fn report_backup(&self) -> anyhow::Result<()> {
-        self.begin(None).recv_timeout(2 * REPORT_TIMEOUT).unwrap_or_else(|_| Err(anyhow!("no node answers")))
+        self.spawn_report(None).recv_timeout(2 * REPORT_TIMEOUT).unwrap_or_else(|_| Err(anyhow!("no node answers")))
     }
 
     /// Begins a report if one is due. Failures are ignored: the cluster then shows a growing age of the archive.
-    pub(crate) fn note_archived(&mut self, archive_ms: u64) {
+    pub(crate) fn report_archive_if_due(&mut self, archive_ms: u64) {
         let is_due = self.last.as_ref().is_none_or(|(began, result)| {
             began.elapsed() >= REPORT_INTERVAL && !matches!(result.try_recv(), Err(TryRecvError::Empty))
         });
         if is_due {
-            self.last = Some((Instant::now(), self.begin(Some(archive_ms))));
+            self.last = Some((Instant::now(), self.spawn_report(Some(archive_ms))));
         }
     }
 
-    fn begin(&self, archive_ms: Option<u64>) -> Receiver<anyhow::Result<()>> {
+    fn spawn_report(&self, archive_ms: Option<u64>) -> Receiver<anyhow::Result<()>> {
         let (mut target, id) = (self.cluster.target.clone(), self.backup.cluster_id().to_owned());
         target.addresses.extend(self.cluster.seen.borrow().iter().cloned());
-        let backup_ms = self.backup.state_ms();
+        let backup_ms = self.backup.snapshot_time_ms();
         let mut numbers = vec![backup_ms, archive_ms.map_or(0, |ms| ms.max(backup_ms))];
         if let Some(Gaps { checked_ms, permanent, .. }) = self.gaps {
             numbers.extend([*checked_ms, permanent.len() as u64]);
-            let named = &permanent[permanent.len().saturating_sub(GAPS_NAMED_MAX)..];
+            let named = &permanent[permanent.len().saturating_sub(REPORTED_GAPS_MAX)..];
             numbers.extend(named.iter().flat_map(|gap| [gap.period.from_ms, gap.period.to_ms]));
         }
         let (sender, result) = channel();
-        std::thread::spawn(move || sender.send(send(&target, &id, &numbers)));
+        std::thread::spawn(move || sender.send(send_report(&target, &id, &numbers)));
         result
     }
 }
 
 /// Tries each node at least once, until one confirms the report.
-fn send(target: &Target, cluster_id: &str, numbers: &[u64]) -> anyhow::Result<()> {
+fn send_report(target: &Target, cluster_id: &str, numbers: &[u64]) -> anyhow::Result<()> {
     let (began, mut result) = (Instant::now(), Ok(()));
     while began.elapsed() < REPORT_TIMEOUT {
         for address in &target.addresses {
-            result = send_to(target, address, cluster_id, numbers);
+            result = send_report_to_node(target, address, cluster_id, numbers);
             if result.as_ref().err().is_none_or(is_permanent) {
                 return result;
             }
@@ -89,16 +93,16 @@ fn send(target: &Target, cluster_id: &str, numbers: &[u64]) -> anyhow::Result<()
     result
 }
 
-fn send_to(target: &Target, address: &str, cluster_id: &str, numbers: &[u64]) -> anyhow::Result<()> {
+fn send_report_to_node(target: &Target, address: &str, cluster_id: &str, numbers: &[u64]) -> anyhow::Result<()> {
     let mut client = dial(target, address)?;
     ensure!(client.call_text(&["INFO", "all"])?.contains(cluster_id), "{address} belongs to another cluster");
     // The first reply only says that the report is proposed to Raft. Repeat the request until it is committed.
     for _ in 0..3 {
-        match call(&mut client, "STORED", numbers) {
+        match call_backup_subcommand(&mut client, "STORED", numbers) {
             Ok(Reply::Array(_)) => std::thread::sleep(RETRY_INTERVAL / 5),
             // An older release takes only the two times, or does not know `STORED`.
             Err(error) if has_code(&error, "ERR") && numbers.len() > 2 => {
-                return send_to(target, address, cluster_id, &numbers[..2]);
+                return send_report_to_node(target, address, cluster_id, &numbers[..2]);
             }
             Err(error) if has_code(&error, "ERR") => return Ok(()),
             reply => return reply.map(drop),

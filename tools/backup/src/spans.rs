@@ -25,24 +25,24 @@ struct ChunkFirstKeys<'a> {
 
 impl ChunkFirstKeys<'_> {
     /// The number of chunks that begin before a key.
-    fn count_before(&mut self, key: &[u8]) -> Result<usize, StoreError> {
+    fn count_chunks_before(&mut self, key: &[u8]) -> Result<usize, StoreError> {
         let (mut low, mut high) = (0, self.known.len());
         while low < high {
             let middle = low.midpoint(high);
-            if self.begins_before(middle, key)? { low = middle + 1 } else { high = middle }
+            if self.chunk_begins_before(middle, key)? { low = middle + 1 } else { high = middle }
         }
         Ok(low)
     }
 
-    fn begins_before(&mut self, at: usize, key: &[u8]) -> Result<bool, StoreError> {
+    fn chunk_begins_before(&mut self, at: usize, key: &[u8]) -> Result<bool, StoreError> {
         let decides = |start: &&Vec<u8>| start.len() != FIRST_KEY_BYTES_MAX || !key.starts_with(start);
         if let Some(start) = self.known[at].as_ref().filter(decides) {
             return Ok(start[..] < *key);
         }
         let id = &self.range.chunks[at];
-        let chunk = self.store.get_at_most(id, chunk_bytes_max(self.range).max(READ_AHEAD_BYTES_MAX))?;
+        let chunk = self.store.get_chunk_with_limit(id, chunk_bytes_max(self.range).max(READ_AHEAD_BYTES_MAX))?;
         let mut first = None;
-        for (key, value) in self.store.records(id, &chunk)? {
+        for (key, value) in self.store.parse_chunk_records(id, &chunk)? {
             self.read_bytes += (key.len() + value.len()) as u64;
             first = first.or(Some(key));
         }
@@ -62,22 +62,24 @@ impl Store {
         spans: &[Range<Bytes>],
         mut take: impl FnMut(&[u8], &[u8]) -> Result<(), E>,
     ) -> Result<u64, E> {
-        let own = range.spans().map_err(|why| self.damaged("", why))?;
+        let own = range.spans().map_err(|why| self.damaged_file_error("", why))?;
         let known = (0..range.chunks.len()).map(|at| from_hex(range.starts.get(at)?)).collect();
         let (mut starts, mut needed) = (ChunkFirstKeys { store: self, range, known, read_bytes: 0 }, BTreeSet::new());
         let spans = Vec::from_iter(
             spans.iter().filter(|span| own.iter().any(|own| own.start < span.end && span.start < own.end)),
         );
         for span in &spans {
-            needed.extend(starts.count_before(&span.start)?.saturating_sub(1)..starts.count_before(&span.end)?);
+            needed.extend(
+                starts.count_chunks_before(&span.start)?.saturating_sub(1)..starts.count_chunks_before(&span.end)?,
+            );
         }
         let mut read_bytes = starts.read_bytes;
         read_files_in_order(
             &Vec::from_iter(needed.into_iter().map(|at| range.chunks[at])),
             chunk_bytes_max(range),
-            |id, bytes_max| self.get_at_most(id, bytes_max),
+            |id, bytes_max| self.get_chunk_with_limit(id, bytes_max),
             |id, chunk| {
-                for (key, value) in self.records(id, &chunk)? {
+                for (key, value) in self.parse_chunk_records(id, &chunk)? {
                     read_bytes += (key.len() + value.len()) as u64;
                     if spans.iter().any(|span| span.start <= *key && *key < span.end) {
                         take(key, value)?;
@@ -114,7 +116,7 @@ mod tests {
                 for number in first..first + 4 {
                     Records::push(&mut chunk, &key(number), b"");
                 }
-                range.chunks.push(store.put(&chunk).unwrap().0);
+                range.chunks.push(store.put_chunk(&chunk).unwrap().0);
                 range.starts.extend(has_starts.then(|| encode_first_key(&key(first))));
             }
             for (start, end) in [(0, 1), (3, 5), (4, 8), (77, 130), (199, 255), (200, 255)] {

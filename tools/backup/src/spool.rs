@@ -18,25 +18,25 @@ use dstore_storage::snapshot::Records;
 
 use crate::connection::dial;
 use crate::files::lock;
-use crate::log_source::{LogEnd, commit_position, entries, is_error_reply};
+use crate::log_source::{LogEnd, fetch_commit_position, fetch_log_entries, is_error_reply};
 use crate::point::{INITIAL_LOG_INDEX, range_absorbed_by, range_created_by};
 
-const READ_INTERVAL: Duration = Duration::from_millis(500);
+const LOG_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Bounds the in-memory index of the spool file to about 100 MB.
 const BATCHES_MAX: usize = 1 << 20;
 /// A reply below this size means that the end of the log is reached.
 const FULL_BATCH_BYTES: usize = 64 << 10;
 /// When an archiving round takes less than this time, the archiver has caught up and the spool is dropped.
-const CAUGHT_UP_WITHIN: Duration = Duration::from_secs(5);
+const CAUGHT_UP_ROUND_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// Creates a temporary file, and returns it with its size limit.
-type CreateFile = fn() -> std::io::Result<(File, u64)>;
+type TempFileFactory = fn() -> std::io::Result<(File, u64)>;
 
 /// Buffers log entries in a temporary file, from the start of a backup until the archiver has caught up.
 /// `Spool::default()` buffers nothing.
 #[derive(Debug, Default)]
 pub struct Spool {
-    create_file: Option<CreateFile>,
+    create_file: Option<TempFileFactory>,
     /// The current spool file. Dropping it stops the thread that fills it.
     file: RefCell<Option<Arc<Mutex<SpoolFile>>>>,
 }
@@ -54,12 +54,17 @@ pub(crate) enum SpoolPositions {
 
 impl Spool {
     /// `create_file` returns a new temporary file and its size limit.
-    pub fn new(create_file: CreateFile) -> Spool {
+    pub fn new(create_file: TempFileFactory) -> Spool {
         Spool { create_file: Some(create_file), ..Spool::default() }
     }
 
     /// Forgets all entries, and saves the entries after `ends` from now on.
-    pub(crate) fn begin(&self, target: Target, cluster_id: &str, mut ends: SpoolPositions) -> std::io::Result<()> {
+    pub(crate) fn start_spooling(
+        &self,
+        target: Target,
+        cluster_id: &str,
+        mut ends: SpoolPositions,
+    ) -> std::io::Result<()> {
         let Some(create_file) = self.create_file else { return Ok(()) };
         self.file.take();
         let (file, bytes_max) = create_file()?;
@@ -68,8 +73,8 @@ impl Spool {
         std::thread::spawn(move || {
             for address in target.addresses.iter().cycle().take_while(|_| has_room(&filled)) {
                 // The error is ignored: the backup and the archiver report failing nodes themselves.
-                let _ = dial(&target, address).and_then(|client| ends.save_from(client, &cluster_id, &filled));
-                std::thread::sleep(READ_INTERVAL);
+                let _ = dial(&target, address).and_then(|client| ends.spool_from_node(client, &cluster_id, &filled));
+                std::thread::sleep(LOG_POLL_INTERVAL);
             }
         });
         self.file.replace(Some(file));
@@ -83,17 +88,17 @@ impl Spool {
 
     /// Returns the spooled entries after `end` with their last position, if there are any. The caller must check that
     /// disaster recovery has not discarded them since.
-    pub(crate) fn entries(&self, end: LogEnd) -> Option<(LogEnd, Bytes)> {
+    pub(crate) fn entries_after(&self, end: LogEnd) -> Option<(LogEnd, Bytes)> {
         lock(self.file.borrow().as_ref()?).read(end)
     }
 
     /// Called when an archiving round has caught up to its start time. Drops the spool if the round was short, or if the spool is full and the round
     /// has not read from it.
-    pub(crate) fn end_round(&self, took: Duration) {
+    pub(crate) fn discard_if_caught_up(&self, took: Duration) {
         self.file.borrow_mut().take_if(|file| {
             let mut file = lock(file);
             let was_read = std::mem::take(&mut file.was_read);
-            took < CAUGHT_UP_WITHIN || (file.is_full && !was_read)
+            took < CAUGHT_UP_ROUND_TIME_MAX || (file.is_full && !was_read)
         });
     }
 }
@@ -104,40 +109,50 @@ fn has_room(file: &Weak<Mutex<SpoolFile>>) -> bool {
 
 impl SpoolPositions {
     /// The start positions for several ranges, from the log index of each.
-    pub(crate) fn at(indexes: &BTreeMap<u64, u64>) -> SpoolPositions {
+    pub(crate) fn from_log_indexes(indexes: &BTreeMap<u64, u64>) -> SpoolPositions {
         let ends = indexes.iter().map(|(&range, &index)| (range, LogEnd { range, index, term: 0 })).collect();
         SpoolPositions::Ranges { ends, seals: BTreeMap::new() }
     }
 
     /// Spools the logs from one node, until the connection fails, or the file is full or dropped.
-    fn save_from(&mut self, mut client: Client, cluster_id: &str, file: &Weak<Mutex<SpoolFile>>) -> anyhow::Result<()> {
+    fn spool_from_node(
+        &mut self,
+        mut client: Client,
+        cluster_id: &str,
+        file: &Weak<Mutex<SpoolFile>>,
+    ) -> anyhow::Result<()> {
         ensure!(client.call_text(&["INFO", "all"])?.contains(cluster_id), "it belongs to another cluster");
         while has_room(file) {
             let mut visited = 0;
             // A split gives the new range a higher id than its parent, so ascending order visits new ranges too.
-            while let Some(end) = self.first_from(visited + 1) {
-                self.save_log(&mut client, end, file)
+            while let Some(end) = self.next_range_log_end(visited + 1) {
+                self.spool_range_log(&mut client, end, file)
                     .or_else(|error| if is_error_reply(&error) { Ok(()) } else { Err(error) })?;
                 visited = end.range;
             }
-            std::thread::sleep(READ_INTERVAL);
+            std::thread::sleep(LOG_POLL_INTERVAL);
         }
         Ok(())
     }
 
-    fn first_from(&self, range: u64) -> Option<LogEnd> {
+    fn next_range_log_end(&self, range: u64) -> Option<LogEnd> {
         match self {
             SpoolPositions::SingleRange(end) => Some(*end).filter(|end| end.range >= range),
             SpoolPositions::Ranges { ends, .. } => ends.range(range..).next().map(|(_, end)| *end),
         }
     }
 
-    fn save_log(&mut self, client: &mut Client, mut end: LogEnd, file: &Weak<Mutex<SpoolFile>>) -> anyhow::Result<()> {
+    fn spool_range_log(
+        &mut self,
+        client: &mut Client,
+        mut end: LogEnd,
+        file: &Weak<Mutex<SpoolFile>>,
+    ) -> anyhow::Result<()> {
         let save = |end, term, piece: &[u8]| lock(&*file.upgrade().context("it has ended")?).append(end, term, piece);
         let (ends, seals) = match self {
             SpoolPositions::Ranges { ends, seals } => (ends, seals),
             SpoolPositions::SingleRange(end) => loop {
-                let (_, piece) = entries(client, "LOG", *end, Duration::ZERO)?;
+                let (_, piece) = fetch_log_entries(client, "LOG", *end, Duration::ZERO)?;
                 *end = save(*end, end.term, &piece)?;
                 if piece.len() < FULL_BATCH_BYTES {
                     return Ok(());
@@ -146,9 +161,9 @@ impl SpoolPositions {
         };
         let goal = seals
             .get(&end.range)
-            .map_or_else(|| commit_position(client, end).map(|tip| tip.index), |seal| Ok(*seal))?;
+            .map_or_else(|| fetch_commit_position(client, end).map(|tip| tip.index), |seal| Ok(*seal))?;
         while end.index < goal {
-            let (term, piece) = entries(client, "ENTRIES", end, Duration::ZERO)?;
+            let (term, piece) = fetch_log_entries(client, "ENTRIES", end, Duration::ZERO)?;
             end = save(end, term, &piece)?;
             ends.insert(end.range, end);
             for (_, payload) in Records::parse(&piece).map_err(anyhow::Error::msg)?.filter(|it| !it.1.is_empty()) {

@@ -19,38 +19,41 @@ use crate::files::lock;
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The connection to one node, if there is any. It is locked while it is in use.
-pub(crate) type Slot = Mutex<Option<Client>>;
+pub(crate) type ConnectionSlot = Mutex<Option<Client>>;
 
 /// A pool of authenticated spare connections. Each node has its own thread, so an unresponsive node delays no other. The thread ends when its slot is
 /// dropped.
 #[derive(Default)]
 pub(crate) struct SpareConnections {
-    slots: BTreeMap<String, Arc<Slot>>,
+    slots: BTreeMap<String, Arc<ConnectionSlot>>,
 }
 
 impl SpareConnections {
     /// Keeps spare connections to `nodes` and to the seed addresses in `target`, and closes all others.
-    pub(crate) fn keep(&mut self, target: &Target, mut nodes: Vec<String>) {
+    pub(crate) fn set_nodes(&mut self, target: &Target, mut nodes: Vec<String>) {
         nodes.extend_from_slice(&target.addresses);
         self.slots.retain(|node, _| nodes.contains(node));
         for node in nodes {
             self.slots.entry(node.clone()).or_insert_with(|| {
                 let slot = Arc::default();
                 let (weak, target) = (Arc::downgrade(&slot), target.clone());
-                thread::spawn(move || maintain(&weak, &target, &node));
+                thread::spawn(move || keep_connection_alive(&weak, &target, &node));
                 slot
             });
         }
     }
 
     /// The connected node with the fewest failures.
-    pub(crate) fn best(&self, failures: &BTreeMap<String, usize>) -> Option<(String, Arc<Slot>)> {
+    pub(crate) fn node_with_fewest_failures(
+        &self,
+        failures: &BTreeMap<String, usize>,
+    ) -> Option<(String, Arc<ConnectionSlot>)> {
         let ready = self.slots.iter().filter(|(_, slot)| slot.try_lock().is_ok_and(|client| client.is_some()));
         ready.min_by_key(|(node, _)| failures.get(*node)).map(|(node, slot)| (node.clone(), slot.clone()))
     }
 }
 
-fn maintain(slot: &Weak<Slot>, target: &Target, node: &str) {
+fn keep_connection_alive(slot: &Weak<ConnectionSlot>, target: &Target, node: &str) {
     while let Some(slot) = slot.upgrade() {
         let mut client = lock(&slot);
         if client.as_mut().is_none_or(|client| client.call(&["PING"]).is_err()) {

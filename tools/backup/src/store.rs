@@ -15,18 +15,18 @@ use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
-use crate::chunk::{CHUNKS, ChunkId};
+use crate::chunk::{CHUNKS_DIR, ChunkId};
 use crate::compression::{FILE_BYTES_MAX, check_size, compress, decompress};
-use crate::error::{StoreError, at};
+use crate::error::{StoreError, io_error_context};
 use crate::files::{AccessMode, DirEntry, StorageBackend, StoreLock};
 use crate::location::StoreLocation;
 use crate::manifest::Manifest;
 use crate::read_ahead::READ_AHEAD_BYTES_MAX;
 
-const FORMAT: &str = "FORMAT";
+const FORMAT_FILE: &str = "FORMAT";
 const FORMAT_TEXT: &str = "dstore backup 1\n";
-pub(crate) const BACKUPS: &str = "backups";
-const FORMAT_BYTES_MAX: u64 = 64 << 10;
+pub(crate) const MANIFESTS_DIR: &str = "backups";
+const FORMAT_FILE_BYTES_MAX: u64 = 64 << 10;
 /// Maximum size of a manifest: about four million chunks.
 const MANIFEST_BYTES_MAX: u64 = 256 << 20;
 
@@ -47,7 +47,7 @@ impl Store {
     pub fn open(place: &StoreLocation, purpose: AccessMode) -> Result<Store, StoreError> {
         let adds = purpose == AccessMode::Adds;
         let files = place.open(adds)?;
-        match files.read(FORMAT, FORMAT_BYTES_MAX)? {
+        match files.read(FORMAT_FILE, FORMAT_FILE_BYTES_MAX)? {
             Some(text) if text == FORMAT_TEXT.as_bytes() => {}
             Some(text) => {
                 let found = String::from_utf8_lossy(&text).trim().chars().take(80).collect();
@@ -55,12 +55,12 @@ impl Store {
             }
             None => {
                 // A dedicated disk has the directory `lost+found`, and another process may just have written `FORMAT`.
-                let may_be = |listed: &DirEntry| [FORMAT, "lost+found"].contains(&&listed.name[..]);
+                let may_be = |listed: &DirEntry| [FORMAT_FILE, "lost+found"].contains(&&listed.name[..]);
                 if !adds || !files.list("")?.iter().all(may_be) {
                     return Err(StoreError::NotAStore { path: files.display_path("") });
                 }
-                files.write(FORMAT, FORMAT_TEXT.into())?;
-                files.sync(&directories([""]))?;
+                files.write(FORMAT_FILE, FORMAT_TEXT.into())?;
+                files.sync(&directory_name_set([""]))?;
             }
         }
         let claim = files.acquire_lock(purpose)?;
@@ -73,15 +73,15 @@ impl Store {
     }
 
     /// The location of the store.
-    pub fn place(&self) -> &StoreLocation {
+    pub fn location(&self) -> &StoreLocation {
         &self.place
     }
 
-    pub(crate) fn files(&self) -> &dyn StorageBackend {
+    pub(crate) fn backend(&self) -> &dyn StorageBackend {
         &*self.files
     }
 
-    pub(crate) fn damaged(&self, name: &str, why: impl Into<String>) -> StoreError {
+    pub(crate) fn damaged_file_error(&self, name: &str, why: impl Into<String>) -> StoreError {
         StoreError::Damaged { path: self.files.display_path(name), why: why.into() }
     }
 
@@ -90,8 +90,8 @@ impl Store {
     /// # Errors
     ///
     /// The directory of manifests cannot be listed.
-    pub fn names(&self) -> Result<Vec<String>, StoreError> {
-        let names = self.files.list(BACKUPS)?.into_iter().map(|backup| backup.file_name().to_owned());
+    pub fn backup_names(&self) -> Result<Vec<String>, StoreError> {
+        let names = self.files.list(MANIFESTS_DIR)?.into_iter().map(|backup| backup.file_name().to_owned());
         // File managers leave files such as `.DS_Store`.
         Ok(names.filter(|name| !name.starts_with('.')).collect())
     }
@@ -104,18 +104,18 @@ impl Store {
     pub fn manifest(&self, name: &str) -> Result<Manifest, StoreError> {
         let file = manifest_path(name);
         // A name with a slash could escape to another directory.
-        let text = if name.contains('/') { None } else { self.read_manifest(&file)? };
+        let text = if name.contains('/') { None } else { self.read_manifest_bytes(&file)? };
         let text =
             text.ok_or_else(|| StoreError::NoBackup { name: name.to_owned(), path: self.files.display_path("") })?;
-        Manifest::decode(&text).map_err(|why| self.damaged(&file, why))
+        Manifest::decode(&text).map_err(|why| self.damaged_file_error(&file, why))
     }
 
     /// The backups of one cluster with their names, oldest first, except those with a damaged manifest. Manifests are read lazily.
-    pub(crate) fn backups_of(
+    pub(crate) fn backups_of_cluster(
         &self,
         cluster_id: &str,
     ) -> Result<impl DoubleEndedIterator<Item = Result<(String, Manifest), StoreError>>, StoreError> {
-        Ok(self.names()?.into_iter().filter_map(move |name| match self.manifest(&name) {
+        Ok(self.backup_names()?.into_iter().filter_map(move |name| match self.manifest(&name) {
             Ok(backup) => (backup.cluster_id() == cluster_id).then_some(Ok((name, backup))),
             Err(StoreError::Damaged { .. } | StoreError::NoBackup { .. }) => None,
             Err(error) => Some(Err(error)),
@@ -123,10 +123,11 @@ impl Store {
     }
 
     /// Reads a manifest's file. Above `READ_AHEAD_BYTES_MAX`, the read is limited to the size in the directory listing.
-    fn read_manifest(&self, name: &str) -> Result<Option<Vec<u8>>, StoreError> {
+    fn read_manifest_bytes(&self, name: &str) -> Result<Option<Vec<u8>>, StoreError> {
         match self.files.read(name, READ_AHEAD_BYTES_MAX) {
             Err(error) if error.is_too_large() => {
-                let listed = self.files.list(BACKUPS)?.into_iter().find(|listed| listed.name == name).ok_or(error)?;
+                let listed =
+                    self.files.list(MANIFESTS_DIR)?.into_iter().find(|listed| listed.name == name).ok_or(error)?;
                 self.files.read(name, listed.bytes.min(MANIFEST_BYTES_MAX))
             }
             content => content,
@@ -135,8 +136,12 @@ impl Store {
 
     /// The content of a file that must exist.
     pub(crate) fn read_file(&self, name: &str, bytes_max: u64) -> Result<Vec<u8>, StoreError> {
-        let missing =
-            || at("read", &self.files.display_path(name))(io::Error::new(ErrorKind::NotFound, "No such file"));
+        let missing = || {
+            io_error_context("read", &self.files.display_path(name))(io::Error::new(
+                ErrorKind::NotFound,
+                "No such file",
+            ))
+        };
         self.files.read(name, bytes_max)?.ok_or_else(missing)
     }
 
@@ -145,18 +150,18 @@ impl Store {
     /// # Errors
     ///
     /// The manifest cannot be written, or a chunk is missing.
-    pub fn add(&self, name: &str, manifest: &Manifest) -> Result<(), StoreError> {
+    pub fn commit_backup(&self, name: &str, manifest: &Manifest) -> Result<(), StoreError> {
         // Other processes may have written some of the chunks, and not have synced them yet.
-        let mut of_chunks = directories(manifest.chunks().map(|id| format!("{CHUNKS}/{}", id.directory())));
+        let mut of_chunks = directory_name_set(manifest.chunks().map(|id| format!("{CHUNKS_DIR}/{}", id.directory())));
         if !of_chunks.is_empty() {
-            of_chunks.insert(CHUNKS.to_owned());
+            of_chunks.insert(CHUNKS_DIR.to_owned());
         }
         self.files.sync(&of_chunks)?;
         // A lifecycle rule may have removed a chunk meanwhile, or the service may have lost one.
         for id in manifest.chunks() {
             // Some S3 services list new objects late, so try to read an unlisted chunk before failing.
-            if !self.files.has(&id.file())? {
-                self.get(id)?;
+            if !self.files.has(&id.file_path())? {
+                self.get_chunk(id)?;
             }
         }
         let (file, mut text) = (manifest_path(name), manifest.encode());
@@ -168,10 +173,11 @@ impl Store {
             }
             text = short.encode();
         }
-        check_size(text.len() as u64, MANIFEST_BYTES_MAX).map_err(at("write", &self.files.display_path(&file)))?;
+        check_size(text.len() as u64, MANIFEST_BYTES_MAX)
+            .map_err(io_error_context("write", &self.files.display_path(&file)))?;
         self.check_lock()?;
         self.files.write(&file, text)?;
-        self.files.sync(&directories([BACKUPS, ""]))?;
+        self.files.sync(&directory_name_set([MANIFESTS_DIR, ""]))?;
         self.check_lock()?;
         self.manifest(name).map(drop)
     }
@@ -181,13 +187,13 @@ impl Store {
     /// # Errors
     ///
     /// The chunk cannot be written, or an earlier background write has failed.
-    pub fn put(&self, records: &[u8]) -> Result<(ChunkId, u64), StoreError> {
-        let id = ChunkId::of(records);
-        let name = id.file();
+    pub fn put_chunk(&self, records: &[u8]) -> Result<(ChunkId, u64), StoreError> {
+        let id = ChunkId::from_records(records);
+        let name = id.file_path();
         if self.files.has(&name)? {
             return Ok((id, 0));
         }
-        let compressed = compress(records).map_err(at("write", &self.files.display_path(&name)))?;
+        let compressed = compress(records).map_err(io_error_context("write", &self.files.display_path(&name)))?;
         let bytes = compressed.len() as u64;
         self.files.write(&name, compressed)?;
         Ok((id, bytes))
@@ -198,30 +204,30 @@ impl Store {
     /// # Errors
     ///
     /// The chunk is missing or damaged, or cannot be read.
-    pub fn get(&self, id: &ChunkId) -> Result<Vec<u8>, StoreError> {
-        self.get_at_most(id, FILE_BYTES_MAX)
+    pub fn get_chunk(&self, id: &ChunkId) -> Result<Vec<u8>, StoreError> {
+        self.get_chunk_with_limit(id, FILE_BYTES_MAX)
     }
 
-    /// As [`Store::get`], if neither the file nor the records exceed `bytes_max`.
-    pub(crate) fn get_at_most(&self, id: &ChunkId, bytes_max: u64) -> Result<Vec<u8>, StoreError> {
-        let name = id.file();
+    /// As [`Store::get_chunk`], if neither the file nor the records exceed `bytes_max`.
+    pub(crate) fn get_chunk_with_limit(&self, id: &ChunkId, bytes_max: u64) -> Result<Vec<u8>, StoreError> {
+        let name = id.file_path();
         match decompress(&self.read_file(&name, bytes_max)?, bytes_max) {
-            Ok(records) if ChunkId::of(&records) == *id => Ok(records),
-            Ok(_) => Err(self.damaged(&name, "its content does not match its name")),
+            Ok(records) if ChunkId::from_records(&records) == *id => Ok(records),
+            Ok(_) => Err(self.damaged_file_error(&name, "its content does not match its name")),
             Err(error) if error.kind() == ErrorKind::FileTooLarge => {
-                Err(at("read", &self.files.display_path(&name))(error))
+                Err(io_error_context("read", &self.files.display_path(&name))(error))
             }
-            Err(error) => Err(self.damaged(&name, error.to_string())),
+            Err(error) => Err(self.damaged_file_error(&name, error.to_string())),
         }
     }
 }
 
 /// The path of a backup's manifest in the store.
 pub(crate) fn manifest_path(name: &str) -> String {
-    format!("{BACKUPS}/{name}")
+    format!("{MANIFESTS_DIR}/{name}")
 }
 
-pub(crate) fn directories(names: impl IntoIterator<Item = impl Into<String>>) -> BTreeSet<String> {
+pub(crate) fn directory_name_set(names: impl IntoIterator<Item = impl Into<String>>) -> BTreeSet<String> {
     names.into_iter().map(Into::into).collect()
 }
 
@@ -241,30 +247,30 @@ mod tests {
         let scratch = tempfile::tempdir().unwrap();
         let store = open(scratch.path(), AccessMode::Adds).unwrap();
         let records = b"record ".repeat(1000);
-        let (id, written) = store.put(&records).unwrap();
+        let (id, written) = store.put_chunk(&records).unwrap();
         assert!(written > 0 && written < 1000, "{written} bytes");
-        assert_eq!(store.put(&records).unwrap(), (id, 0));
-        assert_eq!(store.get(&id).unwrap(), records);
+        assert_eq!(store.put_chunk(&records).unwrap(), (id, 0));
+        assert_eq!(store.get_chunk(&id).unwrap(), records);
     }
 
     #[test]
     fn damage_is_named_with_its_file() {
         let scratch = tempfile::tempdir().unwrap();
         let store = open(scratch.path(), AccessMode::Adds).unwrap();
-        let (id, _) = store.put(&b"record ".repeat(1000)).unwrap();
-        let path = store.files.display_path(&id.file());
+        let (id, _) = store.put_chunk(&b"record ".repeat(1000)).unwrap();
+        let path = store.files.display_path(&id.file_path());
         let whole = fs::read(&path).unwrap();
         for damaged in [&whole[..whole.len() / 2], &[], b"no chunk", &[&whole[..20], b"x", &whole[21..]].concat()] {
             fs::write(&path, damaged).unwrap();
-            let error = store.get(&id).unwrap_err().to_string();
+            let error = store.get_chunk(&id).unwrap_err().to_string();
             assert!(error.starts_with(&format!("{} is damaged: ", path.display())), "{error}");
         }
         // Replace the file with a valid chunk of other records.
-        let (other, _) = store.put(b"other").unwrap();
-        fs::copy(store.files.display_path(&other.file()), &path).unwrap();
-        assert!(store.get(&id).unwrap_err().to_string().ends_with("its content does not match its name"));
+        let (other, _) = store.put_chunk(b"other").unwrap();
+        fs::copy(store.files.display_path(&other.file_path()), &path).unwrap();
+        assert!(store.get_chunk(&id).unwrap_err().to_string().ends_with("its content does not match its name"));
         fs::remove_file(&path).unwrap();
-        let error = store.get(&id).unwrap_err().to_string();
+        let error = store.get_chunk(&id).unwrap_err().to_string();
         assert!(error.starts_with("cannot read") && error.contains("No such file"), "{error}");
     }
 
@@ -280,7 +286,7 @@ mod tests {
         fs::write(scratch.path().join("thesis.txt"), "years of work").unwrap();
         assert!(matches!(open(scratch.path(), AccessMode::Adds), Err(StoreError::NotAStore { .. })));
         assert_eq!(fs::read_dir(scratch.path()).unwrap().count(), 1);
-        fs::write(scratch.path().join(FORMAT), "dstore backup 99\n").unwrap();
+        fs::write(scratch.path().join(FORMAT_FILE), "dstore backup 99\n").unwrap();
         let error = open(scratch.path(), AccessMode::Reads).unwrap_err().to_string();
         assert!(error.ends_with("this version of dstore does not know: dstore backup 99"), "{error}");
     }

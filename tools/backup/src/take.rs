@@ -1,4 +1,4 @@
-//! [`take`]: takes a backup of a running cluster.
+//! [`take_backup`]: takes a backup of a running cluster.
 //!
 //! A node takes a snapshot of its storage engine, which this tool downloads chunk by chunk. The snapshot must contain
 //! every write acknowledged before the backup began, so the leader is asked for its newest timestamp first. If the node
@@ -19,12 +19,12 @@ use dstore_import::{Client, Target};
 use dstore_resp::Reply;
 use dstore_storage::RangeId;
 
-use crate::connection::{RETRY_INTERVAL, dial, has_code, is_permanent, number, numbers};
+use crate::connection::{RETRY_INTERVAL, dial, has_code, is_permanent, parse_u64_array_reply, parse_u64_reply};
 use crate::download::Download;
 use crate::error::StoreError;
-use crate::log_source::{LogEnd, commit_position};
-use crate::manifest::{FORMAT, FORMAT_MULTI_RANGE, Manifest, RangeBackup, is_cluster_id};
-use crate::parallel::in_parallel;
+use crate::log_source::{LogEnd, fetch_commit_position};
+use crate::manifest::{FORMAT_MULTI_RANGE, FORMAT_SINGLE_RANGE, Manifest, RangeBackup, is_cluster_id};
+use crate::parallel::try_map_in_parallel;
 use crate::point::RestorePoint;
 use crate::spool::{Spool, SpoolPositions};
 use crate::store::Store;
@@ -34,14 +34,14 @@ pub(crate) const PROGRESS_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long to wait for a node to catch up with the leader's log.
 pub(crate) const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
 /// Interval at which `KV.BACKUP OPEN` is repeated, so that the nodes keep the snapshots of their ranges.
-const RENEW_INTERVAL: Duration = Duration::from_secs(2);
+const SNAPSHOT_RENEWAL_INTERVAL: Duration = Duration::from_secs(2);
 /// A cluster must differ from its archive in this many checks in a row before a backup is refused.
-const HISTORY_CHECKS: usize = 20;
+const DIVERGENCE_CHECK_ATTEMPTS: usize = 20;
 /// The error code with which a cluster of several ranges refuses the single-range subcommands.
-pub(crate) const SHARDED: &str = "SHARDED";
+pub(crate) const SHARDED_ERROR_CODE: &str = "SHARDED";
 
 /// A cluster to take a backup of.
-pub struct Cluster<'a> {
+pub struct SourceCluster<'a> {
     /// Seed addresses of the cluster, and the credentials.
     pub target: Target,
     /// Finds the cluster's id and its nodes in the text of `INFO all`.
@@ -108,9 +108,9 @@ pub struct NewBackup {
 /// # Errors
 ///
 /// The store cannot be written, the user may not take backups, or no node answers for a minute.
-pub fn take(
+pub fn take_backup(
     store: &Arc<Store>,
-    cluster: &Cluster<'_>,
+    cluster: &SourceCluster<'_>,
     began_ms: u64,
     show: &mut dyn FnMut(&Progress<'_>),
 ) -> anyhow::Result<NewBackup> {
@@ -119,16 +119,16 @@ pub fn take(
         let (node, cluster, mut client) = session.connect()?;
         let download = Download::new(store.clone(), session.cluster.bytes_per_second);
         let (format, taken) = match session.back_up_single_range((&node, &mut client), &cluster, &download) {
-            Err(error) if has_code(&error, SHARDED) => {
+            Err(error) if has_code(&error, SHARDED_ERROR_CODE) => {
                 (FORMAT_MULTI_RANGE, session.back_up_all_ranges((&node, &mut client), &cluster, &download))
             }
-            taken => (FORMAT, taken.map(|range| vec![range])),
+            taken => (FORMAT_SINGLE_RANGE, taken.map(|range| vec![range])),
         };
-        session.written_bytes += download.sum(|progress| progress.written_bytes);
+        session.written_bytes += download.sum_progress_counter(|progress| progress.written_bytes);
         let manifest = taken.and_then(|ranges| {
-            let manifest = Manifest { format, began_ms, cluster, ranges, begins_archive: false }.with_epoch();
+            let manifest = Manifest { format, began_ms, cluster, ranges, begins_archive: false }.with_recovery_epoch();
             manifest.check_covers_all_keys().map_err(anyhow::Error::msg)?;
-            check_same_history(store, &manifest, || dial(&session.cluster.target, &node))?;
+            check_archive_not_diverged(store, &manifest, || dial(&session.cluster.target, &node))?;
             Ok(manifest)
         });
         session.record_failure(&node, manifest)
@@ -138,13 +138,13 @@ pub fn take(
 
 /// Fails if the archive has entries after the new backup that the cluster lacks, as after a disk rollback. An
 /// unreadable archive passes the check.
-fn check_same_history(
+fn check_archive_not_diverged(
     store: &Store,
     backup: &Manifest,
     connect: impl Fn() -> anyhow::Result<Client>,
 ) -> anyhow::Result<()> {
     let (end, stamps) = match &backup.ranges[..] {
-        [range] => (None, store.last_entry((backup, range)).ok().map(|(_, stamp)| (range.stamp, stamp))),
+        [range] => (None, store.last_index_and_timestamp((backup, range)).ok().map(|(_, stamp)| (range.stamp, stamp))),
         _ => (store.archive_end(backup).ok().flatten(), None),
     };
     let stamps = stamps.filter(|(own, archived)| own != archived);
@@ -153,13 +153,13 @@ fn check_same_history(
     }
     let client = &mut connect()?;
     // Retry a mismatch: a running archiver may store an entry just before the leader applies it.
-    for _ in 0..HISTORY_CHECKS {
+    for _ in 0..DIVERGENCE_CHECK_ATTEMPTS {
         let mut agrees = true;
         if let Some((own, archived)) = stamps {
             agrees = own < archived && archived <= client.call_text(&["KV.STAMP"])?.parse::<u64>()?;
         }
         for (&range, &index) in end.iter().flat_map(|end| &end.indexes) {
-            let tip = commit_position(client, LogEnd { range, index, term: 0 })?;
+            let tip = fetch_commit_position(client, LogEnd { range, index, term: 0 })?;
             agrees &= !tip.has_leader || tip.index >= index;
         }
         if agrees {
@@ -167,15 +167,15 @@ fn check_same_history(
         }
         std::thread::sleep(RETRY_INTERVAL);
     }
-    Err(StoreError::OtherHistory { path: store.files().display_path("") }.into())
+    Err(StoreError::OtherHistory { path: store.backend().display_path("") }.into())
 }
 
 /// The ranges of a cluster, each with its first key.
-fn ranges(client: &mut Client) -> anyhow::Result<Vec<(RangeId, Bytes)>> {
+fn fetch_range_start_keys(client: &mut Client) -> anyhow::Result<Vec<(RangeId, Bytes)>> {
     let Reply::Array(ranges) = client.call(&["KV.BACKUP", "RANGES"])? else { bail!("the ranges are no list") };
     let range = |range: Reply| match range {
         Reply::Array(parts) => match &parts[..] {
-            [id, Reply::Bulk(start)] => Ok((RangeId(number(id)?), start.clone())),
+            [id, Reply::Bulk(start)] => Ok((RangeId(parse_u64_reply(id)?), start.clone())),
             other => bail!("a range is described by {other:?}"),
         },
         other => bail!("a range is described by {other:?}"),
@@ -184,23 +184,24 @@ fn ranges(client: &mut Client) -> anyhow::Result<Vec<(RangeId, Bytes)>> {
 }
 
 /// Requests a complete restore point: consistent log positions of all ranges. Also returns the range ids by first key.
-pub(crate) fn point(client: &mut Client) -> anyhow::Result<(RestorePoint, BTreeMap<Bytes, RangeId>)> {
+pub(crate) fn request_restore_point(client: &mut Client) -> anyhow::Result<(RestorePoint, BTreeMap<Bytes, RangeId>)> {
     let reply = client.call(&["KV.BACKUP", "POINT"]).context("it cannot confirm one moment of all ranges")?;
     let Reply::Array(parts) = reply else { bail!("a point is described by {reply:?}") };
     let (time, ranges) = parts.split_first().context("a point is empty")?;
-    let (mut point, mut starts) = (RestorePoint { at_ms: number(time)?, ..RestorePoint::default() }, BTreeMap::new());
+    let (mut point, mut starts) =
+        (RestorePoint { at_ms: parse_u64_reply(time)?, ..RestorePoint::default() }, BTreeMap::new());
     for range in ranges {
         let parts = if let Reply::Array(parts) = range { &parts[..] } else { &[] };
         let [id, Reply::Bulk(start), index] = parts else { bail!("a range is described by {range:?}") };
-        point.indexes.insert(number(id)?, number(index)?);
-        starts.insert(start.clone(), RangeId(number(id)?));
+        point.indexes.insert(parse_u64_reply(id)?, parse_u64_reply(index)?);
+        starts.insert(start.clone(), RangeId(parse_u64_reply(id)?));
     }
     Ok((point, starts))
 }
 
 /// The state that taking a backup and archiving both need: node selection, retries and progress reports.
 pub(crate) struct BackupSession<'a> {
-    pub(crate) cluster: &'a Cluster<'a>,
+    pub(crate) cluster: &'a SourceCluster<'a>,
     pub(crate) show: &'a mut dyn FnMut(&Progress<'_>),
     /// How often each node has failed.
     pub(crate) failures: BTreeMap<String, usize>,
@@ -210,7 +211,7 @@ pub(crate) struct BackupSession<'a> {
 }
 
 impl<'a> BackupSession<'a> {
-    pub(crate) fn new(cluster: &'a Cluster<'a>, show: &'a mut dyn FnMut(&Progress<'_>)) -> BackupSession<'a> {
+    pub(crate) fn new(cluster: &'a SourceCluster<'a>, show: &'a mut dyn FnMut(&Progress<'_>)) -> BackupSession<'a> {
         BackupSession { cluster, show, failures: BTreeMap::new(), progressed: Instant::now(), written_bytes: 0 }
     }
 
@@ -281,10 +282,10 @@ impl<'a> BackupSession<'a> {
         cluster_id: &str,
         download: &Download,
     ) -> anyhow::Result<RangeBackup> {
-        let [(range, start)] = &ranges(client)?[..] else { bail!("it does not name one range") };
+        let [(range, start)] = &fetch_range_start_keys(client)?[..] else { bail!("it does not name one range") };
         let position @ [index, term, _] = begin_snapshot(client, *range)?;
         self.begin_spool(node, cluster_id, SpoolPositions::SingleRange(LogEnd { range: range.0, index, term }));
-        download.range(client, (*range, start), position, || {
+        download.download_range_snapshot(client, (*range, start), position, || {
             self.progressed = Instant::now();
             self.report_progress(node, download);
             Ok(())
@@ -299,9 +300,9 @@ impl<'a> BackupSession<'a> {
         download: &Download,
     ) -> anyhow::Result<Vec<RangeBackup>> {
         let open = ["KV.BACKUP", "OPEN"];
-        let [opened_at, id] = numbers(client.call(&open)?)?;
-        let ((point, starts), target) = (point(client)?, &self.cluster.target);
-        self.begin_spool(node, cluster_id, SpoolPositions::at(&point.indexes));
+        let [opened_at, id] = parse_u64_array_reply(client.call(&open)?)?;
+        let ((point, starts), target) = (request_restore_point(client)?, &self.cluster.target);
+        self.begin_spool(node, cluster_id, SpoolPositions::from_log_indexes(&point.indexes));
         let read = |reader: &mut Option<Client>, (start, range): &(Bytes, RangeId), has_failed: &AtomicBool| {
             let reader = match reader {
                 Some(reader) => reader,
@@ -309,23 +310,24 @@ impl<'a> BackupSession<'a> {
             };
             let words = [opened_at, id, range.0, point.indexes[&range.0]].map(|number| number.to_string());
             let words = Vec::from_iter(["KV.BACKUP", "READ"].into_iter().chain(words.iter().map(String::as_str)));
-            let position @ [index, _, _] = numbers(reader.call(&words)?)?;
+            let position @ [index, _, _] = parse_u64_array_reply(reader.call(&words)?)?;
             ensure!(index == point.indexes[&range.0], "range {range} is frozen at another moment than the others");
-            let taken = download.range(reader, (*range, start), position, || {
+            let taken = download.download_range_snapshot(reader, (*range, start), position, || {
                 ensure!(!has_failed.load(Ordering::Relaxed), "another range has failed");
                 Ok(())
             })?;
-            ensure!(reader.reply()? == Reply::Null, "range {range} goes on behind its last chunk");
+            ensure!(reader.read_reply()? == Reply::Null, "range {range} goes on behind its last chunk");
             Ok(taken)
         };
         let (mut renewed, mut read_bytes) = (Instant::now(), 0);
-        in_parallel(&Vec::from_iter(starts), read, || {
-            let before = std::mem::replace(&mut read_bytes, download.sum(|progress| progress.read_bytes));
+        try_map_in_parallel(&Vec::from_iter(starts), read, || {
+            let before =
+                std::mem::replace(&mut read_bytes, download.sum_progress_counter(|progress| progress.read_bytes));
             if before < read_bytes {
                 self.progressed = Instant::now();
             }
             self.report_progress(node, download);
-            if renewed.elapsed() >= RENEW_INTERVAL {
+            if renewed.elapsed() >= SNAPSHOT_RENEWAL_INTERVAL {
                 client.call(&open)?;
                 renewed = Instant::now();
             }
@@ -337,7 +339,7 @@ impl<'a> BackupSession<'a> {
         let mut target = self.cluster.target.clone();
         target.addresses.insert(0, node.to_owned());
         target.addresses.extend(self.cluster.seen.borrow().iter().cloned());
-        if let Err(error) = self.cluster.spool.begin(target, cluster_id, ends) {
+        if let Err(error) = self.cluster.spool.start_spooling(target, cluster_id, ends) {
             (self.show)(&Progress::NoSpool(&error.to_string()));
         }
     }
@@ -365,10 +367,10 @@ impl<'a> BackupSession<'a> {
         }
         (self.show)(&Progress::Reading {
             node,
-            keys: download.sum(|progress| progress.keys),
-            keys_total: download.sum(|progress| progress.keys_total),
-            read_bytes: download.sum(|progress| progress.read_bytes),
-            written_bytes: self.written_bytes + download.sum(|progress| progress.written_bytes),
+            keys: download.sum_progress_counter(|progress| progress.keys),
+            keys_total: download.sum_progress_counter(|progress| progress.keys_total),
+            read_bytes: download.sum_progress_counter(|progress| progress.read_bytes),
+            written_bytes: self.written_bytes + download.sum_progress_counter(|progress| progress.written_bytes),
         });
     }
 }
@@ -380,7 +382,7 @@ fn begin_snapshot(client: &mut Client, range: RangeId) -> anyhow::Result<[u64; 3
     let until = Instant::now() + CATCH_UP_TIMEOUT;
     loop {
         match client.call(&["KV.BACKUP", "BEGIN", &range.0.to_string(), &newest]) {
-            Ok(reply) => return numbers(reply),
+            Ok(reply) => return parse_u64_array_reply(reply),
             Err(error) if has_code(&error, "TRYAGAIN") && Instant::now() < until => {
                 std::thread::sleep(RETRY_INTERVAL);
             }

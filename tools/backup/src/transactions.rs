@@ -66,7 +66,7 @@ struct TransactionState {
 
 /// The keys that a prepared transaction's commit may write first in a range: its database flushes, and the first key
 /// after them. A flush logs nothing if the range has no keys to remove.
-fn first_keys(part: &Part) -> impl Iterator<Item = &Bytes> {
+fn possible_first_write_keys(part: &Part) -> impl Iterator<Item = &Bytes> {
     let keys = part.changes.iter().map(|change| &change.key);
     let flushes = keys.clone().take_while(|key| key.len() <= 2).count();
     keys.take(flushes + 1)
@@ -80,21 +80,25 @@ pub(crate) fn transaction_of(op: &WriteOp) -> Option<Id> {
 
 impl TransactionTracker {
     /// Updates the open transactions from a range's next entry. Fails on a malformed transaction record.
-    pub(crate) fn note(&mut self, range: u64, entry: &Entry) -> Result<(), String> {
-        let written = Vec::from_iter(entry.ops.iter().filter_map(|op| self.writer_of(range, op)));
+    pub(crate) fn track_entry(&mut self, range: u64, entry: &Entry) -> Result<(), String> {
+        let written = Vec::from_iter(entry.ops.iter().filter_map(|op| self.transaction_starting_with(range, op)));
         for op in &entry.ops {
             let Some(id) = transaction_of(op) else { continue };
-            self.unprepare(range, id);
+            self.remove_prepared_part(range, id);
             if let WriteOp::Put { value, .. } = op {
                 // Copy the value: a `Bytes` slice would keep the whole decompressed frame in memory.
                 let record = Record::decode(Bytes::copy_from_slice(value));
-                self.add(range, id, record.map_err(|error| format!("transaction {id} is malformed: {error}"))?);
+                self.add_transaction_record(
+                    range,
+                    id,
+                    record.map_err(|error| format!("transaction {id} is malformed: {error}"))?,
+                );
             }
             self.close_if_done(id);
         }
         for id in written {
             if self.prepared(range, id).is_some() {
-                self.commit(id);
+                self.mark_committed(id);
             }
         }
         Ok(())
@@ -106,7 +110,7 @@ impl TransactionTracker {
     }
 
     /// The prepared transaction whose commit begins with the write `op`, if any.
-    pub(crate) fn writer_of(&self, range: u64, op: &WriteOp) -> Option<Id> {
+    pub(crate) fn transaction_starting_with(&self, range: u64, op: &WriteOp) -> Option<Id> {
         let locked = self.first_keys.get(&range)?;
         match op {
             WriteOp::Put { key, .. } | WriteOp::Delete { key } => locked.get(key).copied(),
@@ -114,15 +118,15 @@ impl TransactionTracker {
         }
     }
 
-    fn unprepare(&mut self, range: u64, id: Id) {
+    fn remove_prepared_part(&mut self, range: u64, id: Id) {
         let Some(part) = self.open.get_mut(&id).and_then(|parts| parts.prepared.remove(&range)) else { return };
         let locked = self.first_keys.entry(range).or_default();
-        for key in first_keys(&part) {
+        for key in possible_first_write_keys(&part) {
             locked.remove(key);
         }
     }
 
-    fn add(&mut self, range: u64, id: Id, Record { part, is_committed, .. }: Record) {
+    fn add_transaction_record(&mut self, range: u64, id: Id, Record { part, is_committed, .. }: Record) {
         let participants = part.participants.iter().map(|participant| participant.range.0);
         let parts = self
             .open
@@ -131,19 +135,19 @@ impl TransactionTracker {
         parts.unseen.remove(&range);
         self.awaited.entry(range).or_default().remove(&id);
         if is_committed {
-            return self.commit(id);
+            return self.mark_committed(id);
         }
         let heads = part.changes.iter().map(|change| key::head(&change.key).unwrap_or(&change.key));
         parts.keys.extend(heads.map(Bytes::copy_from_slice));
-        self.first_keys.entry(range).or_default().extend(first_keys(&part).map(|key| (key.clone(), id)));
+        self.first_keys.entry(range).or_default().extend(possible_first_write_keys(&part).map(|key| (key.clone(), id)));
         parts.prepared.insert(range, part);
         if parts.is_committed {
-            self.commit(id);
+            self.mark_committed(id);
         }
     }
 
     /// Notes that a transaction is known to be committed.
-    pub(crate) fn commit(&mut self, id: Id) {
+    pub(crate) fn mark_committed(&mut self, id: Id) {
         let Some(parts) = self.open.get_mut(&id) else { return };
         parts.is_committed = true;
         // Wait for the other ranges only if the transaction has writes. A read-only participant cannot break atomicity,
@@ -162,17 +166,17 @@ impl TransactionTracker {
     }
 
     /// Whether the range's log must be read further, to find its record of a transaction that has committed elsewhere.
-    pub(crate) fn awaits(&self, range: u64) -> bool {
+    pub(crate) fn awaits_record_from(&self, range: u64) -> bool {
         self.awaited.get(&range).is_some_and(|ids| !ids.is_empty())
     }
 
     /// The ranges whose logs must be read further, to find their records of transactions that have committed elsewhere.
-    pub(crate) fn awaited(&self) -> impl Iterator<Item = u64> {
-        self.awaited.keys().copied().filter(|range| self.awaits(*range))
+    pub(crate) fn ranges_with_awaited_records(&self) -> impl Iterator<Item = u64> {
+        self.awaited.keys().copied().filter(|range| self.awaits_record_from(*range))
     }
 
     /// Stops waiting for a range whose log cannot be read further. Its transactions would otherwise pile up.
-    pub(crate) fn give_up(&mut self, range: u64) {
+    pub(crate) fn stop_awaiting_range(&mut self, range: u64) {
         for id in self.awaited.remove(&range).unwrap_or_default() {
             if let Some(parts) = self.open.get_mut(&id) {
                 parts.unseen.remove(&range);
@@ -181,7 +185,11 @@ impl TransactionTracker {
         }
     }
 
-    pub(crate) fn settle(self, complete_ms: u64, behind: BTreeMap<u64, u64>) -> TransactionResolution {
+    pub(crate) fn resolve_open_transactions(
+        self,
+        complete_ms: u64,
+        behind: BTreeMap<u64, u64>,
+    ) -> TransactionResolution {
         let mut settlement = TransactionResolution { complete_ms, behind, ..TransactionResolution::default() };
         for (id, parts) in self.open.into_iter().filter(|(_, parts)| !parts.keys.is_empty()) {
             let open = OpenTransaction { id, keys: parts.keys, missing: Vec::from_iter(parts.unseen) };

@@ -52,8 +52,8 @@ impl ConnectArgs {
     /// # Errors
     ///
     /// An address is malformed, or a password or TLS file is unusable.
-    pub fn resolve(&self) -> anyhow::Result<(Vec<String>, Credentials)> {
-        self.resolve_in(&env_var)
+    pub fn addresses_and_credentials(&self) -> anyhow::Result<(Vec<String>, Credentials)> {
+        self.resolve_with_env(&env_var)
     }
 
     /// Returns the configured cluster, or the local node by default. The target authenticates each new connection.
@@ -62,14 +62,14 @@ impl ConnectArgs {
     ///
     /// An address is malformed, or a password or TLS file is unusable.
     pub fn target(&self) -> anyhow::Result<Target> {
-        let (addresses, credentials) = self.resolve()?;
+        let (addresses, credentials) = self.addresses_and_credentials()?;
         Ok(Target { addresses: or_local_node(addresses), login: Login::default(), dial: credentials.dialer() })
     }
 
     /// As [`Self::target`], but keeps a connection whose AUTH fails with LOADING, because the node lacks a quorum to
     /// confirm its ACL users. `dstore cluster` retries its request then.
     pub fn target_tolerating_loading(&self) -> anyhow::Result<Target> {
-        let (addresses, credentials) = self.resolve()?;
+        let (addresses, credentials) = self.addresses_and_credentials()?;
         let dial = credentials.dialer_with(ignore_loading_error);
         Ok(Target { addresses: or_local_node(addresses), login: Login::default(), dial })
     }
@@ -80,7 +80,7 @@ impl ConnectArgs {
     /// # Errors
     ///
     /// An address is malformed.
-    pub fn peers(&self) -> anyhow::Result<Option<Vec<String>>> {
+    pub fn peer_addresses(&self) -> anyhow::Result<Option<Vec<String>>> {
         let endpoints = self.endpoints(&env_var)?;
         let has_tls = self.tls.tls_ca_cert_file.is_some() || endpoints.iter().any(|it| it.has_tls == Some(true));
         let has_socket = endpoints.iter().any(|it| socket_path(&it.address).is_some());
@@ -108,7 +108,7 @@ impl ConnectArgs {
         Ok(endpoints)
     }
 
-    fn resolve_in(&self, environment: EnvLookup<'_>) -> anyhow::Result<(Vec<String>, Credentials)> {
+    fn resolve_with_env(&self, environment: EnvLookup<'_>) -> anyhow::Result<(Vec<String>, Credentials)> {
         let endpoints = self.endpoints(environment)?;
         let path = |flag: &Option<PathBuf>, name| flag.clone().or_else(|| environment(name).map(PathBuf::from));
         let tls = TlsArgs {
@@ -198,7 +198,7 @@ impl Credentials {
         // A Unix socket never has TLS.
         match self.tls.as_ref().filter(|_| socket_path(address).is_none()) {
             None => Client::connect(address, timeout),
-            Some(tls) => Ok(Client::over(tls.handshake(address, dial(address, timeout)?)?)),
+            Some(tls) => Ok(Client::from_stream(tls.handshake(address, dial(address, timeout)?)?)),
         }
     }
 
@@ -233,7 +233,7 @@ mod tests {
         let environment = |name: &str| {
             variables.split(' ').find_map(|it| it.strip_prefix(name)?.strip_prefix('=')).map(OsString::from)
         };
-        match args.unwrap().resolve_in(&environment) {
+        match args.unwrap().resolve_with_env(&environment) {
             Ok((addresses, Credentials { login: Login { user, password }, .. })) => {
                 format!(
                     "{}:{}@{}",

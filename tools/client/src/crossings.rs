@@ -49,9 +49,9 @@ pub struct RangePairTraffic {
 
 impl CrossRangeTraffic {
     /// Summarizes the command traffic that a node has reported.
-    pub fn of(traffic: &CommandTraffic) -> CrossRangeTraffic {
+    pub fn from_traffic(traffic: &CommandTraffic) -> CrossRangeTraffic {
         let percent = traffic.crossing.saturating_mul(100).checked_div(traffic.commands).unwrap_or(0).min(100);
-        let causes = traffic.crossings.iter().take(RANGE_PAIRS_MAX).map(RangePairTraffic::of).collect();
+        let causes = traffic.crossings.iter().take(RANGE_PAIRS_MAX).map(RangePairTraffic::from_crossing).collect();
         CrossRangeTraffic { commands_per_second: traffic.crossing, percent, causes }
     }
 
@@ -88,7 +88,7 @@ impl CrossRangeTraffic {
     }
 
     /// Formats the report for the terminal. Empty if no command crosses ranges.
-    pub fn text(&self) -> String {
+    pub fn format_report(&self) -> String {
         if self.commands_per_second == 0 {
             return String::new();
         }
@@ -98,7 +98,7 @@ impl CrossRangeTraffic {
             let head = ["ranges", "lowest key", "highest key", "commands/s"].map(str::to_owned);
             text += &format!(
                 "\n{}",
-                aligned(&Vec::from_iter([head].into_iter().chain(self.causes.iter().map(RangePairTraffic::row))))
+                aligned(&Vec::from_iter([head].into_iter().chain(self.causes.iter().map(RangePairTraffic::table_row))))
             );
         }
         text.extend(self.needs_warning().then(|| format!("\n{}\n", self.advice())));
@@ -107,7 +107,7 @@ impl CrossRangeTraffic {
 }
 
 impl RangePairTraffic {
-    fn of(Crossing { left, right, first, last, commands, .. }: &Crossing) -> RangePairTraffic {
+    fn from_crossing(Crossing { left, right, first, last, commands, .. }: &Crossing) -> RangePairTraffic {
         let name = |data_key: &[u8]| data_key.get(2..).unwrap_or_default().escape_ascii().to_string();
         let common = &first[..first.iter().zip(last).take_while(|(a, b)| a == b).count()];
         let prefix = common.iter().rposition(|byte| *byte == b':').map(|colon| name(&common[..=colon]));
@@ -117,7 +117,7 @@ impl RangePairTraffic {
         RangePairTraffic { ranges, first: name(first), last: name(last), commands_per_second: *commands, prefix, keys }
     }
 
-    fn row(&self) -> [String; 4] {
+    fn table_row(&self) -> [String; 4] {
         let [left, right] = self.ranges;
         [
             format!("{left} and {right}"),
@@ -159,11 +159,11 @@ mod tests {
     fn between(first: &str, last: &str, crossing: u64) -> CrossRangeTraffic {
         let [first, last] = [first, last].map(|name| key::encode_prefix(0, name.as_bytes()).into());
         let crossings = vec![Crossing { left: 1, right: 4, first, last, commands: crossing, load: 0 }];
-        CrossRangeTraffic::of(&CommandTraffic { commands: 1000, crossing, crossings, busy_percent: None })
+        CrossRangeTraffic::from_traffic(&CommandTraffic { commands: 1000, crossing, crossings, busy_percent: None })
     }
 
     fn text(first: &str, last: &str, crossing: u64) -> String {
-        between(first, last, crossing).text()
+        between(first, last, crossing).format_report()
     }
 
     #[test]

@@ -24,17 +24,17 @@ pub(crate) struct DiscoveredNodes {
 
 /// Queries `addresses`, then the members that they report, and so on. The queries of each round run in parallel, so
 /// timeouts do not add up.
-pub(crate) fn gather(addresses: &[String], credentials: &Credentials) -> DiscoveredNodes {
-    let ask = |address: &str| NodeInfo::ask(address, credentials, TIMEOUT).map_err(|error| without_errno(&error));
-    gather_with(addresses, ask)
+pub(crate) fn discover_nodes(addresses: &[String], credentials: &Credentials) -> DiscoveredNodes {
+    let ask = |address: &str| NodeInfo::fetch(address, credentials, TIMEOUT).map_err(|error| without_errno(&error));
+    discover_nodes_with(addresses, ask)
 }
 
 /// The first of `addresses` that answers.
 pub(crate) fn first_reachable(addresses: &[String], credentials: &Credentials) -> Option<String> {
-    addresses.iter().find(|address| NodeInfo::ask(address, credentials, TIMEOUT).is_ok()).cloned()
+    addresses.iter().find(|address| NodeInfo::fetch(address, credentials, TIMEOUT).is_ok()).cloned()
 }
 
-fn gather_with(addresses: &[String], ask: impl Fn(&str) -> Result<NodeInfo, String> + Sync) -> DiscoveredNodes {
+fn discover_nodes_with(addresses: &[String], ask: impl Fn(&str) -> Result<NodeInfo, String> + Sync) -> DiscoveredNodes {
     let mut answers: BTreeMap<String, Result<NodeInfo, String>> = BTreeMap::new();
     let mut addresses = addresses.to_vec();
     let mut wanted = addresses.clone();
@@ -59,7 +59,7 @@ fn gather_with(addresses: &[String], ask: impl Fn(&str) -> Result<NodeInfo, Stri
                 }
             }
         }
-        let named = answers.values().flatten().flat_map(|info| &info.members).filter_map(Member::address);
+        let named = answers.values().flatten().flat_map(|info| &info.members).filter_map(Member::client_address);
         let new = named.chain(elsewhere).filter(|address| !answers.contains_key(address));
         let new: BTreeSet<String> = new.collect();
         wanted = new.into_iter().collect();
@@ -90,7 +90,7 @@ fn replies_by_node(answers: &BTreeMap<String, Result<NodeInfo, String>>) -> Vec<
         if nodes.contains_key(&member.node) {
             continue;
         }
-        let (address, why) = match member.address() {
+        let (address, why) = match member.client_address() {
             None => (member.peer.clone(), "it has not said yet where clients reach it".to_owned()),
             Some(address) => {
                 let why = match answers.get(&address) {
@@ -101,7 +101,7 @@ fn replies_by_node(answers: &BTreeMap<String, Result<NodeInfo, String>>) -> Vec<
                 (address, why)
             }
         };
-        let unknown = member.address().is_none();
+        let unknown = member.client_address().is_none();
         // Prefer records with a known address.
         let better = nodes.get(&member.node).is_none_or(|_| !unknown);
         if better {
@@ -123,11 +123,11 @@ fn without_errno(error: &anyhow::Error) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::info::tests::text;
+    use crate::info::tests::sample_info_text;
 
     /// The answer of node 1, 2 or 3 at h1:7001 to h3:7001, which knows the nodes in `others`.
     fn info_with_members(node: u64, others: &[u64]) -> NodeInfo {
-        let mut info = NodeInfo::parse(&text(node, "follower", Some(1), 5)).unwrap();
+        let mut info = NodeInfo::parse(&sample_info_text(node, "follower", Some(1), 5)).unwrap();
         info.members.retain(|member| others.iter().any(|other| format!("{other:016x}") == member.node));
         info
     }
@@ -144,14 +144,14 @@ mod tests {
             "h2:7001" => Ok(info_with_members(2, &[2, 3])),
             _ => Err("Connection refused".to_owned()),
         };
-        let discovery = gather_with(&["h1:7001".to_owned()], cluster);
+        let discovery = discover_nodes_with(&["h1:7001".to_owned()], cluster);
         assert_eq!(asked(&discovery), [("h1", Ok(())), ("h2", Ok(())), ("h3", Err("Connection refused"))]);
         // A restarted seed node that knows only itself must not hide the other seeds.
         let returned =
             |address: &str| if address == "h1:7001" { Ok(info_with_members(1, &[1])) } else { cluster(address) };
-        assert_eq!(asked(&gather_with(&["h1:7001".to_owned()], returned)).len(), 1);
+        assert_eq!(asked(&discover_nodes_with(&["h1:7001".to_owned()], returned)).len(), 1);
         let given = ["h1:7001".to_owned(), "h2:7001".to_owned()];
-        assert_eq!(asked(&gather_with(&given, returned)).len(), 3);
+        assert_eq!(asked(&discover_nodes_with(&given, returned)).len(), 3);
     }
 
     #[test]
@@ -166,7 +166,7 @@ mod tests {
             "h2:7001" => Ok(info_with_members(2, &[1, 2, 3])),
             _ => Err("Connection refused".to_owned()),
         };
-        let discovery = gather_with(&["h1:7001".to_owned(), "h3:7001".to_owned()], cluster);
+        let discovery = discover_nodes_with(&["h1:7001".to_owned(), "h3:7001".to_owned()], cluster);
         assert_eq!(asked(&discovery), [("h1", Ok(())), ("h2", Ok(())), ("h3", Ok(()))]);
     }
 
@@ -178,7 +178,7 @@ mod tests {
             _ => Err("no reply in time".to_owned()),
         };
         let given = ["h3:7001".to_owned(), "h1:7001".to_owned(), "h2:7001".to_owned()];
-        let discovery = gather_with(&given, cluster);
+        let discovery = discover_nodes_with(&given, cluster);
         assert_eq!(asked(&discovery), [("h1", Ok(()))]);
         assert_eq!(discovery.seed_errors, ["h3:7001: no reply in time"]);
     }
@@ -191,7 +191,7 @@ mod tests {
             "h2:7001" => Ok(info_with_members(2, &[1, 2])),
             _ => Err("Connection refused".to_owned()),
         };
-        let discovery = gather_with(&["h1:7101".to_owned()], cluster);
+        let discovery = discover_nodes_with(&["h1:7101".to_owned()], cluster);
         assert_eq!(asked(&discovery), [("h1", Ok(())), ("h2", Ok(()))]);
         assert_eq!(discovery.nodes[0].address, "h1:7001");
         // Nodes that refer to each other in circles must not cause a loop.
@@ -199,6 +199,6 @@ mod tests {
             let other = if address.ends_with('1') { 2 } else { 1 };
             Err(format!("ERR this port is for the nodes of the cluster; clients connect to port {other}"))
         };
-        assert_eq!(gather_with(&["h1:1".to_owned()], circle).seed_errors.len(), 1);
+        assert_eq!(discover_nodes_with(&["h1:1".to_owned()], circle).seed_errors.len(), 1);
     }
 }

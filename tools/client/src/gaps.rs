@@ -41,22 +41,22 @@ impl ArchiveGaps {
     }
 
     /// Extracts the gaps from the overview that a node sends to the web console.
-    pub fn of(overview: &Overview) -> Option<ArchiveGaps> {
+    pub fn from_overview(overview: &Overview) -> Option<ArchiveGaps> {
         let gaps = overview.backup_ages.as_ref()?.gaps.as_ref()?;
         let named = gaps.named.iter().map(|gap| Gap { from_ms: gap.from_ms, to_ms: gap.to_ms }).collect();
         Some(ArchiveGaps { checked_ms: gaps.checked_ms, count: gaps.count, named })
     }
 
     /// Formats one line for each gap, with its start and end.
-    pub fn lines(&self) -> impl Iterator<Item = String> {
+    pub fn format_lines(&self) -> impl Iterator<Item = String> {
         let unnamed = self.count.saturating_sub(self.named.len() as u64);
         let unnamed = (unnamed > 0).then(|| format!("{unnamed} earlier ones, which `dstore backup list` names"));
         self.named.iter().map(|gap| format!("from {} until {} UTC", time(gap.from_ms), time(gap.to_ms))).chain(unnamed)
     }
 
     /// A paragraph for `dstore cluster status`; empty without gaps.
-    pub fn text(&self) -> String {
-        let lines = Vec::from_iter(self.lines().map(|line| format!("gap in the archive: {line}\n")));
+    pub fn format_report(&self) -> String {
+        let lines = Vec::from_iter(self.format_lines().map(|line| format!("gap in the archive: {line}\n")));
         if lines.is_empty() { String::new() } else { format!("\n{}", lines.concat()) }
     }
 }

@@ -126,7 +126,7 @@ impl NodeInfo {
     /// # Errors
     ///
     /// The server times out, rejects the password, or is not a dstore node.
-    pub fn ask(address: &str, credentials: &Credentials, timeout: Duration) -> anyhow::Result<NodeInfo> {
+    pub fn fetch(address: &str, credentials: &Credentials, timeout: Duration) -> anyhow::Result<NodeInfo> {
         let mut client = credentials.connect(address, timeout)?;
         credentials.log_in(&mut client).or_else(ignore_loading_error)?;
         let answers = client.call_text(&["INFO", "server"]).and_then(|server| {
@@ -225,7 +225,7 @@ impl Member {
     }
 
     /// The member's client address. A wildcard host, such as 0.0.0.0, is replaced by the host of its peer address.
-    pub fn address(&self) -> Option<String> {
+    pub fn client_address(&self) -> Option<String> {
         let (host, port) = self.client.rsplit_once(':')?;
         let everywhere = host.trim_matches(['[', ']']).parse::<std::net::IpAddr>().is_ok_and(|ip| ip.is_unspecified());
         match self.peer.rsplit_once(':') {
@@ -251,7 +251,7 @@ pub(crate) mod tests {
     use super::*;
 
     /// The INFO text of node `node` in a cluster of three.
-    pub(crate) fn text(node: u64, role: &str, leader: Option<u64>, applied: u64) -> String {
+    pub(crate) fn sample_info_text(node: u64, role: &str, leader: Option<u64>, applied: u64) -> String {
         let leader = leader.map(|id| format!("{id:016x}")).unwrap_or_default();
         let mut text = format!(
             "# Server\r\nredis_version:7.4.0\r\ndstore_version:0.1.0\r\ndstore_node_id:{node:016x}\r\n\r\n# Raft\r\n\
@@ -266,18 +266,19 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_node_tells_how_it_stands_and_who_the_others_are() {
-        let info = NodeInfo::parse(&text(1, "leader", Some(1), 120)).unwrap();
+    fn parses_node_state_and_members() {
+        let info = NodeInfo::parse(&sample_info_text(1, "leader", Some(1), 120)).unwrap();
         assert_eq!((&*info.node, &*info.role, info.term, info.applied), ("0000000000000001", "leader", 3, 120));
         assert_eq!(info.leader.as_deref(), Some("0000000000000001"));
         assert_eq!(info.members.len(), 3);
         assert_eq!(info.members[2].client, "h3:7001");
-        assert_eq!(NodeInfo::parse(&text(1, "candidate", None, 1)).unwrap().leader, None);
+        assert_eq!(NodeInfo::parse(&sample_info_text(1, "candidate", None, 1)).unwrap().leader, None);
     }
 
     #[test]
-    fn what_a_node_says_of_others_is_read() {
-        let more = text(1, "leader", Some(1), 120).replace("client=h2:7001", "client=h2:7001,part=learner,snapshot=1");
+    fn parses_member_details() {
+        let more = sample_info_text(1, "leader", Some(1), 120)
+            .replace("client=h2:7001", "client=h2:7001,part=learner,snapshot=1");
         let more = more.replace("client=h3:7001", "client=h3:7001,part=voter,leaving=1");
         let gone = "raft_removed:00000000000000aa,00000000000000ab\r\nraft_cluster:c\r\n";
         let info = NodeInfo::parse(&format!("{more}{gone}")).unwrap();
@@ -288,7 +289,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn another_server_is_none_of_ours() {
+    fn rejects_non_dstore_server() {
         let error = NodeInfo::parse("# Server\r\nredis_version:8.0.0\r\n").unwrap_err().to_string();
         assert_eq!(error, "is not a dstore node");
         let older = "dstore_node_id:0000000000000001\r\ndstore_version:0.0.1\r\n";
@@ -296,12 +297,12 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_node_that_listens_everywhere_is_reached_where_its_peers_reach_it() {
+    fn wildcard_host_uses_peer_host() {
         let member = |peer: &str, client: &str| Member::parse(&format!("id=,peer={peer},client={client}")).unwrap();
-        assert_eq!(member("10.0.0.2:7101", "0.0.0.0:7001").address().unwrap(), "10.0.0.2:7001");
-        assert_eq!(member("[fd00::2]:7101", "[::]:7001").address().unwrap(), "[fd00::2]:7001");
-        assert_eq!(member("10.0.0.2:7101", "10.1.0.2:7001").address().unwrap(), "10.1.0.2:7001");
-        assert_eq!(member("", "0.0.0.0:7001").address().unwrap(), "0.0.0.0:7001", "a cluster of one");
-        assert_eq!(member("10.0.0.2:7101", "").address(), None);
+        assert_eq!(member("10.0.0.2:7101", "0.0.0.0:7001").client_address().unwrap(), "10.0.0.2:7001");
+        assert_eq!(member("[fd00::2]:7101", "[::]:7001").client_address().unwrap(), "[fd00::2]:7001");
+        assert_eq!(member("10.0.0.2:7101", "10.1.0.2:7001").client_address().unwrap(), "10.1.0.2:7001");
+        assert_eq!(member("", "0.0.0.0:7001").client_address().unwrap(), "0.0.0.0:7001", "a cluster of one");
+        assert_eq!(member("10.0.0.2:7101", "").client_address(), None);
     }
 }

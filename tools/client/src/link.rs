@@ -69,12 +69,12 @@ impl ClusterConnection {
     /// # Errors
     ///
     /// No node answers, or the command is refused.
-    pub fn ask(&mut self, request: &[&[u8]], is_mutation: bool) -> anyhow::Result<Reply> {
+    pub fn call_with_retries(&mut self, request: &[&[u8]], is_mutation: bool) -> anyhow::Result<Reply> {
         let until = Instant::now() + RETRY_TIMEOUT;
         loop {
             let reply = self.client().and_then(|client| {
-                client.put(request);
-                client.reply()
+                client.queue_command(request);
+                client.read_reply()
             });
             let failure = match reply {
                 Ok(Reply::Error(text)) if text.starts_with(b"NOQUORUM") || text.starts_with(b"LOADING") => {
@@ -97,7 +97,7 @@ impl ClusterConnection {
     }
 
     /// The client address of each node, by node id. Empty if INFO fails, as when the user's ACL forbids it.
-    pub fn addresses(&mut self) -> BTreeMap<String, String> {
+    pub fn client_addresses_by_node(&mut self) -> BTreeMap<String, String> {
         let info = self.client().and_then(|client| {
             let sections = [client.call_text(&["INFO", "server"])?, client.call_text(&["INFO", "raft"])?];
             NodeInfo::parse(&sections.join("\r\n"))
@@ -106,12 +106,12 @@ impl ClusterConnection {
             self.disconnect();
             return BTreeMap::new();
         };
-        info.members.iter().filter_map(|member| Some((member.node.clone(), member.address()?))).collect()
+        info.members.iter().filter_map(|member| Some((member.node.clone(), member.client_address()?))).collect()
     }
 
     /// Adds all members of the cluster to the addresses that are tried on failover.
     pub fn discover_members(&mut self) {
-        for address in self.addresses().into_values() {
+        for address in self.client_addresses_by_node().into_values() {
             if !self.target.addresses.contains(&address) {
                 self.target.addresses.push(address);
             }
@@ -124,10 +124,10 @@ impl ClusterConnection {
     }
 
     /// Whether the node at `address` replies to PING. An error reply, such as NOPERM, counts too.
-    pub fn is_up(&self, address: &str) -> bool {
+    pub fn responds_to_ping(&self, address: &str) -> bool {
         (self.target.dial)(address, REPLY_TIMEOUT).is_ok_and(|mut client| {
-            client.put(&["PING"]);
-            client.reply().is_ok()
+            client.queue_command(&["PING"]);
+            client.read_reply().is_ok()
         })
     }
 }

@@ -11,7 +11,7 @@ use dstore_config::private::{read_private, reread_password};
 use dstore_import::{Client, Login};
 
 /// A tool's pause after its password was refused. A node delays all logins from an address that sends many wrong passwords.
-const PAUSE_AFTER_REFUSAL: Duration = Duration::from_secs(1);
+const PAUSE_AFTER_AUTH_FAILURE: Duration = Duration::from_secs(1);
 
 /// The password file of a tool.
 pub struct PasswordFile {
@@ -55,7 +55,7 @@ impl PasswordFile {
         if !cached.was_accepted {
             return Err(refusal);
         }
-        std::thread::sleep(PAUSE_AFTER_REFUSAL);
+        std::thread::sleep(PAUSE_AFTER_AUTH_FAILURE);
         let unusable = reread_password(&self.path).err().map(|why| format!(" ({why:#})")).unwrap_or_default();
         Err(anyhow!("the password is no longer accepted: write the new one into {}{unusable}", self.path.display()))
     }

@@ -1,4 +1,4 @@
-//! [`Placement`] summarizes where a cluster's replicas are: the load of each node, moving ranges and under-replicated
+//! [`PlacementSummary`] summarizes where a cluster's replicas are: the load of each node, moving ranges and under-replicated
 //! ranges.
 //!
 //! `dstore cluster status`, the web console and the metrics all use this summary, so they count in the same way.
@@ -21,7 +21,7 @@ const LISTED_RANGES_MAX: usize = 12;
 /// A summary of replica placement: the load of each node, and the ranges that are moving, under-replicated or
 /// leaderless.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
-pub struct Placement {
+pub struct PlacementSummary {
     /// Whether the placement planner, which splits, rebalances and repairs ranges, is paused.
     pub paused: bool,
     /// The number of voters that each range should have with the current nodes.
@@ -96,9 +96,9 @@ pub struct RangeHealth {
     lacks_majority: bool,
 }
 
-impl Placement {
+impl PlacementSummary {
     /// Summarizes the placement overview that a node has reported.
-    pub fn of(overview: &PlacementOverview) -> Placement {
+    pub fn from_overview(overview: &PlacementOverview) -> PlacementSummary {
         let node_load = |node: &PlacedNode| NodeLoad {
             node: node_text(NodeId(node.node)),
             place: node.place.clone(),
@@ -119,11 +119,12 @@ impl Placement {
                     leader.commands_per_second.saturating_add(range.reads).saturating_add(range.writes);
             }
         }
-        let mut notable =
-            Vec::from_iter(overview.ranges.iter().map(|range| RangeHealth::of(range, &nodes, overview.copies)));
+        let mut notable = Vec::from_iter(
+            overview.ranges.iter().map(|range| RangeHealth::from_placed_range(range, &nodes, overview.copies)),
+        );
         notable.retain(|range| range.reason.is_some() || range.live_copies < overview.copies || !range.has_leader);
         notable.sort_by_key(|range| (range.live_copies, range.reason.is_none()));
-        Placement {
+        PlacementSummary {
             paused: overview.policy.is_paused,
             copies: overview.copies,
             replicas: overview.policy.replicas.into(),
@@ -134,7 +135,7 @@ impl Placement {
             nodes: nodes.into_values().collect(),
             notable,
             crowded: overview.ranges.iter().filter(|it| is_poorly_spread(it, overview)).map(|it| it.range).collect(),
-            crossings: CrossRangeTraffic::of(&overview.traffic),
+            crossings: CrossRangeTraffic::from_traffic(&overview.traffic),
         }
     }
 
@@ -145,7 +146,7 @@ impl Placement {
 
     /// A message that counts the under-replicated ranges; none if there are no such ranges.
     pub fn under_replication_warning(&self) -> Option<String> {
-        let Placement { ranges, ranges_short, copies, .. } = *self;
+        let PlacementSummary { ranges, ranges_short, copies, .. } = *self;
         let have = if ranges_short == 1 { "has" } else { "have" };
         let few = if copies == 1 { "no live copy".to_owned() } else { format!("fewer than {copies} live copies") };
         (ranges_short > 0).then(|| format!("{ranges_short} of {ranges} ranges {have} {few}"))
@@ -153,13 +154,13 @@ impl Placement {
 
     /// A note for the operator if the cluster has fewer nodes than its replication factor.
     pub(crate) fn too_few_nodes_note(&self) -> Option<String> {
-        let Placement { copies, replicas, .. } = *self;
+        let PlacementSummary { copies, replicas, .. } = *self;
         (copies < replicas)
             .then(|| format!("\nnote: the data has only {copies} of {replicas} voting copies: let a node join\n"))
     }
 
     /// Describes the repair of under-replicated ranges: whether it is running, when it begins, or what blocks it.
-    pub fn repair(&self) -> String {
+    pub fn describe_replica_repair(&self) -> String {
         let down = self.nodes.iter().filter(|node| node.replicas > 0).filter_map(|node| node.repair_in_ms);
         let up = self.nodes.iter().filter(|node| node.repair_in_ms.is_none()).count() as u64;
         let short = || self.notable.iter().filter(|range| range.live_copies < self.copies);
@@ -192,19 +193,22 @@ impl Placement {
 
     /// Formats the node and range tables for the terminal. Empty if the cluster is not split and has no location
     /// labels.
-    pub fn text(&self) -> String {
+    pub fn format_tables(&self) -> String {
         if self.ranges == 0 && self.nodes.iter().all(|node| node.place.is_empty()) {
             return String::new();
         }
         let head = ["node", "place", "replicas", "leads", "commands/s", "size", "of its share"].map(str::to_owned);
-        let rows = Vec::from_iter([head].into_iter().chain(self.nodes.iter().map(NodeLoad::row)));
+        let rows = Vec::from_iter([head].into_iter().chain(self.nodes.iter().map(NodeLoad::table_row)));
         if self.ranges == 0 {
             return format!("\n{}", aligned(&Vec::from_iter(rows.into_iter().map(|[node, place, ..]| [node, place]))));
         }
         let paused = if self.paused { "; the planner is paused" } else { "" };
         let mut text =
             format!("\n{}\nranges: {}, moving: {}{paused}\n", aligned(&rows), self.ranges, self.ranges_moving);
-        text.extend(self.under_replication_warning().map(|shortage| format!("{shortage}; {}\n", self.repair())));
+        text.extend(
+            self.under_replication_warning()
+                .map(|shortage| format!("{shortage}; {}\n", self.describe_replica_repair())),
+        );
         if !self.crowded.is_empty() {
             let ids = Vec::from_iter(self.crowded.iter().take(LISTED_RANGES_MAX).map(u64::to_string)).join(", ");
             let more = if self.crowded.len() > LISTED_RANGES_MAX { ", ..." } else { "" };
@@ -212,18 +216,18 @@ impl Placement {
         }
         if !self.notable.is_empty() {
             let head = ["range", "size", "live copies", "moves from", "to", "reason"].map(str::to_owned);
-            let rows = self.notable.iter().take(LISTED_RANGES_MAX).map(RangeHealth::row);
+            let rows = self.notable.iter().take(LISTED_RANGES_MAX).map(RangeHealth::table_row);
             text += &format!("\n{}", aligned(&Vec::from_iter([head].into_iter().chain(rows))));
         }
         if self.notable.len() > LISTED_RANGES_MAX {
             text += &format!("and {} more: see --json\n", self.notable.len() - LISTED_RANGES_MAX);
         }
-        text + &self.crossings.text()
+        text + &self.crossings.format_report()
     }
 }
 
 impl NodeLoad {
-    fn row(&self) -> [String; 7] {
+    fn table_row(&self) -> [String; 7] {
         let percent = self.bytes.saturating_mul(100).checked_div(self.share_bytes);
         [
             self.node.clone(),
@@ -238,7 +242,7 @@ impl NodeLoad {
 }
 
 impl RangeHealth {
-    fn of(range: &PlacedRange, nodes: &BTreeMap<u64, NodeLoad>, copies: u64) -> RangeHealth {
+    fn from_placed_range(range: &PlacedRange, nodes: &BTreeMap<u64, NodeLoad>, copies: u64) -> RangeHealth {
         let is_live = |voter: &&u64| nodes.get(voter).is_some_and(|node| node.repair_in_ms.is_none());
         let (mut from, mut to) = (Vec::new(), Vec::new());
         if let Some(wanted) = range.destination() {
@@ -264,7 +268,7 @@ impl RangeHealth {
         }
     }
 
-    fn row(&self) -> [String; 6] {
+    fn table_row(&self) -> [String; 6] {
         [
             self.range.to_string(),
             HumanBytes(self.bytes).to_string(),
@@ -314,10 +318,10 @@ mod tests {
         let ranges = vec![PlacedRange { range: 7, leader: 1, voters, assignment, ..PlacedRange::default() }];
         let nodes = (1..).zip("aabc".chars()).map(node).collect();
         let mut overview = PlacementOverview { nodes, ranges, copies: 4, ..PlacementOverview::default() };
-        let text = Placement::of(&overview).text();
+        let text = PlacementSummary::from_overview(&overview).format_tables();
         assert!(text.contains("moved by hand") && text.contains("there is a choice: 7\n"), "{text}");
         overview.policy.far_place = "zone=c".to_owned();
-        assert!(Placement::of(&overview).crowded.is_empty());
+        assert!(PlacementSummary::from_overview(&overview).crowded.is_empty());
     }
 
     #[test]
@@ -327,10 +331,13 @@ mod tests {
             |range, voters: [u64; 3]| PlacedRange { range, leader: 1, voters: voters.into(), ..PlacedRange::default() };
         let (nodes, ranges) = ((1..=5).map(node).collect(), vec![range(1, [1, 4, 5])]);
         let mut overview = PlacementOverview { nodes, ranges, copies: 3, ..PlacementOverview::default() };
-        assert_eq!(Placement::of(&overview).repair(), "repair needs a majority of a range's copies");
+        assert_eq!(
+            PlacementSummary::from_overview(&overview).describe_replica_repair(),
+            "repair needs a majority of a range's copies"
+        );
         overview.ranges.push(range(3, [1, 2, 4]));
         let expected = "1 of them cannot be repaired until a majority of their copies is back; for the others, repair begins in 5 minutes";
-        assert_eq!(Placement::of(&overview).repair(), expected);
+        assert_eq!(PlacementSummary::from_overview(&overview).describe_replica_repair(), expected);
     }
 
     #[test]
@@ -342,14 +349,17 @@ mod tests {
             |range, voters| PlacedRange { range, leader: 1 << 48, voters: ids(voters), ..PlacedRange::default() };
         let (nodes, ranges) = ((1..=4).map(node).collect(), vec![range(1, [1, 2, 3]), range(3, [1, 2, 4])]);
         let mut overview = PlacementOverview { nodes, ranges, copies: 3, ..PlacementOverview::default() };
-        let text = Placement::of(&overview).text();
+        let text = PlacementSummary::from_overview(&overview).format_tables();
         assert!(text.contains("1 of 2 ranges has fewer than 3 live copies; repair begins in 30 seconds"), "{text}");
         overview.ranges[0].assignment =
             Some(Assignment { voters: ids([1, 2, 4]), reason: Reason::Repair.into(), ..Assignment::default() });
         overview.ranges[0].learners = vec![4 << 48];
-        assert_eq!(Placement::of(&overview).notable[0].row(), ["1", "0 B", "2", "0003", "0004", "repair"]);
+        assert_eq!(
+            PlacementSummary::from_overview(&overview).notable[0].table_row(),
+            ["1", "0 B", "2", "0003", "0004", "repair"]
+        );
         overview.ranges[0] = range(1, [1, 2, 4]);
-        let placement = Placement::of(&overview);
+        let placement = PlacementSummary::from_overview(&overview);
         assert_eq!(
             (placement.under_replication_warning(), placement.notable.len(), placement.nodes[0].leaders),
             (None, 0, 2)

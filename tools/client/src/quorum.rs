@@ -1,4 +1,4 @@
-//! [`Quorum`] decides from the replies of a range's voters whether the range has a leader.
+//! [`QuorumStatus`] decides from the replies of a range's voters whether the range has a leader.
 //!
 //! A node that this tool cannot reach may still serve: it may have too many clients, or a wrong certificate. So an
 //! unreachable voter never counts as evidence against the leader that other voters report.
@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::info::NodeQueryResult;
 
 /// Substrings of errors that prove that a node is running: it has rejected the client, the certificate or the password.
-const LIVE_NODE_ERRORS: [&str; 11] = [
+const ERRORS_PROVING_NODE_ALIVE: [&str; 11] = [
     "ERR ",
     "WRONGPASS",
     "NOPERM",
@@ -23,26 +23,26 @@ const LIVE_NODE_ERRORS: [&str; 11] = [
 ];
 
 /// A term, and the node that leads in it.
-pub(crate) type Leader = (u64, String);
+pub(crate) type TermAndLeader = (u64, String);
 
 /// Whether a range has a leader with a majority, and how certain that is.
-pub(crate) enum Quorum {
+pub(crate) enum QuorumStatus {
     /// The leader and a majority that follows it have answered.
-    Confirmed(Leader),
+    Confirmed(TermAndLeader),
     /// The reachable voters report a leader, and would form a majority together with the unreachable voters. The report
     /// is credible, since a leader without a majority steps down within seconds.
-    Reported(Leader),
+    Reported(TermAndLeader),
     /// A majority of the voters is running, but this tool cannot query them.
     Unknown,
     /// The nodes have no leader, or a majority is down.
     Lost,
 }
 
-impl Quorum {
+impl QuorumStatus {
     /// Evaluates the voters' replies. `live_nodes` has the ids of the nodes that are alive according to their peers.
-    pub(crate) fn of(voters: &[&NodeQueryResult], live_nodes: &BTreeSet<String>) -> Quorum {
+    pub(crate) fn from_voter_replies(voters: &[&NodeQueryResult], live_nodes: &BTreeSet<String>) -> QuorumStatus {
         let majority = voters.len() / 2 + 1;
-        let mut followers: BTreeMap<Leader, usize> = BTreeMap::new();
+        let mut followers: BTreeMap<TermAndLeader, usize> = BTreeMap::new();
         for info in voters.iter().flat_map(|asked| &asked.answer) {
             if let Some(leader) = &info.leader {
                 *followers.entry((info.term, leader.clone())).or_default() += 1;
@@ -53,22 +53,26 @@ impl Quorum {
             let Some(asked) = voters.iter().find(|asked| asked.node == leader.1) else { continue };
             match &asked.answer {
                 Ok(info) if info.role != "leader" || info.term != leader.0 => {}
-                Ok(_) if count >= majority => return Quorum::Confirmed(leader),
-                _ if count + unreached >= majority => return Quorum::Reported(leader),
+                Ok(_) if count >= majority => return QuorumStatus::Confirmed(leader),
+                _ if count + unreached >= majority => return QuorumStatus::Reported(leader),
                 _ => {}
             }
         }
         let runs_unreached = |asked: &&&NodeQueryResult| {
-            let is_alive = |why: &String| LIVE_NODE_ERRORS.iter().any(|sign| why.contains(sign));
+            let is_alive = |why: &String| ERRORS_PROVING_NODE_ALIVE.iter().any(|sign| why.contains(sign));
             asked.answer.as_ref().is_err_and(|why| is_alive(why) || live_nodes.contains(&asked.node))
         };
-        if voters.iter().filter(runs_unreached).count() >= majority { Quorum::Unknown } else { Quorum::Lost }
+        if voters.iter().filter(runs_unreached).count() >= majority {
+            QuorumStatus::Unknown
+        } else {
+            QuorumStatus::Lost
+        }
     }
 
-    pub(crate) fn leader(&self) -> Option<&Leader> {
+    pub(crate) fn leader(&self) -> Option<&TermAndLeader> {
         match self {
-            Quorum::Confirmed(leader) | Quorum::Reported(leader) => Some(leader),
-            Quorum::Unknown | Quorum::Lost => None,
+            QuorumStatus::Confirmed(leader) | QuorumStatus::Reported(leader) => Some(leader),
+            QuorumStatus::Unknown | QuorumStatus::Lost => None,
         }
     }
 }

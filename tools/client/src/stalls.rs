@@ -6,10 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 /// A lagging replica is stuck if its applied index does not advance for this duration, however small the lag.
-const STUCK_AFTER: Duration = Duration::from_secs(2);
+const REPLICA_STUCK_AFTER: Duration = Duration::from_secs(2);
 
 /// The prefix of a node's state text if one of its replicas is stuck.
-pub const STUCK: &str = "gets no entries";
+pub const STUCK_STATE_PREFIX: &str = "gets no entries";
 
 /// A replica that has not applied all committed entries.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -30,9 +30,14 @@ pub struct StallDetector {
 
 impl StallDetector {
     /// Records the currently lagging replicas, and returns the stuck ones among them.
-    pub(crate) fn stuck(&mut self, now: Instant, laggards: &BTreeSet<LaggingReplica>) -> BTreeSet<LaggingReplica> {
+    pub(crate) fn detect_stuck_replicas(
+        &mut self,
+        now: Instant,
+        laggards: &BTreeSet<LaggingReplica>,
+    ) -> BTreeSet<LaggingReplica> {
         self.since = laggards.iter().map(|it| (it.clone(), self.since.get(it).copied().unwrap_or(now))).collect();
-        let stuck = self.since.iter().filter(|(_, since)| now.saturating_duration_since(**since) >= STUCK_AFTER);
+        let stuck =
+            self.since.iter().filter(|(_, since)| now.saturating_duration_since(**since) >= REPLICA_STUCK_AFTER);
         stuck.map(|(laggard, _)| laggard.clone()).collect()
     }
 }

@@ -68,13 +68,13 @@ impl TlsArgs {
     ///
     /// A certificate or key file is missing, unreadable or invalid.
     pub fn required_client(&self) -> anyhow::Result<TlsClient> {
-        let loaded = LoadedConfig { fingerprint: self.fingerprint(), config: self.load()? };
+        let loaded = LoadedConfig { fingerprint: self.hash_tls_files(), config: self.load()? };
         Ok(TlsClient { args: self.clone(), loaded: Arc::new(Mutex::new(loaded)) })
     }
 
     /// Hashes the TLS files, to detect changes. None if a file is unreadable, or is a pipe, which can be read only
     /// once.
-    fn fingerprint(&self) -> Option<u64> {
+    fn hash_tls_files(&self) -> Option<u64> {
         let mut hasher = DefaultHasher::new();
         for path in [&self.tls_ca_cert_file, &self.tls_cert_file, &self.tls_key_file].into_iter().flatten() {
             path.is_file().then(|| read(path))?.ok()?.hash(&mut hasher);
@@ -137,7 +137,7 @@ impl TlsClient {
     /// The TLS configuration for a new connection, reloaded if the files have changed. While the files are invalid, as
     /// in the middle of a rotation, the previous configuration is used.
     pub fn config(&self) -> Arc<ClientConfig> {
-        let fingerprint = self.args.fingerprint();
+        let fingerprint = self.args.hash_tls_files();
         let mut loaded = self.loaded.lock().unwrap_or_else(PoisonError::into_inner);
         if fingerprint.is_some()
             && fingerprint != loaded.fingerprint

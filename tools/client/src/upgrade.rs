@@ -13,7 +13,7 @@ use crate::info::NodeQueryResult;
 
 /// The progress of a cluster's upgrade to a new feature level.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-pub struct Upgrade {
+pub struct UpgradeProgress {
     /// The phase of the upgrade.
     #[serde(serialize_with = "serialize_state_name")]
     state: UpgradeState,
@@ -33,17 +33,17 @@ fn serialize_state_name<S: Serializer>(state: &UpgradeState, serializer: S) -> R
     serializer.serialize_str(state.name())
 }
 
-impl Upgrade {
+impl UpgradeProgress {
     /// Builds the upgrade's state from the most up-to-date reply. None if all reachable nodes are too old to report
     /// upgrades.
-    pub fn of(nodes: &[&NodeQueryResult]) -> Option<Upgrade> {
+    pub fn from_replies(nodes: &[&NodeQueryResult]) -> Option<UpgradeProgress> {
         let reports = nodes.iter().flat_map(|node| &node.answer).filter_map(|info| Some((info.upgrade?, info)));
         let (newest, _) =
             reports.max_by_key(|(it, info)| (it.level_max, it.level, it.state, info.term, info.applied))?;
         let is_older = |status: Option<UpgradeStatus>| status.is_none_or(|status| status.level_max < newest.level_max);
         let older = nodes.iter().filter(|node| node.answer.as_ref().is_ok_and(|info| is_older(info.upgrade)));
         let silent = nodes.iter().filter(|node| node.answer.is_err());
-        Some(Upgrade {
+        Some(UpgradeProgress {
             state: newest.state(),
             feature_level: newest.level,
             feature_level_max: newest.level_max,
@@ -60,7 +60,7 @@ impl Upgrade {
 
     /// Describes the upgrade's state in one sentence.
     pub fn summary(&self) -> String {
-        let Upgrade { feature_level: level, feature_level_max: level_max, .. } = self;
+        let UpgradeProgress { feature_level: level, feature_level_max: level_max, .. } = self;
         match self.state {
             UpgradeState::None if level < level_max => "The nodes have yet to learn their feature level.".to_owned(),
             UpgradeState::None => format!("No upgrade is open: the cluster is at feature level {level}."),
@@ -88,7 +88,7 @@ impl Upgrade {
     }
 
     /// Formats the summary and the advice, one sentence per line.
-    pub fn text(&self) -> String {
+    pub fn format_report(&self) -> String {
         [vec![self.summary()], self.advice()].concat().join("\n")
     }
 }

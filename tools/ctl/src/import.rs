@@ -17,7 +17,8 @@ use dstore_client::tls::TlsArgs;
 use dstore_config::private::read_secret;
 use dstore_config::terminal::say;
 use dstore_import::{
-    Existing, Listing, MARK, Observer, Operator, Options, Progress, Server, Source, Summary, import, restore_deadlines,
+    CHECKPOINT_KEY, CappedListing, ExistingDataPolicy, Observer, Operator, Options, Progress, Server, Source, Summary,
+    import, restore_deadlines,
 };
 use indicatif::{HumanBytes, HumanCount, HumanDuration, ProgressBar, ProgressDrawTarget, ProgressStyle};
 use signal_hook::consts::{SIGINT, SIGTERM, SIGUSR1};
@@ -93,7 +94,7 @@ impl Import {
     /// The options are invalid, or the import fails.
     pub fn run(self) -> anyhow::Result<ExitCode> {
         let Some(source) = self.source else {
-            let mut terminal = Terminal::new(false)?;
+            let mut terminal = TerminalOperator::new(false)?;
             let events = Arc::new(ImportObserver::new(&terminal)?);
             let restored = restore_deadlines(&self.connect.target()?, &mut terminal, events);
             terminal.bar.finish_and_clear();
@@ -129,23 +130,23 @@ impl Import {
             source,
             target: self.connect.target()?,
             existing: match self.existing {
-                ExistingKeys::Refuse => Existing::Refuse,
-                ExistingKeys::Delete => Existing::Delete,
-                ExistingKeys::Keep => Existing::Keep,
-                ExistingKeys::Prefer => Existing::Prefer,
+                ExistingKeys::Refuse => ExistingDataPolicy::Refuse,
+                ExistingKeys::Delete => ExistingDataPolicy::Delete,
+                ExistingKeys::Keep => ExistingDataPolicy::Keep,
+                ExistingKeys::Prefer => ExistingDataPolicy::Prefer,
             },
             connections: self.connections.into(),
             directory: self.work_dir.unwrap_or_else(std::env::temp_dir),
             compares: !self.no_compare,
         };
-        let mut terminal = Terminal::new(matches!(options.source, Source::Server(_)))?;
+        let mut terminal = TerminalOperator::new(matches!(options.source, Source::Server(_)))?;
         let events = Arc::new(ImportObserver::new(&terminal)?);
         let summary = import(&options, &mut terminal, events.clone());
         terminal.bar.finish_and_clear();
         if summary.is_err() && events.is_interrupted() {
             signal_hook::low_level::emulate_default_handler(events.signal.load(Ordering::SeqCst).try_into()?)?;
         }
-        Ok(report(&summary?))
+        Ok(print_summary(&summary?))
     }
 }
 
@@ -159,7 +160,7 @@ struct ImportObserver {
 }
 
 impl ImportObserver {
-    fn new(terminal: &Terminal) -> anyhow::Result<ImportObserver> {
+    fn new(terminal: &TerminalOperator) -> anyhow::Result<ImportObserver> {
         let events =
             ImportObserver { bar: terminal.bar.clone(), ends_at_once: Arc::new(true.into()), signal: Arc::default() };
         for signal in [SIGINT, SIGTERM] {
@@ -192,7 +193,7 @@ impl Observer for ImportObserver {
 }
 
 /// Shows progress on standard error. The operator advances the import to its next phase with Enter or SIGUSR1.
-struct Terminal {
+struct TerminalOperator {
     bar: ProgressBar,
     next_step: Arc<AtomicBool>,
     /// The import's current phase, when it began, and when its progress was last printed.
@@ -201,8 +202,8 @@ struct Terminal {
     printed_at: Option<Instant>,
 }
 
-impl Terminal {
-    fn new(reads_keyboard: bool) -> anyhow::Result<Terminal> {
+impl TerminalOperator {
+    fn new(reads_keyboard: bool) -> anyhow::Result<TerminalOperator> {
         let next_step = Arc::new(AtomicBool::new(false));
         signal_hook::flag::register(SIGUSR1, next_step.clone())?;
         let entered = next_step.clone();
@@ -216,11 +217,11 @@ impl Terminal {
         }
         let bar = ProgressBar::with_draw_target(None, ProgressDrawTarget::stderr_with_hz(4));
         bar.set_style(ProgressStyle::with_template("{msg}")?);
-        Ok(Terminal { bar, next_step, stage: None, began: Instant::now(), printed_at: None })
+        Ok(TerminalOperator { bar, next_step, stage: None, began: Instant::now(), printed_at: None })
     }
 }
 
-impl Operator for Terminal {
+impl Operator for TerminalOperator {
     fn show(&mut self, progress: &Progress) {
         let stage = std::mem::discriminant(progress);
         let is_new = self.stage.replace(stage) != Some(stage);
@@ -254,7 +255,7 @@ fn progress_text(progress: &Progress, since: Duration, go_on: &str) -> String {
         Progress::Continuing => {
             format!(
                 "continuing an interrupted import: no keys are deleted or loaded. To begin anew: stop it, delete the \
-                 key {MARK} in the cluster, and start it with --existing delete"
+                 key {CHECKPOINT_KEY} in the cluster, and start it with --existing delete"
             )
         }
         Progress::Loading(snapshot) if snapshot.bytes_total == 0 => {
@@ -308,9 +309,9 @@ fn progress_text(progress: &Progress, since: Duration, go_on: &str) -> String {
 }
 
 /// Prints the import's summary, and returns the exit code.
-fn report(summary: &Summary) -> ExitCode {
+fn print_summary(summary: &Summary) -> ExitCode {
     say(&format!("{} keys loaded, {} changes applied\n", HumanCount(summary.keys), HumanCount(summary.changes)));
-    let list = |what: &str, Listing { count, lines }: &Listing| {
+    let list = |what: &str, CappedListing { count, lines }: &CappedListing| {
         if *count > 0 {
             say(&format!("{count} {what}:\n"));
         }

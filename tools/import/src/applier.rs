@@ -1,7 +1,7 @@
 //! [`Applier`]: executes each change of the source exactly once in the target cluster.
 //!
 //! When a connection is lost, the outcome of its last commands is unknown. So each transaction also writes the import's progress to a checkpoint key,
-//! the *mark* ([`MARK`]), and WATCHes that key. After any failure, the key tells which transactions were executed. If a retry races with its delayed
+//! the *mark* ([`CHECKPOINT_KEY`]), and WATCHes that key. After any failure, the key tells which transactions were executed. If a retry races with its delayed
 //! original, only one commits, because that changes the watched key.
 //!
 //! Each run numbers its transactions from a random start, so it never takes another import's mark for its own.
@@ -15,20 +15,22 @@ use std::time::Instant;
 
 use anyhow::{Context, bail, ensure};
 use dstore_resp::Reply;
-use dstore_transfer::command::{Command, Key, number};
-use dstore_transfer::reply::{string, unexpected};
+use dstore_transfer::command::{Command, Key, parse_number};
+use dstore_transfer::reply::{parse_string, unexpected_reply_error};
 
 use crate::client::Client;
 use crate::connection::{Connection, Scan};
-use crate::definitions::{is_definition, is_no_op_error};
-use crate::options::{Existing, Options};
-use crate::overwrites::Overwrites;
-use crate::presence::Presence;
+use crate::definitions::{is_no_op_error, is_search_definition};
+use crate::options::{ExistingDataPolicy, Options};
+use crate::overwrites::OverwriteDetector;
+use crate::presence::ImportPresence;
 use crate::report::Report;
-use crate::target::{Databases, FIRST_PATIENCE, PATIENCE, RETRY_INTERVAL, Target, is_final};
+use crate::target::{
+    FIRST_CONNECT_TIMEOUT, KnownDatabases, RETRY_INTERVAL, RETRY_TIMEOUT, Target, is_permanent_error_reply,
+};
 
 /// The checkpoint key (the *mark*) in database 0, which stores the import's progress. It is deleted at the end.
-pub const MARK: &str = "dstore:import";
+pub const CHECKPOINT_KEY: &str = "dstore:import";
 
 const CHECKPOINT_CONFLICT_ERROR: &str = "another import writes to the same cluster, or somebody has deleted the key dstore:import. Keys of either \
     import may be missing or overwritten: run one import at a time, and begin anew";
@@ -48,12 +50,12 @@ pub(crate) struct Applier {
     client: Client,
     /// A separate connection for reads, so that they do not disturb the WATCH on `client`.
     reader: Connection,
-    presence: Presence,
+    presence: ImportPresence,
     /// The number of the last transaction.
     count: u64,
-    /// The value of [`MARK`] after the last transaction, which the connection watches.
+    /// The value of [`CHECKPOINT_KEY`] after the last transaction, which the connection watches.
     mark: Option<String>,
-    databases: Databases,
+    databases: KnownDatabases,
     value_bytes_max: usize,
     keeps_keys: bool,
     /// Whether this import or an earlier one may have left a part of a value. The checkpoint key is then kept after a failure.
@@ -68,7 +70,7 @@ pub(crate) struct Applier {
 }
 
 /// The result of a transaction. Errors come with the position of their command.
-enum Outcome {
+enum TransactionOutcome {
     /// The transaction was executed; some commands may have failed.
     Executed(Vec<(usize, String)>),
     /// Nothing was executed, because of these commands.
@@ -80,25 +82,25 @@ enum Outcome {
 impl Applier {
     /// Connects, and reads the checkpoint of an earlier import, if there is one.
     pub(crate) fn new(target: &Target, report: &Report) -> anyhow::Result<Applier> {
-        let mut client = target.connect_within(FIRST_PATIENCE)?;
+        let mut client = target.connect_within(FIRST_CONNECT_TIMEOUT)?;
         // Make sure that the target is DSTORE, since the import may delete all its keys.
         if !client.call_text(&["INFO", "server"])?.contains("dstore_version:") {
             bail!("{} is no node of dstore: give the cluster's nodes with --connect", target.addresses.join(","));
         }
-        let presence = Presence::announce(target);
-        presence.check_alone(&mut client)?;
+        let presence = ImportPresence::announce(target);
+        presence.check_no_other_import(&mut client)?;
         let mut reader = Connection::to_cluster(target);
-        let limit = reader.setting("proto-max-bulk-len")?;
+        let limit = reader.config_get("proto-max-bulk-len")?;
         Ok(Applier {
             target: target.clone(),
             report: report.clone(),
-            mark: watch(&mut client)?,
+            mark: watch_checkpoint_key(&mut client)?,
             client,
             reader,
             presence,
             count: RandomState::new().hash_one(std::process::id()),
-            databases: Databases::default(),
-            value_bytes_max: limit.and_then(|limit| number(&limit)).unwrap_or(VALUE_BYTES_DEFAULT),
+            databases: KnownDatabases::default(),
+            value_bytes_max: limit.and_then(|limit| parse_number(&limit)).unwrap_or(VALUE_BYTES_DEFAULT),
             keeps_keys: false,
             has_partial_key: false,
             owns_checkpoint_key: false,
@@ -123,73 +125,75 @@ impl Applier {
     }
 
     /// The state in the checkpoint key, without the transaction number. None if no import has begun.
-    pub(crate) fn state(&self) -> Option<&str> {
+    pub(crate) fn checkpoint_state(&self) -> Option<&str> {
         self.mark.as_deref()?.split(" #").next()
     }
 
     /// Whether the cluster may have keys that are not from the source, and that must stay.
-    pub(crate) fn keeps_keys(&self) -> bool {
+    pub(crate) fn keeps_existing_keys(&self) -> bool {
         self.keeps_keys
     }
 
     /// Whether the import runs with `--existing prefer`, and so replaces nothing in the cluster.
-    pub(crate) fn only_adds(&self) -> bool {
-        self.state() == Some(STATE_ADDING)
+    pub(crate) fn adds_only_missing_keys(&self) -> bool {
+        self.checkpoint_state() == Some(STATE_ADDING)
     }
 
     /// Prepares to resume an interrupted import from its checkpoint.
-    pub(crate) fn resume(&mut self, keeps_keys: bool) -> anyhow::Result<()> {
+    pub(crate) fn resume_import(&mut self, keeps_keys: bool) -> anyhow::Result<()> {
         self.keeps_keys = keeps_keys;
         if keeps_keys {
-            self.report.tell("warning: a continued import still overwrites keys of the cluster, but cannot name them");
+            self.report.print_message(
+                "warning: a continued import still overwrites keys of the cluster, but cannot name them",
+            );
         }
-        self.report.set_earlier_indexes(self.reader.indexes()?);
+        self.report.set_preexisting_indexes(self.reader.search_index_names()?);
         Ok(())
     }
 
     /// Begins a new import: applies the `--existing` policy to the cluster's data, and writes the first checkpoint.
-    pub(crate) fn begin(&mut self, options: &Options) -> anyhow::Result<()> {
+    pub(crate) fn begin_import(&mut self, options: &Options) -> anyhow::Result<()> {
         let existing = options.existing;
         // Check again that no other import has begun, since the source may have taken minutes to prepare its RDB.
         self.check_checkpoint_key()?;
         match existing {
-            Existing::Keep => {
-                self.has_partial_key = self.state().is_some_and(|state| state != STATE_ADDING);
-                self.keeps_keys = self.has_keys()?;
+            ExistingDataPolicy::Keep => {
+                self.has_partial_key = self.checkpoint_state().is_some_and(|state| state != STATE_ADDING);
+                self.keeps_keys = self.cluster_has_keys()?;
                 if self.keeps_keys {
-                    self.report.watch_overwrites(Overwrites::new(&options.directory)?);
+                    self.report.enable_overwrite_detection(OverwriteDetector::new(&options.directory)?);
                 }
             }
-            Existing::Prefer => ensure!(
-                self.state().is_none_or(|state| state == STATE_ADDING),
+            ExistingDataPolicy::Prefer => ensure!(
+                self.checkpoint_state().is_none_or(|state| state == STATE_ADDING),
                 "another import was interrupted, and its outdated or incomplete keys would win: finish it. To accept \
                  those keys as they are, run dstore import --restore-deadlines"
             ),
-            Existing::Delete => {
+            ExistingDataPolicy::Delete => {
                 self.client = self.target.connect()?;
                 self.client.call(&["FLUSHALL"])?;
                 self.mark = None;
-                ensure!(watch(&mut self.client)?.is_none(), CHECKPOINT_CONFLICT_ERROR);
+                ensure!(watch_checkpoint_key(&mut self.client)?.is_none(), CHECKPOINT_CONFLICT_ERROR);
             }
-            Existing::Refuse => ensure!(
-                !self.has_keys()?,
+            ExistingDataPolicy::Refuse => ensure!(
+                !self.cluster_has_keys()?,
                 "the cluster has keys already: choose what happens to them with --existing delete, keep or prefer"
             ),
         }
-        let indexes = self.reader.indexes()?;
+        let indexes = self.reader.search_index_names()?;
         ensure!(
-            existing != Existing::Refuse || indexes.is_empty(),
+            existing != ExistingDataPolicy::Refuse || indexes.is_empty(),
             "the cluster has search indexes already: choose what happens to them with --existing delete, keep or prefer"
         );
-        self.report.set_earlier_indexes(indexes);
-        self.apply(Vec::new(), Some(if existing == Existing::Prefer { STATE_ADDING } else { STATE_LOADING }))
+        self.report.set_preexisting_indexes(indexes);
+        self.apply(Vec::new(), Some(if existing == ExistingDataPolicy::Prefer { STATE_ADDING } else { STATE_LOADING }))
     }
 
     /// Whether the cluster has any key besides the checkpoint key, which an import may leave if it is interrupted at its very beginning.
-    fn has_keys(&mut self) -> anyhow::Result<bool> {
+    fn cluster_has_keys(&mut self) -> anyhow::Result<bool> {
         let mut scan = Scan::of_cluster();
         while let Some((database, names)) = scan.next(&mut self.reader)? {
-            if names.iter().any(|name| database != 0 || name != MARK) {
+            if names.iter().any(|name| database != 0 || name != CHECKPOINT_KEY) {
                 return Ok(true);
             }
         }
@@ -199,9 +203,11 @@ impl Applier {
     /// Fails if somebody else has changed the checkpoint key. Transactions check that themselves, but the keys of an RDB are written outside
     /// transactions.
     pub(crate) fn check_checkpoint_key(&mut self) -> anyhow::Result<()> {
-        let mark = self.reader.run(0, |client| parse_checkpoint_reply(&client.call(&["GET", MARK])?))?;
+        let mark = self
+            .reader
+            .run_with_retries(0, |client| parse_checkpoint_reply(&client.call(&["GET", CHECKPOINT_KEY])?))?;
         // A cluster that evicts may also evict the checkpoint key.
-        if mark != self.mark && (mark.is_some() || !self.reader.evicts()?) {
+        if mark != self.mark && (mark.is_some() || !self.reader.has_eviction_enabled()?) {
             (self.owns_checkpoint_key, self.is_overtaken) = (false, true);
         }
         ensure!(!self.is_overtaken, CHECKPOINT_CONFLICT_ERROR);
@@ -209,8 +215,8 @@ impl Applier {
     }
 
     /// Executes a command, at the latest with the next [`Applier::flush`].
-    pub(crate) fn put(&mut self, command: Command) -> anyhow::Result<()> {
-        self.queued_bytes += command.bytes();
+    pub(crate) fn queue_command(&mut self, command: Command) -> anyhow::Result<()> {
+        self.queued_bytes += command.memory_bytes();
         self.queued.push(command);
         if self.queued_bytes >= BATCH_BYTES { self.flush() } else { Ok(()) }
     }
@@ -223,102 +229,109 @@ impl Applier {
 
     /// Executes `commands` in one transaction, or in several if they are too large. The last one stores `state`, if there is a new one.
     pub(crate) fn apply(&mut self, commands: Vec<Command>, state: Option<&str>) -> anyhow::Result<()> {
-        self.apply_tolerating(commands, state, &|_| false)
+        self.apply_tolerating_errors(commands, state, &|_| false)
     }
 
     /// Like [`Applier::apply`], but does not report a command that is executed with an error if `may_fail` says so.
-    pub(crate) fn apply_tolerating(
+    pub(crate) fn apply_tolerating_errors(
         &mut self,
         mut commands: Vec<Command>,
         state: Option<&str>,
         may_fail: &dyn Fn(&Command) -> bool,
     ) -> anyhow::Result<()> {
-        commands.iter().try_for_each(|command| self.databases.check(&self.target, command))?;
+        commands.iter().try_for_each(|command| self.databases.check_database_exists(&self.target, command))?;
         // Drop oversized commands here: a node would close the connection on receiving one.
         let limit = self.value_bytes_max;
         for command in commands.extract_if(.., |command| command.args.iter().any(|arg| arg.len() > limit)) {
             let why =
                 format!("the cluster accepts values of {limit} bytes: start its nodes with a larger --value-bytes-max");
-            self.report.refuse(&command, &why);
+            self.report.record_refused_command(&command, &why);
         }
-        let first_writes = self.report.first_writes(&commands, &mut self.reader)?;
+        let first_writes = self.report.probe_preexisting_keys(&commands, &mut self.reader)?;
         loop {
-            let invalid = match self.execute(&commands, state)? {
-                Outcome::Executed(errors) => {
+            let invalid = match self.execute_transaction(&commands, state)? {
+                TransactionOutcome::Executed(errors) => {
                     for (at, command) in commands.iter().enumerate() {
                         if errors.binary_search_by_key(&at, |(failed, _)| *failed).is_err() {
-                            self.report.note_executed(command, &first_writes)?;
+                            self.report.record_overwritten_keys(command, &first_writes)?;
                         }
                     }
                     for (at, error) in errors.iter().filter(|(at, _)| !may_fail(&commands[*at])) {
-                        if self.only_adds() && error.starts_with("ERR Library") && error.ends_with("already exists") {
-                            self.report.tell(&format!("kept: {}", error.trim_start_matches("ERR ")));
+                        if self.adds_only_missing_keys()
+                            && error.starts_with("ERR Library")
+                            && error.ends_with("already exists")
+                        {
+                            self.report.print_message(&format!("kept: {}", error.trim_start_matches("ERR ")));
                         } else if !is_no_op_error(&commands[*at], error) {
-                            self.report.refuse(&commands[*at], error);
+                            self.report.record_refused_command(&commands[*at], error);
                         }
                     }
                     return Ok(());
                 }
-                Outcome::Invalid(errors) => errors,
-                Outcome::Refused(error) if commands.is_empty() => bail!("the cluster accepts no changes: {error}"),
-                Outcome::Refused(error) if commands.len() == 1 => vec![(0, error)],
-                Outcome::Refused(_) => {
+                TransactionOutcome::Invalid(errors) => errors,
+                TransactionOutcome::Refused(error) if commands.is_empty() => {
+                    bail!("the cluster accepts no changes: {error}")
+                }
+                TransactionOutcome::Refused(error) if commands.len() == 1 => vec![(0, error)],
+                TransactionOutcome::Refused(_) => {
                     let second_half = commands.split_off(commands.len() / 2);
-                    self.apply_tolerating(commands, None, may_fail)?;
-                    return self.apply_tolerating(second_half, state, may_fail);
+                    self.apply_tolerating_errors(commands, None, may_fail)?;
+                    return self.apply_tolerating_errors(second_half, state, may_fail);
                 }
             };
-            invalid.iter().for_each(|(at, error)| self.report.refuse(&commands[*at], error));
+            invalid.iter().for_each(|(at, error)| self.report.record_refused_command(&commands[*at], error));
             invalid.iter().rev().for_each(|(at, _)| drop(commands.remove(*at)));
         }
     }
 
     /// Sends one transaction until its outcome is known.
-    fn execute(&mut self, commands: &[Command], state: Option<&str>) -> anyhow::Result<Outcome> {
+    fn execute_transaction(&mut self, commands: &[Command], state: Option<&str>) -> anyhow::Result<TransactionOutcome> {
         ensure!(!self.is_overtaken, CHECKPOINT_CONFLICT_ERROR);
         self.count = self.count.wrapping_add(1);
-        let next = format!("{} #{}", state.or(self.state()).unwrap_or(STATE_LOADING), self.count);
+        let next = format!("{} #{}", state.or(self.checkpoint_state()).unwrap_or(STATE_LOADING), self.count);
         let mut failed_at = None;
-        let mut result = attempt(&mut self.client, commands, &next);
+        let mut result = try_transaction(&mut self.client, commands, &next);
         loop {
             match result {
                 Ok((outcome, mark)) if mark.as_ref() == Some(&next) => {
                     (self.mark, self.owns_checkpoint_key) = (mark, true);
-                    return Ok(outcome.filter(|outcome| matches!(outcome, Outcome::Executed(_))).unwrap_or_else(
-                        || {
+                    return Ok(outcome
+                        .filter(|outcome| matches!(outcome, TransactionOutcome::Executed(_)))
+                        .unwrap_or_else(|| {
                             if !commands.is_empty() {
-                                self.report.lose_reply();
+                                self.report.record_lost_reply();
                             }
                             // The comparison of keys cannot detect a refused index definition, so each counts as refused.
-                            for command in commands.iter().filter(|command| is_definition(command)) {
-                                self.report.refuse(command, "its reply was lost when a node failed");
+                            for command in commands.iter().filter(|command| is_search_definition(command)) {
+                                self.report.record_refused_command(command, "its reply was lost when a node failed");
                             }
-                            Outcome::Executed(Vec::new())
-                        },
-                    ));
+                            TransactionOutcome::Executed(Vec::new())
+                        }));
                 }
-                Ok((outcome, mark)) if mark != self.mark || matches!(outcome, Some(Outcome::Executed(_))) => {
+                Ok((outcome, mark))
+                    if mark != self.mark || matches!(outcome, Some(TransactionOutcome::Executed(_))) =>
+                {
                     (self.owns_checkpoint_key, self.is_overtaken) = (false, true);
                     bail!(CHECKPOINT_CONFLICT_ERROR)
                 }
                 Ok((Some(outcome), _)) => return Ok(outcome),
-                Ok((None, _)) => result = attempt(&mut self.client, commands, &next),
+                Ok((None, _)) => result = try_transaction(&mut self.client, commands, &next),
                 Err(error) => {
-                    if failed_at.get_or_insert_with(Instant::now).elapsed() >= PATIENCE {
+                    if failed_at.get_or_insert_with(Instant::now).elapsed() >= RETRY_TIMEOUT {
                         return Err(error.context("the cluster accepts no changes"));
                     }
-                    self.report.retry(&error);
+                    self.report.report_cluster_unavailable(&error);
                     std::thread::sleep(RETRY_INTERVAL);
                     self.client = self.target.connect()?;
-                    self.presence = Presence::announce(&self.target);
-                    result = watch(&mut self.client).map(|mark| (None, mark));
+                    self.presence = ImportPresence::announce(&self.target);
+                    result = watch_checkpoint_key(&mut self.client).map(|mark| (None, mark));
                 }
             }
         }
     }
 
     /// Runs `copy`, which may write a key piece by piece. If that fails, deletes the pieces. No command may be queued before.
-    pub(crate) fn write_whole<T>(
+    pub(crate) fn write_key_or_clean_up<T>(
         &mut self,
         key: &Key,
         copy: impl FnOnce(&mut Applier) -> anyhow::Result<T>,
@@ -333,71 +346,75 @@ impl Applier {
             // If the cluster has not confirmed the last transaction, another one would wait for minutes too.
             let is_confirmed = self.mark.as_ref().is_some_and(|mark| mark.ends_with(&format!(" #{}", self.count)));
             if is_confirmed
-                && matches!(self.execute(&[key.command("DEL", &[])], None), Ok(Outcome::Executed(errors)) if errors.is_empty())
+                && matches!(self.execute_transaction(&[key.build_command("DEL", &[])], None), Ok(TransactionOutcome::Executed(errors)) if errors.is_empty())
             {
-                self.report.tell(&format!("deleted: {key}, of which only a part was loaded"));
+                self.report.print_message(&format!("deleted: {key}, of which only a part was loaded"));
             } else {
                 self.has_partial_key = true;
-                self.report.tell(&format!("warning: the cluster may have only a part of {key}"));
+                self.report.print_message(&format!("warning: the cluster may have only a part of {key}"));
             }
         }
         result
     }
 
     /// Tries to delete the checkpoint key after a failed import that cannot be resumed.
-    pub(crate) fn abandon(mut self) {
+    pub(crate) fn abandon_import(mut self) {
         let is_own = |reply: Reply| parse_checkpoint_reply(&reply).is_ok_and(|mark| mark == self.mark);
         if self.owns_checkpoint_key
             && !self.has_partial_key
-            && matches!(self.state(), Some(STATE_LOADING | STATE_ADDING))
-            && self.client.call(&["GET", MARK]).is_ok_and(is_own)
+            && matches!(self.checkpoint_state(), Some(STATE_LOADING | STATE_ADDING))
+            && self.client.call(&["GET", CHECKPOINT_KEY]).is_ok_and(is_own)
         {
-            let _ = self.client.call(&["DEL", MARK]);
+            let _ = self.client.call(&["DEL", CHECKPOINT_KEY]);
         }
     }
 
     /// Completes the import by deleting the checkpoint key. Fails if another import has changed that key.
-    pub(crate) fn finish(mut self) -> anyhow::Result<()> {
+    pub(crate) fn finish_import(mut self) -> anyhow::Result<()> {
         self.check_checkpoint_key()?;
-        let deleted = self.reader.run(0, |client| client.call(&["DEL", MARK]));
+        let deleted = self.reader.run_with_retries(0, |client| client.call(&["DEL", CHECKPOINT_KEY]));
         deleted.map(drop).context("the copy is complete, but its mark could not be deleted")
     }
 }
 
 /// Sends a transaction that sets the checkpoint key to `next`. Returns its outcome (none after a WATCH conflict), and the key's value afterwards.
-fn attempt(client: &mut Client, commands: &[Command], next: &str) -> anyhow::Result<(Option<Outcome>, Option<String>)> {
+fn try_transaction(
+    client: &mut Client,
+    commands: &[Command],
+    next: &str,
+) -> anyhow::Result<(Option<TransactionOutcome>, Option<String>)> {
     // For each queued command, its position among `commands`.
     let (mut positions, mut database) = (Vec::new(), 0);
-    client.put(&["MULTI"]);
+    client.queue_command(&["MULTI"]);
     for (at, command) in commands.iter().enumerate() {
-        if command.is(&["SWAPDB"]) {
+        if command.has_name_in(&["SWAPDB"]) {
             // SWAPDB could move the checkpoint key to another database, where it would stay.
-            client.put(&["SELECT", "0"]);
-            client.put(&["DEL", MARK]);
+            client.queue_command(&["SELECT", "0"]);
+            client.queue_command(&["DEL", CHECKPOINT_KEY]);
             positions.extend([None, None]);
             database = 0;
         }
         if command.database != database {
             database = command.database;
-            client.put(&["SELECT", &database.to_string()]);
+            client.queue_command(&["SELECT", &database.to_string()]);
             positions.push(None);
         }
-        client.put(&command.args);
+        client.queue_command(&command.args);
         positions.push(Some(at));
     }
-    client.put(&["SELECT", "0"]);
-    client.put(&["SET", MARK, next]);
+    client.queue_command(&["SELECT", "0"]);
+    client.queue_command(&["SET", CHECKPOINT_KEY, next]);
     positions.extend([None, None]);
-    client.put(&["EXEC"]);
-    client.put(&["WATCH", MARK]);
-    client.put(&["GET", MARK]);
+    client.queue_command(&["EXEC"]);
+    client.queue_command(&["WATCH", CHECKPOINT_KEY]);
+    client.queue_command(&["GET", CHECKPOINT_KEY]);
 
     let shown = |text: &[u8]| String::from_utf8_lossy(text).into_owned();
-    string(&client.reply()?)?;
+    parse_string(&client.read_reply()?)?;
     let (mut invalid, mut refusal) = (Vec::new(), None);
     for position in &positions {
-        match (client.reply()?, position) {
-            (Reply::Error(text), _) if !is_final(&text) => bail!("{}", shown(&text)),
+        match (client.read_reply()?, position) {
+            (Reply::Error(text), _) if !is_permanent_error_reply(&text) => bail!("{}", shown(&text)),
             (Reply::Error(text), Some(at)) if !text.starts_with(b"ERR the transaction is too large") => {
                 invalid.push((*at, shown(&text)));
             }
@@ -405,40 +422,40 @@ fn attempt(client: &mut Client, commands: &[Command], next: &str) -> anyhow::Res
             _ => {}
         }
     }
-    let outcome = match (client.reply()?, refusal) {
+    let outcome = match (client.read_reply()?, refusal) {
         (Reply::Array(replies), _) => {
             let errors = positions.iter().zip(&replies).filter_map(|pair| match pair {
                 (Some(at), Reply::Error(text)) => Some((*at, shown(text))),
                 _ => None,
             });
-            Some(Outcome::Executed(errors.collect()))
+            Some(TransactionOutcome::Executed(errors.collect()))
         }
         (Reply::Null | Reply::NullArray, _) => None,
-        (Reply::Error(_), Some(refusal)) => Some(Outcome::Refused(refusal)),
-        (Reply::Error(_), _) if !invalid.is_empty() => Some(Outcome::Invalid(invalid)),
-        (Reply::Error(text), _) if is_final(&text) => Some(Outcome::Refused(shown(&text))),
-        (other, _) => return Err(unexpected(&other)),
+        (Reply::Error(_), Some(refusal)) => Some(TransactionOutcome::Refused(refusal)),
+        (Reply::Error(_), _) if !invalid.is_empty() => Some(TransactionOutcome::Invalid(invalid)),
+        (Reply::Error(text), _) if is_permanent_error_reply(&text) => Some(TransactionOutcome::Refused(shown(&text))),
+        (other, _) => return Err(unexpected_reply_error(&other)),
     };
-    Ok((outcome, watched(client)?))
+    Ok((outcome, read_watched_checkpoint(client)?))
 }
 
 /// WATCHes and reads the checkpoint key.
-fn watch(client: &mut Client) -> anyhow::Result<Option<String>> {
-    client.put(&["WATCH", MARK]);
-    client.put(&["GET", MARK]);
-    watched(client)
+fn watch_checkpoint_key(client: &mut Client) -> anyhow::Result<Option<String>> {
+    client.queue_command(&["WATCH", CHECKPOINT_KEY]);
+    client.queue_command(&["GET", CHECKPOINT_KEY]);
+    read_watched_checkpoint(client)
 }
 
 /// Reads the replies to WATCH and GET.
-fn watched(client: &mut Client) -> anyhow::Result<Option<String>> {
-    string(&client.reply()?)?;
-    parse_checkpoint_reply(&client.reply()?)
+fn read_watched_checkpoint(client: &mut Client) -> anyhow::Result<Option<String>> {
+    parse_string(&client.read_reply()?)?;
+    parse_checkpoint_reply(&client.read_reply()?)
 }
 
 /// Parses the reply to a GET of the checkpoint key.
 fn parse_checkpoint_reply(reply: &Reply) -> anyhow::Result<Option<String>> {
     match reply {
         Reply::Null => Ok(None),
-        reply => Ok(Some(String::from_utf8_lossy(&string(reply)?).into_owned())),
+        reply => Ok(Some(String::from_utf8_lossy(&parse_string(reply)?).into_owned())),
     }
 }

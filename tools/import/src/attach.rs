@@ -16,26 +16,26 @@ use dstore_resp::HASH_SLOTS;
 use dstore_transfer::command::Key;
 
 use crate::applier::Applier;
-use crate::checkpoint::{Checkpoint, Cursor, check_not_switched};
-use crate::connection::field;
-use crate::deadlines::{Deadlines, Postponed};
+use crate::checkpoint::{Checkpoint, ReplicationCursor, check_not_cut_over};
+use crate::connection::info_field;
+use crate::deadlines::{DeadlinePostponer, PostponedScope};
 use crate::follow::Follower;
 use crate::moves::SlotMigrations;
-use crate::options::{Existing, Options};
+use crate::options::{ExistingDataPolicy, Options};
 use crate::primaries::{Primaries, Primary};
-use crate::progress::{Operator, Progress, Snapshot};
+use crate::progress::{Operator, Progress, RdbLoadProgress};
 use crate::snapshot::load;
-use crate::source::{DELIMITER_BYTES, End, Position, PsyncReply, ReplicationLink, Server};
-use crate::unverified::Unverified;
+use crate::source::{PsyncReply, RDB_EOF_MARK_BYTES, RdbEnd, ReplicationLink, ReplicationPosition, Server};
+use crate::unverified::UnverifiedKeys;
 use crate::upstream::Upstream;
 
 /// A replication link in a full resynchronization: it begins with an RDB.
-struct Transfer {
+struct FullResync {
     id: String,
     server: Server,
     link: ReplicationLink,
-    end: End,
-    position: Position,
+    end: RdbEnd,
+    position: ReplicationPosition,
 }
 
 /// The replication links to the primaries, split into partial and full resynchronizations.
@@ -44,9 +44,9 @@ struct ReplicationLinks {
     continued: Vec<Upstream>,
     /// For each link in `continued`, its position in the previous list of upstreams.
     numbers: Vec<usize>,
-    transfers: Vec<Transfer>,
+    transfers: Vec<FullResync>,
     /// The saved replication positions that no link has resumed from, each with its index in the previous list of upstreams.
-    unused: Vec<(usize, Cursor)>,
+    unused: Vec<(usize, ReplicationCursor)>,
 }
 
 impl ReplicationLinks {
@@ -64,7 +64,7 @@ impl ReplicationLinks {
             let from = at.map(|at| &self.unused[at].1.position);
             match ReplicationLink::open(&primary.server, from, &options.directory)? {
                 (link, PsyncReply::Snapshot { end, position }) => {
-                    self.transfers.push(Transfer { id, server: primary.server.clone(), link, end, position })
+                    self.transfers.push(FullResync { id, server: primary.server.clone(), link, end, position })
                 }
                 (link, PsyncReply::Commands { .. }) => {
                     let (number, cursor) =
@@ -83,96 +83,97 @@ impl ReplicationLinks {
     /// Finds the unused cursor with this primary's replication id. A promoted replica also matches the id of its former primary.
     fn find_cursor(&self, primary: &mut Primary) -> anyhow::Result<Option<usize>> {
         let info = primary.connection.info("replication")?;
-        let histories = ["master_replid", "master_replid2"].map(|name| field(&info, name));
+        let histories = ["master_replid", "master_replid2"].map(|name| info_field(&info, name));
         Ok(self.unused.iter().position(|(_, cursor)| histories.contains(&Some(&cursor.position.history[..]))))
     }
 
     /// Whether the import can resume: some link continues, and no new primary appears together with the loss of an old one.
-    fn can_continue(&self) -> bool {
+    fn can_resume_import(&self) -> bool {
         !self.continued.is_empty() && (self.transfers.is_empty() || self.unused.is_empty())
     }
 }
 
 /// Connects to the source as a replica, and loads its keys. Returns their number; none if an earlier import is continued.
-pub(crate) fn start<'a>(
+pub(crate) fn start_replication<'a>(
     options: &Options,
     source: &mut Primaries,
     applier: &'a mut Applier,
-    deadlines: &'a Deadlines,
+    deadlines: &'a DeadlinePostponer,
     operator: &mut dyn Operator,
 ) -> anyhow::Result<(Follower<'a>, Option<u64>)> {
-    let (was_interrupted, earlier) = (applier.state().is_some(), applier.state().and_then(Checkpoint::parse));
+    let (was_interrupted, earlier) =
+        (applier.checkpoint_state().is_some(), applier.checkpoint_state().and_then(Checkpoint::parse));
     operator.show(&Progress::Waiting);
     let unused = earlier.iter().flat_map(|earlier| earlier.cursors.clone()).enumerate().collect();
     let mut links = ReplicationLinks { unused, ..ReplicationLinks::default() };
     links.open(source, options, applier.string_bytes_max())?;
-    if let Some(earlier) = earlier.filter(|_| links.can_continue()) {
-        return Ok((resume(&earlier, links, options, source, applier, deadlines, operator)?, None));
+    if let Some(earlier) = earlier.filter(|_| links.can_resume_import()) {
+        return Ok((resume_replication(&earlier, links, options, source, applier, deadlines, operator)?, None));
     }
-    check_not_switched(applier.state())?;
+    check_not_cut_over(applier.checkpoint_state())?;
     drop(links.continued);
     let mut links = ReplicationLinks { transfers: links.transfers, ..ReplicationLinks::default() };
     links.open(source, options, applier.string_bytes_max())?;
-    applier.begin(options)?;
-    deadlines.set_postpones(true);
-    if was_interrupted && applier.keeps_keys() {
-        deadlines.set_postponed(Postponed::KeysAndFields);
+    applier.begin_import(options)?;
+    deadlines.set_postponing(true);
+    if was_interrupted && applier.keeps_existing_keys() {
+        deadlines.set_postponed_scope(PostponedScope::KeysAndFields);
     }
-    let mut unverified = Unverified::new(&options.directory, moves_of(source))?;
-    let bytes_total = links.transfers.iter().map(Transfer::bytes).sum::<Option<u64>>().unwrap_or(0);
-    let (mut progress, mut upstreams) = (Snapshot { bytes_total, ..Snapshot::default() }, Vec::new());
+    let mut unverified = UnverifiedKeys::new(&options.directory, slot_move_tracker_for(source))?;
+    let bytes_total = links.transfers.iter().map(FullResync::rdb_size_bytes).sum::<Option<u64>>().unwrap_or(0);
+    let (mut progress, mut upstreams) = (RdbLoadProgress { bytes_total, ..RdbLoadProgress::default() }, Vec::new());
     for (at, transfer) in links.transfers.into_iter().enumerate() {
-        let note = &mut |key: &Key| Ok(unverified.note_written(at, key)?);
-        upstreams.push(transfer.load(&mut progress, options, applier, deadlines, operator, note)?);
+        let note = &mut |key: &Key| Ok(unverified.record_key_write(at, key)?);
+        upstreams.push(transfer.load_rdb(&mut progress, options, applier, deadlines, operator, note)?);
     }
     Ok((Follower::new(upstreams, unverified, false, applier, deadlines)?, Some(progress.keys)))
 }
 
 /// Loads the keys of a server without following it. Returns their number.
-pub(crate) fn load_once(
+pub(crate) fn load_without_following(
     options: &Options,
     source: &mut Primaries,
     applier: &mut Applier,
-    deadlines: &Deadlines,
+    deadlines: &DeadlinePostponer,
     operator: &mut dyn Operator,
 ) -> anyhow::Result<u64> {
-    applier.begin(options)?;
+    applier.begin_import(options)?;
     operator.show(&Progress::Waiting);
-    let (mut links, mut progress) = (ReplicationLinks::default(), Snapshot::default());
+    let (mut links, mut progress) = (ReplicationLinks::default(), RdbLoadProgress::default());
     links.open(source, options, applier.string_bytes_max())?;
     for transfer in links.transfers {
-        progress.bytes_total += transfer.bytes().unwrap_or(0);
-        transfer.load(&mut progress, options, applier, deadlines, operator, &mut |_| Ok(()))?;
+        progress.bytes_total += transfer.rdb_size_bytes().unwrap_or(0);
+        transfer.load_rdb(&mut progress, options, applier, deadlines, operator, &mut |_| Ok(()))?;
     }
     Ok(progress.keys)
 }
 
-fn moves_of(source: &Primaries) -> Option<SlotMigrations> {
-    source.is_cluster().then(|| SlotMigrations::new(|slot| source.owner(slot)))
+fn slot_move_tracker_for(source: &Primaries) -> Option<SlotMigrations> {
+    source.is_cluster().then(|| SlotMigrations::new(|slot| source.slot_owner_index(slot)))
 }
 
 /// Continues an interrupted import.
-fn resume<'a>(
+fn resume_replication<'a>(
     earlier: &Checkpoint,
     links: ReplicationLinks,
     options: &Options,
     source: &Primaries,
     applier: &'a mut Applier,
-    deadlines: &'a Deadlines,
+    deadlines: &'a DeadlinePostponer,
     operator: &mut dyn Operator,
 ) -> anyhow::Result<Follower<'a>> {
     operator.show(&Progress::Continuing);
-    applier.resume(earlier.keeps_keys.unwrap_or(options.existing == Existing::Keep))?;
+    applier.resume_import(earlier.keeps_keys.unwrap_or(options.existing == ExistingDataPolicy::Keep))?;
     applier.report().restore_unrepairable_count(earlier.lost);
     if earlier.is_switched {
         applier
             .report()
-            .tell("warning: applications may have moved to the cluster, so keys that differ are not repaired");
+            .print_message("warning: applications may have moved to the cluster, so keys that differ are not repaired");
     } else {
-        deadlines.set_postpones(true);
-        deadlines.set_postponed(Postponed::KeysAndFields);
+        deadlines.set_postponing(true);
+        deadlines.set_postponed_scope(PostponedScope::KeysAndFields);
     }
-    let mut unverified = Unverified::new(&options.directory, moves_of(source))?;
+    let mut unverified = UnverifiedKeys::new(&options.directory, slot_move_tracker_for(source))?;
     if let Some(moves) = &mut unverified.moves {
         // Compare the moved slots again, because the checkpoint stores neither the keys that await comparison nor the slots of a primary that has
         // left.
@@ -183,12 +184,12 @@ fn resume<'a>(
         });
     }
     let mut follower = Follower::new(links.continued, unverified, earlier.is_switched, applier, deadlines)?;
-    add(links.transfers, &mut follower, source, options, operator)?;
+    attach_new_primaries(links.transfers, &mut follower, source, options, operator)?;
     Ok(follower)
 }
 
 /// Updates the replication links to the current primaries of a Redis Cluster. The follower cannot be used after an error.
-pub(crate) fn adjust(
+pub(crate) fn relink_to_primaries(
     follower: &mut Follower<'_>,
     source: &mut Primaries,
     options: &Options,
@@ -196,7 +197,7 @@ pub(crate) fn adjust(
 ) -> anyhow::Result<()> {
     for at in 0..follower.upstreams().len() {
         if source.position(&follower.upstreams()[at].id).is_none() {
-            follower.drain(at)?;
+            follower.drain_upstream(at)?;
         }
     }
     let mut links = ReplicationLinks::default();
@@ -209,74 +210,75 @@ pub(crate) fn adjust(
         }
     }
     links.open(source, options, follower.applier().string_bytes_max())?;
-    if !links.can_continue() {
+    if !links.can_resume_import() {
         bail!(
             "a primary of the source was replaced by one that cannot continue its changes: it lacks the last writes, or its \
              repl-backlog-size is too small. Start again with --existing delete"
         );
     }
     *follower.upstreams() = links.continued;
-    if let Some(moves) = &mut follower.unverified().moves {
-        moves.renumber(&links.numbers);
+    if let Some(moves) = &mut follower.unverified_keys().moves {
+        moves.renumber_primaries(&links.numbers);
     }
-    add(links.transfers, follower, source, options, operator)?;
-    follower.store(Vec::new())
+    attach_new_primaries(links.transfers, follower, source, options, operator)?;
+    follower.apply_with_checkpoint(Vec::new())
 }
 
 /// Loads and follows new primaries.
-fn add(
-    transfers: Vec<Transfer>,
+fn attach_new_primaries(
+    transfers: Vec<FullResync>,
     follower: &mut Follower<'_>,
     source: &Primaries,
     options: &Options,
     operator: &mut dyn Operator,
 ) -> anyhow::Result<()> {
     for transfer in transfers {
-        check_not_switched(follower.applier().state())?;
-        if let Some(moves) = &mut follower.unverified().moves {
+        check_not_cut_over(follower.applier().checkpoint_state())?;
+        if let Some(moves) = &mut follower.unverified_keys().moves {
             moves.mark_suspect(source.slots_of(&transfer.id));
         }
         // Checkpoint the new primary's slots first: an import that resumes after a partial load must compare them.
-        follower.store(Vec::new())?;
+        follower.apply_with_checkpoint(Vec::new())?;
         let at = follower.upstreams().len();
-        let mut progress = Snapshot { bytes_total: transfer.bytes().unwrap_or(0), ..Snapshot::default() };
-        let (applier, deadlines, unverified) = follower.parts();
-        let note = &mut |key: &Key| Ok(unverified.note_written(at, key)?);
-        let upstream = transfer.load(&mut progress, options, applier, deadlines, operator, note)?;
+        let mut progress =
+            RdbLoadProgress { bytes_total: transfer.rdb_size_bytes().unwrap_or(0), ..RdbLoadProgress::default() };
+        let (applier, deadlines, unverified) = follower.borrow_for_rdb_load();
+        let note = &mut |key: &Key| Ok(unverified.record_key_write(at, key)?);
+        let upstream = transfer.load_rdb(&mut progress, options, applier, deadlines, operator, note)?;
         follower.upstreams().push(upstream);
-        follower.store(Vec::new())?;
+        follower.apply_with_checkpoint(Vec::new())?;
     }
     Ok(())
 }
 
-impl Transfer {
-    fn bytes(&self) -> Option<u64> {
-        if let End::After(bytes) = self.end { Some(bytes) } else { None }
+impl FullResync {
+    fn rdb_size_bytes(&self) -> Option<u64> {
+        if let RdbEnd::After(bytes) = self.end { Some(bytes) } else { None }
     }
 
     /// Loads the RDB, and passes each of its keys to `note`.
-    fn load(
+    fn load_rdb(
         mut self,
-        progress: &mut Snapshot,
+        progress: &mut RdbLoadProgress,
         options: &Options,
         applier: &mut Applier,
-        deadlines: &Deadlines,
+        deadlines: &DeadlinePostponer,
         operator: &mut dyn Operator,
         note: &mut dyn FnMut(&Key) -> anyhow::Result<()>,
     ) -> anyhow::Result<Upstream> {
-        let bytes = self.bytes();
+        let bytes = self.rdb_size_bytes();
         let mut rdb = self.link.stream.by_ref().take(bytes.unwrap_or(u64::MAX));
         let mut loaded = load(&mut rdb, progress, options, applier, deadlines, operator, note)?;
         if bytes.is_some() {
             ensure!(rdb.limit() == 0 && loaded.rest.is_empty(), "the RDB is shorter than the source has announced");
         } else {
-            let read = loaded.rest.drain(..loaded.rest.len().min(DELIMITER_BYTES)).count();
-            rdb.read_exact(&mut [0; DELIMITER_BYTES][read..])?;
+            let read = loaded.rest.drain(..loaded.rest.len().min(RDB_EOF_MARK_BYTES)).count();
+            rdb.read_exact(&mut [0; RDB_EOF_MARK_BYTES][read..])?;
         }
         if let Some(indexes) = &loaded.unread_indexes {
-            indexes.ask(&self.server, applier)?;
+            indexes.copy_from_server(&self.server, applier)?;
         }
-        let cursor = Cursor { position: self.position, database: loaded.database };
+        let cursor = ReplicationCursor { position: self.position, database: loaded.database };
         Ok(Upstream::new(self.id, self.link, cursor, &loaded.rest, applier.string_bytes_max()))
     }
 }

@@ -1,9 +1,9 @@
-//! [`Changes`]: finds transactions in the stream of commands that a source sends to its replicas, or writes to its append-only file.
+//! [`ChangeDecoder`]: finds transactions in the stream of commands that a source sends to its replicas, or writes to its append-only file.
 
 use anyhow::{Context, bail};
 use bytes::{Buf, Bytes, BytesMut};
 use dstore_resp::{Decoded, LINE_BYTES_MAX, Limits, ProtocolError, RequestDecoder};
-use dstore_transfer::command::{Command, number, shown};
+use dstore_transfer::command::{Command, format_key_name, parse_number};
 
 /// A source transaction is split into several when its buffered commands reach this size.
 const TRANSACTION_BYTES_MAX: usize = 8 << 20;
@@ -19,7 +19,7 @@ pub(crate) struct Change {
 }
 
 /// An incremental decoder that groups a replication or AOF stream into changes: single commands and transactions.
-pub(crate) struct Changes {
+pub(crate) struct ChangeDecoder {
     decoder: RequestDecoder,
     input: BytesMut,
     /// Bytes of the stream that were decoded.
@@ -32,12 +32,12 @@ pub(crate) struct Changes {
     is_in_command: bool,
 }
 
-impl Changes {
+impl ChangeDecoder {
     /// Begins at this offset, with this database selected. A longer argument than `string_bytes_max` is an error.
-    pub(crate) fn new(offset: u64, database: u64, string_bytes_max: usize) -> Changes {
+    pub(crate) fn new(offset: u64, database: u64, string_bytes_max: usize) -> ChangeDecoder {
         let limits = Limits { bulk_bytes_max: string_bytes_max, request_bytes_max: 2 * string_bytes_max };
         let decoder = RequestDecoder::new(limits);
-        Changes {
+        ChangeDecoder {
             decoder,
             input: BytesMut::new(),
             offset,
@@ -49,7 +49,7 @@ impl Changes {
     }
 
     /// Whether the bytes so far end within a command or a transaction.
-    pub(crate) fn is_cut(&self) -> bool {
+    pub(crate) fn has_partial_change(&self) -> bool {
         self.is_in_command || self.transaction.is_some() || self.input.first() == Some(&b'*')
     }
 
@@ -58,7 +58,7 @@ impl Changes {
         self.input.extend_from_slice(bytes);
     }
 
-    /// The stream offset up to which input is decoded. It may lie within a command or a transaction: see `is_cut`.
+    /// The stream offset up to which input is decoded. It may lie within a command or a transaction: see `has_partial_change`.
     pub(crate) fn offset(&self) -> u64 {
         self.offset
     }
@@ -75,7 +75,7 @@ impl Changes {
     /// The bytes are not commands.
     pub(crate) fn next(&mut self) -> anyhow::Result<Option<Change>> {
         loop {
-            if !self.is_in_command && !self.find_command()? {
+            if !self.is_in_command && !self.skip_to_command()? {
                 return Ok(None);
             }
             let decoded = match self.decoder.decode(&self.input) {
@@ -96,14 +96,14 @@ impl Changes {
             };
             self.advance(length);
             self.is_in_command = false;
-            if let Some(commands) = self.take(args)? {
+            if let Some(commands) = self.add_command(args)? {
                 return Ok(Some(Change { commands, end: self.offset, database: self.database }));
             }
         }
     }
 
     /// Skips empty lines, and annotations such as `#TS:1700000000`. Returns whether a command follows.
-    fn find_command(&mut self) -> anyhow::Result<bool> {
+    fn skip_to_command(&mut self) -> anyhow::Result<bool> {
         loop {
             match self.input.first() {
                 None => return Ok(false),
@@ -114,7 +114,9 @@ impl Changes {
                     None if self.input.len() <= LINE_BYTES_MAX => return Ok(false),
                     None => bail!("the annotation at byte {} has no end", self.offset),
                 },
-                Some(_) => bail!("there is no command at byte {}, but `{}`", self.offset, shown(&self.input[..1])),
+                Some(_) => {
+                    bail!("there is no command at byte {}, but `{}`", self.offset, format_key_name(&self.input[..1]))
+                }
             }
         }
     }
@@ -125,12 +127,13 @@ impl Changes {
     }
 
     /// Adds a command. Returns the commands of the change that it completes.
-    fn take(&mut self, args: Vec<Bytes>) -> anyhow::Result<Option<Vec<Command>>> {
+    fn add_command(&mut self, args: Vec<Bytes>) -> anyhow::Result<Option<Vec<Command>>> {
         let name = args.first().map(|name| name.to_ascii_uppercase()).unwrap_or_default();
         Ok(match &name[..] {
             b"PING" | b"REPLCONF" => None,
             b"SELECT" => {
-                self.database = args.get(1).and_then(|text| number(text)).context("a SELECT names no database")?;
+                self.database =
+                    args.get(1).and_then(|text| parse_number(text)).context("a SELECT names no database")?;
                 None
             }
             b"MULTI" => {
@@ -145,7 +148,7 @@ impl Changes {
                 let command = Command { database: self.database, args, change: None };
                 match &mut self.transaction {
                     Some(commands) => {
-                        self.transaction_bytes += command.bytes();
+                        self.transaction_bytes += command.memory_bytes();
                         commands.push(command);
                         (self.transaction_bytes >= TRANSACTION_BYTES_MAX).then(|| {
                             self.transaction_bytes = 0;
@@ -178,7 +181,7 @@ mod tests {
             })
             .collect();
         for size in [1, 7, stream.len()] {
-            let mut changes = Changes::new(100, 0, 1 << 20);
+            let mut changes = ChangeDecoder::new(100, 0, 1 << 20);
             let mut found = Vec::new();
             for piece in stream.chunks(size) {
                 changes.feed(piece);
@@ -204,7 +207,7 @@ mod tests {
         for bytes in
             [&b"*1\r\n+OK\r\n"[..], b"FLUSHALL\r\n", b"*1\r\n$1048577\r\n", b"*1\r\n$6\r\nSELECT\r\n", &endless]
         {
-            let mut changes = Changes::new(0, 0, 1 << 20);
+            let mut changes = ChangeDecoder::new(0, 0, 1 << 20);
             changes.feed(bytes);
             assert!(changes.next().is_err());
         }
@@ -212,11 +215,11 @@ mod tests {
 
     #[test]
     fn a_transaction_without_an_end_is_divided() {
-        let (mut changes, mut command) = (Changes::new(0, 0, 1 << 20), Vec::new());
+        let (mut changes, mut command) = (ChangeDecoder::new(0, 0, 1 << 20), Vec::new());
         encode_request(&[&b"SET"[..], b"k", &vec![0; 1 << 20]], &mut command);
         changes.feed(b"# it's a comment\r\n*1\r\n$5\r\nMULTI\r\n");
         (0..9).for_each(|_| changes.feed(&command));
         assert_eq!(changes.next().unwrap().unwrap().commands.len(), 8);
-        assert!(changes.next().unwrap().is_none() && changes.is_cut());
+        assert!(changes.next().unwrap().is_none() && changes.has_partial_change());
     }
 }

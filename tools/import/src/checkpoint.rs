@@ -6,39 +6,39 @@
 
 use anyhow::ensure;
 
-use crate::applier::MARK;
+use crate::applier::CHECKPOINT_KEY;
 use crate::slots::{self, Slots};
-use crate::source::Position;
+use crate::source::ReplicationPosition;
 
 /// The progress of an import, as stored in the checkpoint key (`MARK`).
 #[derive(Default)]
 pub(crate) struct Checkpoint {
     /// The replication cursor of each source server.
-    pub(crate) cursors: Vec<Cursor>,
+    pub(crate) cursors: Vec<ReplicationCursor>,
     /// Whether applications may have moved to the cluster. Then its keys may be newer than the source's.
     pub(crate) is_switched: bool,
     /// Whether the cluster has kept keys of its own. None in the checkpoints of earlier releases.
     pub(crate) keeps_keys: Option<bool>,
     /// Number of refused commands whose effects a resumed import cannot repair.
     pub(crate) lost: u64,
-    pub(crate) moved: Moved,
+    pub(crate) moved: MovedSlots,
 }
 
 /// The replication position at which one server's stream resumes, and the database selected there.
 #[derive(Clone)]
-pub(crate) struct Cursor {
-    pub(crate) position: Position,
+pub(crate) struct ReplicationCursor {
+    pub(crate) position: ReplicationPosition,
     pub(crate) database: u64,
 }
 
 /// The slots of a Redis Cluster that have moved, and their text form, which is cached because each transaction stores it.
 #[derive(Default)]
-pub(crate) struct Moved {
+pub(crate) struct MovedSlots {
     slots: Slots,
     text: String,
 }
 
-impl Moved {
+impl MovedSlots {
     pub(crate) fn slots(&self) -> &Slots {
         &self.slots
     }
@@ -46,19 +46,19 @@ impl Moved {
     /// Replaces the set. `slots` must be a superset of the current set, since only the sizes are compared.
     pub(crate) fn update(&mut self, slots: &Slots) {
         if slots.len() != self.slots.len() {
-            *self = Moved { slots: slots.clone(), text: slots::text(slots) };
+            *self = MovedSlots { slots: slots.clone(), text: slots::format_ranges(slots) };
         }
     }
 }
 
-impl Cursor {
-    fn parse(words: &[&str]) -> Option<Cursor> {
+impl ReplicationCursor {
+    fn parse(words: &[&str]) -> Option<ReplicationCursor> {
         let [history, offset, database] = words else { return None };
-        let position = Position { history: (*history).to_owned(), offset: offset.parse().ok()? };
-        Some(Cursor { position, database: database.parse().ok()? })
+        let position = ReplicationPosition { history: (*history).to_owned(), offset: offset.parse().ok()? };
+        Some(ReplicationCursor { position, database: database.parse().ok()? })
     }
 
-    fn text(&self, between: char) -> String {
+    fn to_text(&self, between: char) -> String {
         format!("{}{between}{}{between}{}", self.position.history, self.position.offset, self.database)
     }
 }
@@ -68,9 +68,9 @@ impl Checkpoint {
         let words: Vec<&str> = state.split(' ').collect();
         let (first, rest) = words.split_at_checked(3)?;
         let value = |name: &str| rest.iter().find_map(|word| word.strip_prefix(name));
-        let mut cursors = vec![Cursor::parse(first)?];
+        let mut cursors = vec![ReplicationCursor::parse(first)?];
         for more in value("more=").unwrap_or_default().split_terminator(',') {
-            cursors.push(Cursor::parse(&more.split(':').collect::<Vec<_>>())?);
+            cursors.push(ReplicationCursor::parse(&more.split(':').collect::<Vec<_>>())?);
         }
         let moved = value("moved=").unwrap_or_default();
         Some(Checkpoint {
@@ -78,17 +78,17 @@ impl Checkpoint {
             is_switched: rest.contains(&"switched"),
             keeps_keys: value("keeps=").map(str::parse).transpose().ok()?,
             lost: value("lost=").unwrap_or("0").parse().ok()?,
-            moved: Moved { slots: slots::parse(moved)?, text: moved.to_owned() },
+            moved: MovedSlots { slots: slots::parse(moved)?, text: moved.to_owned() },
         })
     }
 
-    pub(crate) fn text(&self) -> String {
+    pub(crate) fn to_text(&self) -> String {
         let Checkpoint { cursors, is_switched, keeps_keys, lost, moved } = self;
-        let first = cursors.first().map(|cursor| cursor.text(' ')).unwrap_or_default();
+        let first = cursors.first().map(|cursor| cursor.to_text(' ')).unwrap_or_default();
         let switched = if *is_switched { " switched" } else { "" };
         let keeps = keeps_keys.map(|keeps| format!(" keeps={keeps}")).unwrap_or_default();
         let mut text = format!("{first}{switched}{keeps} lost={lost}");
-        let more = cursors.iter().skip(1).map(|cursor| cursor.text(':')).collect::<Vec<_>>().join(",");
+        let more = cursors.iter().skip(1).map(|cursor| cursor.to_text(':')).collect::<Vec<_>>().join(",");
         for (name, value) in [(" more=", &more), (" moved=", &moved.text)] {
             if !value.is_empty() {
                 text.push_str(name);
@@ -100,11 +100,11 @@ impl Checkpoint {
 }
 
 /// Fails if the checkpoint says that applications may use the cluster, so that no new copy may begin.
-pub(crate) fn check_not_switched(state: Option<&str>) -> anyhow::Result<()> {
+pub(crate) fn check_not_cut_over(state: Option<&str>) -> anyhow::Result<()> {
     ensure!(
         !state.and_then(Checkpoint::parse).is_some_and(|earlier| earlier.is_switched),
         "an earlier import was ready, and this source cannot continue it. Applications may have moved to the cluster, and loading \
-         again would destroy their writes. To begin anew, delete the key {MARK} in the cluster, and use --existing delete"
+         again would destroy their writes. To begin anew, delete the key {CHECKPOINT_KEY} in the cluster, and use --existing delete"
     );
     Ok(())
 }
@@ -124,7 +124,7 @@ mod tests {
         ] {
             let read = Checkpoint::parse(state).unwrap();
             assert_eq!((read.is_switched, read.keeps_keys, read.lost), expected);
-            assert!(read.text().starts_with(state));
+            assert!(read.to_text().starts_with(state));
         }
         assert!(Checkpoint::parse("loading").is_none());
     }

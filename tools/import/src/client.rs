@@ -9,13 +9,13 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use bytes::{Buf, BytesMut};
 use dstore_resp::{Decoded, Reply, ReplyDecoder, ReplyLimits, encode_request};
-use dstore_transfer::command::number;
+use dstore_transfer::command::parse_number;
 
 /// Maximum size of a reply. A DUMP of a large collection has hundreds of megabytes.
 const REPLY_BYTES_MAX: usize = 1 << 30;
 const READ_BYTES: usize = 64 << 10;
 /// The error when the server ends a connection.
-pub(crate) const CLOSED: &str = "the connection was closed";
+pub(crate) const CONNECTION_CLOSED_ERROR: &str = "the connection was closed";
 
 /// The credentials for AUTH.
 #[derive(Clone, Default)]
@@ -28,7 +28,7 @@ pub struct Login {
 
 impl Login {
     /// The command that logs in, if there is a password.
-    pub fn command(&self) -> Option<Vec<&[u8]>> {
+    pub fn auth_command(&self) -> Option<Vec<&[u8]>> {
         let password = self.password.as_deref()?;
         let user = self.user.as_ref().map(String::as_bytes);
         Some([Some(&b"AUTH"[..]), user, Some(password)].into_iter().flatten().collect())
@@ -136,15 +136,15 @@ impl Client {
     ///
     /// The connection failed.
     pub fn connect(address: &str, timeout: Duration) -> anyhow::Result<Client> {
-        let Some(path) = socket_path(address) else { return Ok(Client::over(dial(address, timeout)?)) };
+        let Some(path) = socket_path(address) else { return Ok(Client::from_stream(dial(address, timeout)?)) };
         let stream = UnixStream::connect(path)?;
         stream.set_read_timeout(Some(timeout))?;
         stream.set_write_timeout(Some(timeout))?;
-        Ok(Client::over(stream))
+        Ok(Client::from_stream(stream))
     }
 
     /// Uses an existing connection.
-    pub fn over(stream: impl Stream + 'static) -> Client {
+    pub fn from_stream(stream: impl Stream + 'static) -> Client {
         let decoder = ReplyDecoder::new(ReplyLimits { reply_bytes_max: REPLY_BYTES_MAX });
         Client { stream: Box::new(RetryOnInterrupt(stream)), decoder, input: BytesMut::new(), output: Vec::new() }
     }
@@ -155,7 +155,7 @@ impl Client {
     ///
     /// The server rejects the credentials, or the connection fails.
     pub fn log_in(&mut self, login: &Login) -> anyhow::Result<()> {
-        if let Some(command) = login.command() {
+        if let Some(command) = login.auth_command() {
             self.call(&command)?;
         }
         Ok(())
@@ -169,8 +169,8 @@ impl Client {
         Ok(self.stream)
     }
 
-    /// Queues a command. [`Client::reply`] returns its reply after those of the commands before it.
-    pub fn put(&mut self, args: &[impl AsRef<[u8]>]) {
+    /// Queues a command. [`Client::read_reply`] returns its reply after those of the commands before it.
+    pub fn queue_command(&mut self, args: &[impl AsRef<[u8]>]) {
         encode_request(args, &mut self.output);
     }
 
@@ -180,8 +180,8 @@ impl Client {
     ///
     /// The server returns an error or an invalid reply, or does not answer in time.
     pub fn call(&mut self, args: &[impl AsRef<[u8]>]) -> anyhow::Result<Reply> {
-        self.put(args);
-        match self.reply()? {
+        self.queue_command(args);
+        match self.read_reply()? {
             Reply::Error(text) => bail!("{}", String::from_utf8_lossy(&text)),
             reply => Ok(reply),
         }
@@ -204,7 +204,7 @@ impl Client {
     /// # Errors
     ///
     /// The connection is lost.
-    pub fn send(&mut self) -> anyhow::Result<()> {
+    pub fn send_queued(&mut self) -> anyhow::Result<()> {
         if !self.output.is_empty() {
             self.stream.write_all(&self.output).context("the connection was lost")?;
             self.output.clear();
@@ -217,8 +217,8 @@ impl Client {
     /// # Errors
     ///
     /// The connection is lost, the reply is invalid or does not come in time. Nothing can be read from the connection any more.
-    pub fn reply(&mut self) -> anyhow::Result<Reply> {
-        self.send()?;
+    pub fn read_reply(&mut self) -> anyhow::Result<Reply> {
+        self.send_queued()?;
         loop {
             match self.decoder.decode(&self.input)? {
                 Decoded::Message(reply, length) => {
@@ -232,25 +232,25 @@ impl Client {
     }
 
     /// Lowers the limit for the size of a reply. Nothing may be pending.
-    pub(crate) fn limit_replies(&mut self, reply_bytes_max: usize) {
+    pub(crate) fn set_reply_bytes_max(&mut self, reply_bytes_max: usize) {
         self.decoder = ReplyDecoder::new(ReplyLimits { reply_bytes_max });
     }
 
-    /// Like [`Client::reply`], but a string of any length is passed to `take` in pieces. Returns any other reply.
-    pub(crate) fn reply_in_pieces(
+    /// Like [`Client::read_reply`], but a string of any length is passed to `take` in pieces. Returns any other reply.
+    pub(crate) fn read_reply_in_chunks(
         &mut self,
         take: &mut dyn FnMut(&[u8]) -> anyhow::Result<()>,
     ) -> anyhow::Result<Option<Reply>> {
-        self.send()?;
+        self.send_queued()?;
         let line_bytes = loop {
             match self.input.iter().position(|byte| *byte == b'\n') {
                 Some(at) => break at + 1,
-                None if self.input.len() > READ_BYTES => return self.reply().map(Some),
+                None if self.input.len() > READ_BYTES => return self.read_reply().map(Some),
                 None => self.receive()?,
             }
         };
-        let length = self.input[..line_bytes].trim_ascii_end().strip_prefix(b"$").and_then(number::<usize>);
-        let Some(mut left) = length else { return self.reply().map(Some) };
+        let length = self.input[..line_bytes].trim_ascii_end().strip_prefix(b"$").and_then(parse_number::<usize>);
+        let Some(mut left) = length else { return self.read_reply().map(Some) };
         self.input.advance(line_bytes);
         loop {
             let count = left.min(self.input.len());
@@ -274,7 +274,7 @@ impl Client {
         let read = self.stream.read(&mut self.input[old..]);
         self.input.truncate(old + read.as_ref().map_or(0, |count| *count));
         match read {
-            Ok(0) => bail!(CLOSED),
+            Ok(0) => bail!(CONNECTION_CLOSED_ERROR),
             Ok(_) => Ok(()),
             Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => {
                 bail!("no reply in time")
@@ -320,20 +320,20 @@ mod tests {
 
     #[test]
     fn a_signal_does_not_end_a_connection() {
-        let mut client = Client::over(Interrupted(vec![b"NG\r\n", b"", b"+PO", b""]));
+        let mut client = Client::from_stream(Interrupted(vec![b"NG\r\n", b"", b"+PO", b""]));
         assert_eq!(client.call_text(&["PING"]).unwrap(), "PONG");
     }
 
     #[test]
     fn a_string_is_passed_on_in_pieces() {
-        let mut client = Client::over(Interrupted(vec![b"\n$-1\r\n", b"lo\r", b"\r\nhel", b"$5"]));
+        let mut client = Client::from_stream(Interrupted(vec![b"\n$-1\r\n", b"lo\r", b"\r\nhel", b"$5"]));
         let mut pieces = Vec::new();
         let mut take = |piece: &[u8]| {
             pieces.push(piece.to_vec());
             Ok(())
         };
-        assert_eq!(client.reply_in_pieces(&mut take).unwrap(), None);
-        assert_eq!(client.reply_in_pieces(&mut take).unwrap(), Some(Reply::Null));
+        assert_eq!(client.read_reply_in_chunks(&mut take).unwrap(), None);
+        assert_eq!(client.read_reply_in_chunks(&mut take).unwrap(), Some(Reply::Null));
         assert_eq!(pieces, [&b"hel"[..], b"lo"]);
     }
 

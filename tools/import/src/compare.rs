@@ -15,15 +15,15 @@ use dstore_transfer::command::Key;
 use dstore_transfer::digest::Digest;
 use dstore_transfer::module_value;
 use dstore_transfer::pages::PageReader;
-use dstore_transfer::reply::{integer, strings, unexpected};
+use dstore_transfer::reply::{parse_integer, parse_strings, unexpected_reply_error};
 use dstore_transfer::types::vector_set::VectorSetDecoder;
 
-use crate::applier::MARK;
+use crate::applier::CHECKPOINT_KEY;
 use crate::client::Client;
 use crate::connection::{Connection, is_redirect};
-use crate::deadlines::{real, storable};
+use crate::deadlines::{original_deadline_ms, to_storable_deadline};
 use crate::preflight::{cluster_time_ms, local_time_ms, source_time_ms};
-use crate::primaries::{Lookup, Primaries};
+use crate::primaries::{KeyReadBatch, Primaries};
 use crate::source::Server;
 use crate::target::Target;
 
@@ -31,7 +31,7 @@ use crate::target::Target;
 const TTL_TOLERANCE_MS: u64 = 2_000;
 /// A vector set with more elements is read from the cluster in pages, because DUMP would build an HNSW graph.
 const DUMPED_VECTORS_MAX: u64 = 64;
-const UNSAVED_ATTRIBUTES: &str =
+const UNSAVED_ATTRIBUTES_MESSAGE: &str =
     "the source does not save its attributes: add an element with SETATTR and without CAS there";
 
 /// Connections to the source and to the target cluster.
@@ -59,14 +59,14 @@ pub(crate) struct Comparison {
 }
 
 /// A value that was downloaded from the source into a scratch file.
-pub(crate) struct Fetched {
+pub(crate) struct FetchedValue {
     /// The byte range of the DUMP payload in the file; empty if the source lacks the key.
     pub(crate) span: Range<u64>,
     pub(crate) deadline_ms: Option<i64>,
 }
 
 /// A key's expiry time from PEXPIRETIME or PTTL, or a redirection to another node.
-enum Deadline {
+enum ExpiryReply {
     Read(Option<i64>),
     Redirected,
 }
@@ -88,8 +88,10 @@ impl std::fmt::Display for Difference {
 
 impl Comparer {
     pub(crate) fn new(server: &Server, target: &Target, string_bytes_max: usize) -> anyhow::Result<Comparer> {
-        let mut source = Primaries::find(server)?;
-        let lacks = source.find_map(|server| Ok(server.ask(&["PEXPIRETIME", MARK])?.is_none().then_some(())))?;
+        let mut source = Primaries::from_seed_server(server)?;
+        let lacks = source.find_map(|server| {
+            Ok(server.call_if_supported(&["PEXPIRETIME", CHECKPOINT_KEY])?.is_none().then_some(()))
+        })?;
         let has_exact_deadlines = lacks.is_none();
         Ok(Comparer { source, cluster: Connection::to_cluster(target), has_exact_deadlines, string_bytes_max })
     }
@@ -103,29 +105,31 @@ impl Comparer {
         allows_postponed: bool,
     ) -> anyhow::Result<Comparison> {
         let (now_ms, limit, is_exact) = (local_time_ms(), self.string_bytes_max, self.has_exact_deadlines);
-        let theirs = self.source.read(database, names, |client, lookup| {
-            let mut seen = read_digests(client, lookup, is_exact, (now_ms, storable), limit)?;
-            find_unsaved_attributes(client, lookup, &mut seen)?;
+        let theirs = self.source.read_keys_with_redirects(database, names, |client, lookup| {
+            let mut seen = read_digests(client, lookup, is_exact, (now_ms, to_storable_deadline), limit)?;
+            find_undumped_vector_attrs(client, lookup, &mut seen)?;
             match seen.iter().flatten().find_map(|seen| seen.refusal.as_ref()) {
-                Some(refusal) => Err(unexpected(refusal)),
+                Some(refusal) => Err(unexpected_reply_error(refusal)),
                 None => Ok(seen),
             }
         })?;
-        let deadline: fn(i64) -> i64 = if allows_postponed { |ms| real(ms).unwrap_or(ms) } else { |ms| ms };
-        let keys = names.iter().cloned().zip(theirs.iter().map(|seen| seen.digest.vectors() <= DUMPED_VECTORS_MAX));
+        let deadline: fn(i64) -> i64 =
+            if allows_postponed { |ms| original_deadline_ms(ms).unwrap_or(ms) } else { |ms| ms };
+        let keys =
+            names.iter().cloned().zip(theirs.iter().map(|seen| seen.digest.vector_count() <= DUMPED_VECTORS_MAX));
         let ours = read_cluster_digests(&mut self.cluster, database, &Vec::from_iter(keys), (now_ms, deadline), limit)?;
         let key = |name: &Bytes| Key { database, name: name.clone() };
         let vector_sets = names
             .iter()
             .zip(&theirs)
-            .filter(|(_, seen)| seen.digest.vectors() > 0)
+            .filter(|(_, seen)| seen.digest.vector_count() > 0)
             .map(|(name, _)| key(name))
             .collect();
         let tolerance_ms = if is_exact { 0 } else { TTL_TOLERANCE_MS };
         let differences_at = |time_ms| -> Vec<Difference> {
             let difference = |(name, (theirs, ours)): (&Bytes, (&KeyDigest, &KeyDigest))| {
                 Some(Difference {
-                    what: theirs.differs(ours, time_ms, tolerance_ms)?,
+                    what: theirs.describe_difference(ours, time_ms, tolerance_ms)?,
                     key: key(name),
                     kind: theirs.kind_at(time_ms),
                 })
@@ -138,27 +142,34 @@ impl Comparer {
         // Use the slowest primary's clock, so that a key that is still live on one primary does not count as expired.
         let mut source_ms = i64::MAX;
         for member in self.source.members() {
-            source_ms = source_ms.min(member.connection.run(database, source_time_ms)?);
+            source_ms = source_ms.min(member.connection.run_with_retries(database, source_time_ms)?);
         }
-        let differences = differences_at(source_ms.max(self.cluster.run(database, cluster_time_ms)?));
+        let differences = differences_at(source_ms.max(self.cluster.run_with_retries(database, cluster_time_ms)?));
         Ok(Comparison { differences, vector_sets })
     }
 
     /// Writes the values of the source into `file`.
-    pub(crate) fn fetch(&mut self, database: u64, names: &[Bytes], mut file: &File) -> anyhow::Result<Vec<Fetched>> {
+    pub(crate) fn download_source_values(
+        &mut self,
+        database: u64,
+        names: &[Bytes],
+        mut file: &File,
+    ) -> anyhow::Result<Vec<FetchedValue>> {
         let is_exact = self.has_exact_deadlines;
-        self.source.read(database, names, |client, lookup| {
-            let deadlines = ask_values(client, lookup, is_exact)?;
-            let fetch = |deadline: Deadline| {
+        self.source.read_keys_with_redirects(database, names, |client, lookup| {
+            let deadlines = request_expiries_and_dumps(client, lookup, is_exact)?;
+            let fetch = |deadline: ExpiryReply| {
                 let start = file.stream_position()?;
-                lookup.skip_to_reply(client)?;
-                let other = client.reply_in_pieces(&mut |piece| Ok(file.write_all(piece)?))?;
+                lookup.skip_asking_reply(client)?;
+                let other = client.read_reply_in_chunks(&mut |piece| Ok(file.write_all(piece)?))?;
                 let span = start..file.stream_position()?;
                 match (other, deadline) {
                     (Some(other), _) if is_redirect(&other) => Ok(None),
-                    (None | Some(Reply::Null), Deadline::Redirected) => Ok(None),
-                    (None | Some(Reply::Null), Deadline::Read(deadline_ms)) => Ok(Some(Fetched { span, deadline_ms })),
-                    (Some(other), _) => Err(unexpected(&other)),
+                    (None | Some(Reply::Null), ExpiryReply::Redirected) => Ok(None),
+                    (None | Some(Reply::Null), ExpiryReply::Read(deadline_ms)) => {
+                        Ok(Some(FetchedValue { span, deadline_ms }))
+                    }
+                    (Some(other), _) => Err(unexpected_reply_error(&other)),
                 }
             };
             deadlines.into_iter().map(fetch).collect()
@@ -166,9 +177,9 @@ impl Comparer {
     }
 
     /// For each key, whether the source has it.
-    pub(crate) fn exist(&mut self, database: u64, names: &[Bytes]) -> anyhow::Result<Vec<bool>> {
-        self.source.read(database, names, |client, lookup| {
-            lookup.put(client, "EXISTS");
+    pub(crate) fn exist_in_source(&mut self, database: u64, names: &[Bytes]) -> anyhow::Result<Vec<bool>> {
+        self.source.read_keys_with_redirects(database, names, |client, lookup| {
+            lookup.queue_for_each_key(client, "EXISTS");
             lookup.names.iter().map(|_| Ok(next_integer(client, lookup)?.map(|count| count > 0))).collect()
         })
     }
@@ -183,9 +194,9 @@ pub(crate) fn read_cluster_digests(
     string_bytes_max: usize,
 ) -> anyhow::Result<Vec<KeyDigest>> {
     let dumped = Vec::from_iter(keys.iter().filter(|(_, is_dumped)| *is_dumped).map(|(name, _)| name.clone()));
-    let lookup = Lookup { names: &dumped, is_asking: false };
+    let lookup = KeyReadBatch { names: &dumped, is_asking: false };
     let mut dumps = cluster
-        .run(database, |client| read_digests(client, lookup, true, (now_ms, deadline), string_bytes_max))?
+        .run_with_retries(database, |client| read_digests(client, lookup, true, (now_ms, deadline), string_bytes_max))?
         .into_iter();
     let mut ours = Vec::new();
     for (name, is_dumped) in keys {
@@ -194,7 +205,7 @@ pub(crate) fn read_cluster_digests(
         let mut seen = if *is_dumped {
             dumps.next().flatten().context("the cluster has redirected a key")?
         } else {
-            let ms = integer(&pages.call(&key.command("PEXPIRETIME", &[]))?)?;
+            let ms = parse_integer(&pages.call(&key.build_command("PEXPIRETIME", &[]))?)?;
             KeyDigest::new(Digest::new(now_ms, deadline), (ms >= 0).then(|| deadline(ms)))
         };
         if !is_dumped || seen.refusal.is_some() {
@@ -215,18 +226,25 @@ impl KeyDigest {
     }
 
     /// Describes how the cluster's key, `ours`, differs from `self` at `time_ms`. None if they are equal.
-    pub(crate) fn differs(&self, ours: &KeyDigest, time_ms: i64, tolerance_ms: u64) -> Option<&'static str> {
+    pub(crate) fn describe_difference(
+        &self,
+        ours: &KeyDigest,
+        time_ms: i64,
+        tolerance_ms: u64,
+    ) -> Option<&'static str> {
         let has_same_deadline = match (self.deadline_ms, ours.deadline_ms) {
             (Some(theirs), Some(ours)) => theirs.abs_diff(ours) <= tolerance_ms,
             (theirs, ours) => theirs == ours,
         };
         match (self.kind_at(time_ms), ours.kind_at(time_ms)) {
             (None, None) => None,
-            (Some(_), _) if self.has_unsaved_attributes => Some(UNSAVED_ATTRIBUTES),
+            (Some(_), _) if self.has_unsaved_attributes => Some(UNSAVED_ATTRIBUTES_MESSAGE),
             (Some(Kind::Module), _) => Some("the cluster has no values of its type"),
             (Some(_), None) => Some("missing in the cluster"),
             (None, Some(_)) => Some("only in the cluster"),
-            (one, other) if one != other || self.digest.content_at(time_ms) != ours.digest.content_at(time_ms) => {
+            (one, other)
+                if one != other || self.digest.content_hashes_at(time_ms) != ours.digest.content_hashes_at(time_ms) =>
+            {
                 Some("another value")
             }
             _ => (!has_same_deadline).then_some("another time of expiry"),
@@ -235,48 +253,52 @@ impl KeyDigest {
 }
 
 /// An RDB version in which a server's payload of this type can be read. The payload names its version only at its end.
-pub(crate) fn version_for(type_number: u8) -> u16 {
+pub(crate) fn rdb_version_for_type(type_number: u8) -> u16 {
     // Valkey's hash with field expiry has a type number that no release of Redis writes.
     if type_number == 22 { 80 } else { 14 }
 }
 
 /// Asks for the deadlines and values of keys. Returns the deadlines; the replies to DUMP are still to be read.
-fn ask_values(client: &mut Client, lookup: Lookup<'_>, is_exact: bool) -> anyhow::Result<Vec<Deadline>> {
+fn request_expiries_and_dumps(
+    client: &mut Client,
+    lookup: KeyReadBatch<'_>,
+    is_exact: bool,
+) -> anyhow::Result<Vec<ExpiryReply>> {
     let (command, from_ms) = if is_exact { ("PEXPIRETIME", 0) } else { ("PTTL", source_time_ms(client)?) };
-    lookup.put(client, command);
-    lookup.put(client, "DUMP");
-    let deadline = |ms: i64| Deadline::Read((ms >= 0).then(|| ms.saturating_add(from_ms)));
-    lookup.names.iter().map(|_| Ok(next_integer(client, lookup)?.map_or(Deadline::Redirected, deadline))).collect()
+    lookup.queue_for_each_key(client, command);
+    lookup.queue_for_each_key(client, "DUMP");
+    let deadline = |ms: i64| ExpiryReply::Read((ms >= 0).then(|| ms.saturating_add(from_ms)));
+    lookup.names.iter().map(|_| Ok(next_integer(client, lookup)?.map_or(ExpiryReply::Redirected, deadline))).collect()
 }
 
 /// The integer reply for the next key; none if the key is redirected.
-fn next_integer(client: &mut Client, lookup: Lookup<'_>) -> anyhow::Result<Option<i64>> {
-    lookup.skip_to_reply(client)?;
-    let reply = client.reply()?;
-    if is_redirect(&reply) { Ok(None) } else { integer(&reply).map(Some) }
+fn next_integer(client: &mut Client, lookup: KeyReadBatch<'_>) -> anyhow::Result<Option<i64>> {
+    lookup.skip_asking_reply(client)?;
+    let reply = client.read_reply()?;
+    if is_redirect(&reply) { Ok(None) } else { parse_integer(&reply).map(Some) }
 }
 
 /// Reads the digests and expiry times of keys from one server. None for each key that is redirected.
 fn read_digests(
     client: &mut Client,
-    lookup: Lookup<'_>,
+    lookup: KeyReadBatch<'_>,
     is_exact: bool,
     (now_ms, deadline): (i64, fn(i64) -> i64),
     string_bytes_max: usize,
 ) -> anyhow::Result<Vec<Option<KeyDigest>>> {
     let mut seen = Vec::new();
-    for answer in ask_values(client, lookup, is_exact)? {
-        lookup.skip_to_reply(client)?;
+    for answer in request_expiries_and_dumps(client, lookup, is_exact)? {
+        lookup.skip_asking_reply(client)?;
         let (mut digest, mut reader, mut is_over) = (Digest::new(now_ms, deadline), None, false);
-        let other = client.reply_in_pieces(&mut |piece| {
-            is_over = is_over || add_piece(&mut digest, &mut reader, piece, string_bytes_max)?;
+        let other = client.read_reply_in_chunks(&mut |piece| {
+            is_over = is_over || digest_payload_chunk(&mut digest, &mut reader, piece, string_bytes_max)?;
             Ok(())
         })?;
         if other.is_none() && !is_over {
             return Err(RdbError::Cut.into());
         }
         seen.push(match answer {
-            Deadline::Read(deadline_ms) if !other.as_ref().is_some_and(is_redirect) => Some(KeyDigest {
+            ExpiryReply::Read(deadline_ms) if !other.as_ref().is_some_and(is_redirect) => Some(KeyDigest {
                 digest,
                 deadline_ms: deadline_ms.map(deadline),
                 refusal: other.filter(|reply| *reply != Reply::Null),
@@ -289,9 +311,9 @@ fn read_digests(
 }
 
 /// Redis 8.8 does not count the attributes of `VADD ... CAS`, and dumps none while its count is 0. Such a set must not be copied or pass as equal.
-fn find_unsaved_attributes(
+fn find_undumped_vector_attrs(
     client: &mut Client,
-    lookup: Lookup<'_>,
+    lookup: KeyReadBatch<'_>,
     seen: &mut [Option<KeyDigest>],
 ) -> anyhow::Result<()> {
     let mut asked = Vec::new();
@@ -300,9 +322,9 @@ fn find_unsaved_attributes(
             && let Some(element) = seen.digest.element_without_attributes()
         {
             if lookup.is_asking {
-                client.put(&["ASKING"]);
+                client.queue_command(&["ASKING"]);
             }
-            client.put(&[
+            client.queue_command(&[
                 b"VSIM",
                 &name[..],
                 b"ELE",
@@ -318,9 +340,9 @@ fn find_unsaved_attributes(
         }
     }
     for seen in asked {
-        lookup.skip_to_reply(client)?;
+        lookup.skip_asking_reply(client)?;
         // An error is ignored: either the key has changed and is compared again, or the user lacks the permission.
-        if matches!(strings(&client.reply()?).as_deref(), Ok([_, attributes]) if !attributes.is_empty()) {
+        if matches!(parse_strings(&client.read_reply()?).as_deref(), Ok([_, attributes]) if !attributes.is_empty()) {
             seen.has_unsaved_attributes = true;
             seen.digest.set_unreadable();
         }
@@ -336,7 +358,7 @@ struct PayloadDecoder {
 }
 
 /// Adds the next bytes of a payload to its digest. Returns whether the digest needs no more bytes.
-fn add_piece(
+fn digest_payload_chunk(
     digest: &mut Digest,
     reading: &mut Option<PayloadDecoder>,
     piece: &[u8],
@@ -347,7 +369,7 @@ fn add_piece(
             reading.reader.feed(piece);
             reading
         }
-        None => match FileReader::of_value(version_for(piece[0]), piece, string_bytes_max) {
+        None => match FileReader::of_value(rdb_version_for_type(piece[0]), piece, string_bytes_max) {
             Ok(mut new) => {
                 new.value_bytes().push(piece[0]);
                 reading.insert(PayloadDecoder { reader: new, vectors: None })
@@ -375,7 +397,7 @@ fn add_piece(
             return Ok(true);
         }
     } else if is_over {
-        match module_value::read(kept, string_bytes_max)? {
+        match module_value::decode(kept, string_bytes_max)? {
             Some(value) => value.digest(digest),
             None => digest.set_unreadable(),
         }
@@ -397,8 +419,12 @@ mod tests {
 
     fn digest(payload: &[u8], piece_bytes: usize) -> (Option<Kind>, (u64, u64)) {
         let (mut digest, mut reader) = (Digest::new(0, |ms| ms), None);
-        assert!(payload.chunks(piece_bytes).any(|piece| add_piece(&mut digest, &mut reader, piece, 100).unwrap()));
-        (digest.kind_at(0), digest.content_at(0))
+        assert!(
+            payload
+                .chunks(piece_bytes)
+                .any(|piece| digest_payload_chunk(&mut digest, &mut reader, piece, 100).unwrap())
+        );
+        (digest.kind_at(0), digest.content_hashes_at(0))
     }
 
     #[test]

@@ -5,12 +5,12 @@ use std::time::Instant;
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
 use dstore_resp::Reply;
-use dstore_transfer::command::{Command, number};
-use dstore_transfer::reply::string;
+use dstore_transfer::command::{Command, parse_number};
+use dstore_transfer::reply::parse_string;
 
 use crate::client::Client;
 use crate::connection::Connection;
-use crate::target::{PATIENCE, RETRY_INTERVAL, is_final};
+use crate::target::{RETRY_INTERVAL, RETRY_TIMEOUT, is_permanent_error_reply};
 
 /// The outcome of a conditional write.
 #[derive(Clone, Debug, PartialEq)]
@@ -35,7 +35,7 @@ impl Attempt {
         ensure!(!error.starts_with("OOM ") && !error.contains(": OOM "), "the cluster is full: {error}");
         Ok(if error.starts_with("BUSYKEY ") || error == "ERR no such key" {
             Attempt::NotExecuted
-        } else if is_final(error.as_bytes()) || error.starts_with("EXECABORT ") {
+        } else if is_permanent_error_reply(error.as_bytes()) || error.starts_with("EXECABORT ") {
             Attempt::Refused(error.into_owned())
         } else {
             Attempt::Unknown
@@ -50,18 +50,21 @@ fn once<T>(
     dialogue: impl FnOnce(&mut Client) -> anyhow::Result<T>,
 ) -> anyhow::Result<Option<T>> {
     let mut dialogue = Some(dialogue);
-    cluster.run(database, |client| dialogue.take().map(|dialogue| dialogue(client)).transpose())
+    cluster.run_with_retries(database, |client| dialogue.take().map(|dialogue| dialogue(client)).transpose())
 }
 
 /// The versions of keys; 0 for a missing one.
 pub(crate) fn versions(client: &mut Client, names: &[&Bytes]) -> anyhow::Result<Vec<u64>> {
     // KV.ORDER is only an optimization, so its error from an older cluster or a missing permission is ignored.
-    client.put(&["KV.ORDER", "KEY"]);
+    client.queue_command(&["KV.ORDER", "KEY"]);
     for name in names {
-        client.put(&[&b"KV.VERSION"[..], name]);
+        client.queue_command(&[&b"KV.VERSION"[..], name]);
     }
-    client.reply()?;
-    names.iter().map(|_| number(&string(&client.reply()?)?).context("ERR a version is no number")).collect()
+    client.read_reply()?;
+    names
+        .iter()
+        .map(|_| parse_number(&parse_string(&client.read_reply()?)?).context("ERR a version is no number"))
+        .collect()
 }
 
 /// Sends commands that only create keys, such as RESTORE without REPLACE, and so need no WATCH.
@@ -70,9 +73,9 @@ pub(crate) fn add(cluster: &mut Connection, commands: &[Command]) -> anyhow::Res
     let mut replies = Vec::new();
     once(cluster, first.database, |client| {
         for command in commands {
-            client.put(&command.args);
+            client.queue_command(&command.args);
         }
-        commands.iter().try_for_each(|_| client.reply().map(|reply| replies.push(reply)))
+        commands.iter().try_for_each(|_| client.read_reply().map(|reply| replies.push(reply)))
     })?;
     (0..commands.len()).map(|at| Attempt::of(replies.get(at))).collect()
 }
@@ -111,17 +114,19 @@ pub(crate) fn transaction(
         // Wait for the reply to MULTI: if it were refused, pipelined commands would run without their condition.
         client.call(&["MULTI"])?;
         for command in commands {
-            client.put(&command.args);
+            client.queue_command(&command.args);
         }
-        client.put(&["EXEC"]);
-        let queued = commands.iter().map(|_| client.reply()).collect::<anyhow::Result<Vec<_>>>()?;
-        Ok(queued.into_iter().find(|reply| matches!(reply, Reply::Error(_))).unwrap_or(client.reply()?))
+        client.queue_command(&["EXEC"]);
+        let queued = commands.iter().map(|_| client.read_reply()).collect::<anyhow::Result<Vec<_>>>()?;
+        Ok(queued.into_iter().find(|reply| matches!(reply, Reply::Error(_))).unwrap_or(client.read_reply()?))
     };
     let began = Instant::now();
     loop {
         match once(cluster, commands[0].database, dialogue)? {
             Some(Reply::Array(replies)) => return Ok(Ok(replies)),
-            Some(Reply::Error(text)) if text.starts_with(b"NOQUORUM not executed") && began.elapsed() < PATIENCE => {
+            Some(Reply::Error(text))
+                if text.starts_with(b"NOQUORUM not executed") && began.elapsed() < RETRY_TIMEOUT =>
+            {
                 std::thread::sleep(RETRY_INTERVAL)
             }
             other => return Attempt::of(other.as_ref()).map(Err),

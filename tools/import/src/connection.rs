@@ -7,31 +7,31 @@ use dstore_rdb::RdbError;
 use dstore_resp::{Reply, ReplyError};
 use dstore_transfer::command::Command;
 use dstore_transfer::pages::PageSource;
-use dstore_transfer::reply::{page, strings, unexpected};
+use dstore_transfer::reply::{parse_scan_page, parse_strings, unexpected_reply_error};
 
 use crate::client::Client;
 use crate::source::Server;
-use crate::target::{PATIENCE, RETRY_INTERVAL, Target, is_final};
+use crate::target::{RETRY_INTERVAL, RETRY_TIMEOUT, Target, is_permanent_error_reply};
 
 /// An error context that says whether the source or the target cluster has failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Side {
+pub(crate) enum FailedSide {
     Source,
     Cluster,
 }
 
-impl std::fmt::Display for Side {
+impl std::fmt::Display for FailedSide {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self {
-            Side::Source => "the source",
-            Side::Cluster => "the cluster",
+            FailedSide::Source => "the source",
+            FailedSide::Cluster => "the cluster",
         })
     }
 }
 
 /// A connection to the source or the cluster.
 pub(crate) struct Connection {
-    side: Side,
+    side: FailedSide,
     open: Box<dyn Fn() -> anyhow::Result<Client> + Send>,
     patience: Duration,
     /// The open connection and its selected database. No reply is pending.
@@ -42,25 +42,25 @@ impl Connection {
     /// A connection to a source server. A failing command is retried for the duration `patience`, and at least once.
     pub(crate) fn to_source(server: &Server, patience: Duration) -> Connection {
         let server = server.clone();
-        Connection { side: Side::Source, open: Box::new(move || server.connect()), patience, client: None }
+        Connection { side: FailedSide::Source, open: Box::new(move || server.connect()), patience, client: None }
     }
 
     pub(crate) fn to_cluster(target: &Target) -> Connection {
         let target = target.clone();
         let open = Box::new(move || target.connect_within(Duration::ZERO));
-        Connection { side: Side::Cluster, open, patience: PATIENCE, client: None }
+        Connection { side: FailedSide::Cluster, open, patience: RETRY_TIMEOUT, client: None }
     }
 
     /// Runs `dialogue` with `database` selected, and reconnects and retries after transient errors. `dialogue` must read the replies to all its
     /// commands.
-    pub(crate) fn run<T>(
+    pub(crate) fn run_with_retries<T>(
         &mut self,
         database: u64,
         mut dialogue: impl FnMut(&mut Client) -> anyhow::Result<T>,
     ) -> anyhow::Result<T> {
         let mut failed_at: Option<Instant> = None;
         loop {
-            let attempt = self.take(database).and_then(|mut client| Ok((dialogue(&mut client)?, client)));
+            let attempt = self.take_client(database).and_then(|mut client| Ok((dialogue(&mut client)?, client)));
             match attempt {
                 Ok((result, client)) => {
                     self.client = Some((client, database));
@@ -75,7 +75,7 @@ impl Connection {
         }
     }
 
-    fn take(&mut self, database: u64) -> anyhow::Result<Client> {
+    fn take_client(&mut self, database: u64) -> anyhow::Result<Client> {
         let (mut client, selected) = match self.client.take() {
             Some(client) => client,
             None => ((self.open)()?, 0),
@@ -87,40 +87,40 @@ impl Connection {
     }
 
     /// The reply to a command in database 0. None if the server does not know or allow the command.
-    pub(crate) fn ask(&mut self, args: &[&str]) -> anyhow::Result<Option<Reply>> {
-        self.run(0, |client| {
-            client.put(args);
-            match client.reply()? {
-                Reply::Error(text) if is_final(&text) => Ok(None),
+    pub(crate) fn call_if_supported(&mut self, args: &[&str]) -> anyhow::Result<Option<Reply>> {
+        self.run_with_retries(0, |client| {
+            client.queue_command(args);
+            match client.read_reply()? {
+                Reply::Error(text) if is_permanent_error_reply(&text) => Ok(None),
                 // A node of a Redis Cluster redirects only commands that it knows and allows.
                 reply if is_redirect(&reply) => Ok(Some(Reply::Null)),
                 Reply::Error(text) if text.starts_with(b"CLUSTERDOWN Hash slot not served") => Ok(Some(Reply::Null)),
-                reply @ Reply::Error(_) => Err(unexpected(&reply)),
+                reply @ Reply::Error(_) => Err(unexpected_reply_error(&reply)),
                 reply => Ok(Some(reply)),
             }
         })
     }
 
     /// The names of the search indexes; none if the server refuses to tell.
-    pub(crate) fn indexes(&mut self) -> anyhow::Result<Vec<Bytes>> {
-        self.ask(&["FT._LIST"])?.as_ref().map_or(Ok(Vec::new()), strings)
+    pub(crate) fn search_index_names(&mut self) -> anyhow::Result<Vec<Bytes>> {
+        self.call_if_supported(&["FT._LIST"])?.as_ref().map_or(Ok(Vec::new()), parse_strings)
     }
 
     /// Fetches one section of INFO.
     pub(crate) fn info(&mut self, section: &str) -> anyhow::Result<String> {
-        self.run(0, |client| client.call_text(&["INFO", section]))
+        self.run_with_retries(0, |client| client.call_text(&["INFO", section]))
     }
 
     /// Reads a setting with CONFIG GET. None if the setting is unknown, or the server refuses the command.
-    pub(crate) fn setting(&mut self, name: &str) -> anyhow::Result<Option<Bytes>> {
-        let reply = self.ask(&["CONFIG", "GET", name])?;
-        Ok(reply.and_then(|reply| strings(&reply).ok()?.pop()))
+    pub(crate) fn config_get(&mut self, name: &str) -> anyhow::Result<Option<Bytes>> {
+        let reply = self.call_if_supported(&["CONFIG", "GET", name])?;
+        Ok(reply.and_then(|reply| parse_strings(&reply).ok()?.pop()))
     }
 
     /// Whether the server deletes keys by itself when it is full.
-    pub(crate) fn evicts(&mut self) -> anyhow::Result<bool> {
+    pub(crate) fn has_eviction_enabled(&mut self) -> anyhow::Result<bool> {
         let [bytes, policy, entries] =
-            [self.setting("maxmemory")?, self.setting("maxmemory-policy")?, self.setting("maxmemory-db")?];
+            [self.config_get("maxmemory")?, self.config_get("maxmemory-policy")?, self.config_get("maxmemory-db")?];
         let words = Vec::from_iter(entries.iter().flat_map(|entries| entries.split(|byte| *byte == b' ')));
         let own = words.as_chunks().0.iter().map(|[_, bytes, policy]| (*bytes, *policy));
         let mut quotas = own.chain(bytes.as_deref().zip(policy.as_deref()));
@@ -128,7 +128,7 @@ impl Connection {
     }
 
     /// The databases of a source that have keys, and how many. The counts of a DSTORE node lag, so the target cluster is scanned instead.
-    pub(crate) fn databases(&mut self) -> anyhow::Result<Vec<(u64, u64)>> {
+    pub(crate) fn key_counts_by_database(&mut self) -> anyhow::Result<Vec<(u64, u64)>> {
         let line = |line: &str| {
             let (database, about) = line.trim().strip_prefix("db")?.split_once(":keys=")?;
             Some((database.parse().ok()?, about.split(',').next()?.parse().ok()?))
@@ -139,13 +139,13 @@ impl Connection {
 
 impl PageSource for Connection {
     fn call(&mut self, command: &Command) -> anyhow::Result<Reply> {
-        self.run(command.database, |client| client.call(&command.args))
+        self.run_with_retries(command.database, |client| client.call(&command.args))
     }
 
     fn call_unchecked(&mut self, command: &Command) -> anyhow::Result<Reply> {
-        self.run(command.database, |client| {
-            client.put(&command.args);
-            client.reply()
+        self.run_with_retries(command.database, |client| {
+            client.queue_command(&command.args);
+            client.read_reply()
         })
     }
 }
@@ -171,7 +171,8 @@ impl Scan {
     pub(crate) fn next(&mut self, connection: &mut Connection) -> anyhow::Result<Option<(u64, Vec<Bytes>)>> {
         let Some(&database) = self.databases.last() else { return Ok(None) };
         let command = [&b"SCAN"[..], &self.cursor, b"COUNT", b"500"];
-        let (cursor, keys) = connection.run(database, |client| page(&client.call(&command)?))?;
+        let (cursor, keys) =
+            connection.run_with_retries(database, |client| parse_scan_page(&client.call(&command)?))?;
         if cursor == "0" {
             self.databases.pop();
         }
@@ -182,7 +183,9 @@ impl Scan {
 
 /// Whether another attempt would fail in the same way.
 pub(crate) fn is_permanent(error: &anyhow::Error) -> bool {
-    error.is::<RdbError>() || error.is::<ReplyError>() || is_final(error.root_cause().to_string().as_bytes())
+    error.is::<RdbError>()
+        || error.is::<ReplyError>()
+        || is_permanent_error_reply(error.root_cause().to_string().as_bytes())
 }
 
 /// Whether a reply is a MOVED or ASK redirection of a Redis Cluster.
@@ -191,6 +194,6 @@ pub(crate) fn is_redirect(reply: &Reply) -> bool {
 }
 
 /// Finds the value of the field `name` in an INFO reply.
-pub(crate) fn field<'a>(info: &'a str, name: &str) -> Option<&'a str> {
+pub(crate) fn info_field<'a>(info: &'a str, name: &str) -> Option<&'a str> {
     info.lines().find_map(|line| line.trim().strip_prefix(name)?.strip_prefix(':'))
 }

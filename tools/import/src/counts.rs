@@ -30,7 +30,7 @@ pub(crate) struct Counts {
 }
 
 impl Counts {
-    pub(crate) fn leave_out(&mut self, why: SkipReason) {
+    pub(crate) fn count_skipped_key(&mut self, why: SkipReason) {
         match why {
             SkipReason::Refused => self.refused_keys += 1,
             SkipReason::Expired => self.expired_keys += 1,
@@ -39,13 +39,13 @@ impl Counts {
     }
 
     /// Assigns a sequence number to the source's next change.
-    pub(crate) fn next_change(&mut self) -> u64 {
+    pub(crate) fn next_change_number(&mut self) -> u64 {
         self.last_change += 1;
         self.last_change
     }
 
     /// Notes that one of a change's commands was refused.
-    pub(crate) fn refuse_change(&mut self, number: u64) {
+    pub(crate) fn count_refused_change(&mut self, number: u64) {
         self.refused_changes += u64::from(self.recent_changes.insert(number));
         if self.recent_changes.len() > RECENT_CHANGES_MAX {
             self.recent_changes.pop_first();
@@ -57,7 +57,7 @@ impl Counts {
     }
 
     /// Subtracts the skipped keys from a summary that counts all keys read, and fills in the applied changes.
-    pub(crate) fn correct(&self, summary: Summary) -> Summary {
+    pub(crate) fn adjust_summary(&self, summary: Summary) -> Summary {
         Summary {
             keys: summary.keys.saturating_sub(self.refused_keys + self.expired_keys + self.empty_keys),
             expired: self.expired_keys + self.empty_keys,

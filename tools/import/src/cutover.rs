@@ -5,10 +5,10 @@ use std::time::Instant;
 
 use anyhow::{bail, ensure};
 
-use crate::client::CLOSED;
-use crate::connection::field;
+use crate::client::CONNECTION_CLOSED_ERROR;
+use crate::connection::info_field;
 use crate::follow::{Follower, POLL_INTERVAL};
-use crate::layout::{Layout, NodesView};
+use crate::layout::{NodesView, SlotMap};
 use crate::preflight;
 use crate::primaries::{Primaries, Primary};
 use crate::progress::{Operator, Progress, Summary};
@@ -40,9 +40,9 @@ pub(crate) fn await_cutover(
             if is_over {
                 return Ok(true);
             }
-            if is_complete && !follower.is_switched() {
+            if is_complete && !follower.is_cut_over() {
                 // Writing the checkpoint may block on the cluster, so the source is checked again before the import reports that it is ready.
-                follower.set_switched()?;
+                follower.record_cutover()?;
                 continue;
             }
             confirmed_at = Some(asked_at);
@@ -54,7 +54,7 @@ pub(crate) fn await_cutover(
             return Err(failures.swap_remove(0).context("the source may have accepted writes again"));
         } else if failures.len() == source.members().len() {
             // The operator has stopped the source during the pause. A broken tunnel looks the same.
-            report.tell(&format!(
+            report.print_message(&format!(
                 "warning: the source is unreachable. If it still runs, it accepts writes again within {} seconds, and they would not \
                  reach the cluster{}",
                 PAUSE_DURATION.as_secs(),
@@ -77,7 +77,7 @@ fn confirm(source: &mut Primaries, follower: &mut Follower<'_>, is_over: bool) -
     let mut ask = |primary: &mut Primary| renew_pause_and_poll(primary, is_over, is_cluster.then_some(&mut views));
     let states: Vec<anyhow::Result<PausedServer>> = source.members().iter_mut().map(&mut ask).collect();
     ensure!(
-        views.is_empty() || Layout::merge(&views).primaries().iter().all(|id| source.position(id).is_some()),
+        views.is_empty() || SlotMap::merge(&views).primaries().iter().all(|id| source.position(id).is_some()),
         "the source has a new primary, which may have accepted writes"
     );
     let (mut offsets, mut failures) = (Vec::new(), Vec::new());
@@ -93,7 +93,7 @@ fn confirm(source: &mut Primaries, follower: &mut Follower<'_>, is_over: bool) -
         }
     }
     // A write after the pause is not applied: it could undo a later write that an application has made in the cluster.
-    if let Some(write) = follower.find_write(&offsets)? {
+    if let Some(write) = follower.find_unapplied_write(&offsets)? {
         bail!("the source has accepted writes again, and the cluster lacks them. The first one is {write}");
     }
     Ok(failures)
@@ -108,15 +108,15 @@ fn renew_pause_and_poll(
     pause(&mut primary.connection)?;
     if is_over {
         // Disconnect the blocked clients. Otherwise their writes would run when the pause ends, and never reach the cluster.
-        primary.connection.ask(&["CLIENT", "KILL", "TYPE", "normal"])?;
+        primary.connection.call_if_supported(&["CLIENT", "KILL", "TYPE", "normal"])?;
     }
     if let Some(views) = views {
-        views.push(primary.view()?);
+        views.push(primary.fetch_cluster_nodes()?);
     }
     let server = &mut primary.connection;
     Ok(PausedServer {
         obstacle: preflight::other_primary(server)?,
-        history: field(&server.info("replication")?, "master_replid").map(str::to_owned),
+        history: info_field(&server.info("replication")?, "master_replid").map(str::to_owned),
         offset: preflight::offset(server)?,
     })
 }
@@ -126,6 +126,6 @@ fn is_stopped(error: &anyhow::Error) -> bool {
     match error.root_cause().downcast_ref::<io::Error>() {
         Some(error) => matches!(error.kind(), ErrorKind::ConnectionRefused | ErrorKind::ConnectionReset),
         // A proxy in front of a stopped server accepts connections, and then closes them.
-        None => error.root_cause().to_string() == CLOSED,
+        None => error.root_cause().to_string() == CONNECTION_CLOSED_ERROR,
     }
 }

@@ -4,10 +4,10 @@
 //! an alias replaces an existing one of the same name.
 
 use bytes::Bytes;
-use dstore_transfer::command::{Command, is_any};
+use dstore_transfer::command::{Command, equals_any_ignore_case};
 
 /// Each definition command of DSTORE, with the other names under which a source replicates it.
-const NAMES: [(&str, &[&str]); 8] = [
+const DEFINITION_COMMAND_ALIASES: [(&str, &[&str]); 8] = [
     ("FT.CREATE", &["FT._CREATEIFNX"]),
     ("FT.ALTER", &["FT._ALTERIFNX"]),
     ("FT.DROPINDEX", &["FT._DROPINDEXIFX", "FT.DROP", "FT._DROPIFX"]),
@@ -23,7 +23,9 @@ pub(crate) fn translate(command: &Command) -> Option<Vec<Command>> {
     let [verb, name, args @ ..] = &command.args[..] else { return None };
     // Between the nodes of a Redis Cluster, the names begin with an underscore.
     let verb = verb.strip_prefix(b"_").unwrap_or(verb);
-    let (ours, _) = NAMES.into_iter().find(|(ours, theirs)| is_any(verb, &[ours]) || is_any(verb, theirs))?;
+    let (ours, _) = DEFINITION_COMMAND_ALIASES
+        .into_iter()
+        .find(|(ours, theirs)| equals_any_ignore_case(verb, &[ours]) || equals_any_ignore_case(verb, theirs))?;
     // Definitions belong to database 0, whichever one the source's client had selected.
     let with = |verb: &'static str, args: &[Bytes]| Command {
         database: 0,
@@ -34,27 +36,32 @@ pub(crate) fn translate(command: &Command) -> Option<Vec<Command>> {
         // Without FT.ALIASDEL, FT.DROPINDEX would follow an alias of this name, and drop another index.
         ("FT.CREATE", _) => vec![with("FT.ALIASDEL", &[]), with("FT.DROPINDEX", &[]), with(ours, args)],
         // The source has sent a DEL for each document that it deleted.
-        ("FT.DROPINDEX", [option]) if is_any(option, &["_FORCEKEEPDOCS", "KEEPDOCS"]) => vec![with(ours, &[])],
-        ("FT.DROPINDEX", _) if is_any(verb, &["FT.DROP", "FT._DROPIFX"]) => vec![with(ours, &["DD".into()])],
+        ("FT.DROPINDEX", [option]) if equals_any_ignore_case(option, &["_FORCEKEEPDOCS", "KEEPDOCS"]) => {
+            vec![with(ours, &[])]
+        }
+        ("FT.DROPINDEX", _) if equals_any_ignore_case(verb, &["FT.DROP", "FT._DROPIFX"]) => {
+            vec![with(ours, &["DD".into()])]
+        }
         _ => vec![with(ours, args)],
     })
 }
 
 /// Whether [`translate`] has made this command.
-pub(crate) fn is_definition(command: &Command) -> bool {
-    command.is(&NAMES.map(|(ours, _)| ours))
+pub(crate) fn is_search_definition(command: &Command) -> bool {
+    command.has_name_in(&DEFINITION_COMMAND_ALIASES.map(|(ours, _)| ours))
 }
 
 /// Whether a translated command deletes the documents of an index.
 pub(crate) fn deletes_documents(command: &Command) -> bool {
-    command.is(&["FT.DROPINDEX"]) && command.args.get(2).is_some_and(|option| is_any(option, &["DD"]))
+    command.has_name_in(&["FT.DROPINDEX"])
+        && command.args.get(2).is_some_and(|option| equals_any_ignore_case(option, &["DD"]))
 }
 
 /// Whether the cluster's error only says that a command had nothing to do.
 pub(crate) fn is_no_op_error(command: &Command, error: &str) -> bool {
     [("FT.DROPINDEX", "Unknown Index name"), ("FT.ALIASDEL", "Alias does not exist"), ("FT.ALTER", "Duplicate field")]
         .into_iter()
-        .any(|(name, text)| command.is(&[name]) && error.starts_with(text))
+        .any(|(name, text)| command.has_name_in(&[name]) && error.starts_with(text))
 }
 
 #[cfg(test)]

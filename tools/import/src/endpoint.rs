@@ -10,7 +10,7 @@ use crate::client::{Login, socket_path};
 
 const DEFAULT_PORT: u16 = 6379;
 /// The error message for a malformed address. Errors never repeat the input, which may contain a password.
-const FORMS: &str = "write HOST:PORT or redis://[USER[:PASSWORD]@]HOST:PORT, with %2C for a comma in a password; \
+const ADDRESS_SYNTAX_ERROR: &str = "write HOST:PORT or redis://[USER[:PASSWORD]@]HOST:PORT, with %2C for a comma in a password; \
     the path of a Unix socket begins with / or ./";
 
 /// `host[:port]`, the path of a Unix socket, or a URL: `redis[s]://[user[:password]@]host[:port][/database]` or
@@ -33,7 +33,7 @@ impl FromStr for Endpoint {
         let Some((scheme, rest)) = text.trim().split_once("://") else {
             let text = text.trim();
             let path = socket_path(text).or((text.starts_with(['/', '.']) && text.contains('/')).then_some(text));
-            let address = path.map_or_else(|| address(text), |path| Ok(format!("unix:{path}")))?;
+            let address = path.map_or_else(|| parse_host_port(text), |path| Ok(format!("unix:{path}")))?;
             return Ok(Endpoint { address, login: Login::default(), has_tls: None, database: None });
         };
         let (has_tls, is_socket) = match &*scheme.to_ascii_lowercase() {
@@ -57,18 +57,18 @@ impl FromStr for Endpoint {
             return Ok(Endpoint { address, login, has_tls, database: None });
         }
         let (host, path) = rest.trim_end_matches('/').split_once('/').unwrap_or((rest.trim_end_matches('/'), ""));
-        let database = (!path.is_empty()).then(|| path.parse().ok().context(FORMS)).transpose()?;
-        Ok(Endpoint { address: address(host)?, login, has_tls, database })
+        let database = (!path.is_empty()).then(|| path.parse().ok().context(ADDRESS_SYNTAX_ERROR)).transpose()?;
+        Ok(Endpoint { address: parse_host_port(host)?, login, has_tls, database })
     }
 }
 
-fn address(text: &str) -> anyhow::Result<String> {
+fn parse_host_port(text: &str) -> anyhow::Result<String> {
     let (host, port) = match text.rsplit_once(':').filter(|_| !text.ends_with(']')) {
-        Some((host, port)) => (host, port.parse().ok().context(FORMS)?),
+        Some((host, port)) => (host, port.parse().ok().context(ADDRESS_SYNTAX_ERROR)?),
         None => (text, DEFAULT_PORT),
     };
     // A port alone would be looked up as a numeric address.
-    ensure!(!host.bytes().all(|byte| byte.is_ascii_digit()) && !host.contains(['@', '/', ' ']), FORMS);
+    ensure!(!host.bytes().all(|byte| byte.is_ascii_digit()) && !host.contains(['@', '/', ' ']), ADDRESS_SYNTAX_ERROR);
     let is_bare_v6 = host.parse::<Ipv6Addr>().is_ok();
     ensure!(is_bare_v6 || host.contains(':') == host.starts_with('['), "write an IPv6 address as [ADDRESS]:PORT");
     Ok(if is_bare_v6 { format!("[{host}]:{port}") } else { format!("{host}:{port}") })

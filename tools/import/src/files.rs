@@ -19,7 +19,7 @@ use dstore_resp::{CommandSpec, Decoded, Limits, RequestDecoder};
 use flate2::bufread::GzDecoder;
 
 const BOM: &[u8] = b"\xEF\xBB\xBF";
-const GZIP: &[u8] = b"\x1F\x8B";
+const GZIP_MAGIC: &[u8] = b"\x1F\x8B";
 /// The magic numbers of unsupported compression formats, and the command that unpacks each.
 const UNSUPPORTED_COMPRESSIONS: [(&[u8], &str); 5] = [
     (b"\x28\xB5\x2F\xFD", "zstd -dc"),
@@ -29,7 +29,7 @@ const UNSUPPORTED_COMPRESSIONS: [(&[u8], &str); 5] = [
     (b"PK\x03\x04", "unzip -p"),
 ];
 /// The AUX fields that mark an RDB as the preamble of an append-only file. They lie within its first `AUX_BYTES_MAX` bytes.
-const PREAMBLE_FIELDS: [&[u8]; 2] = [b"aof-base\xC0\x01", b"aof-preamble\xC0\x01"];
+const AOF_PREAMBLE_AUX_FIELDS: [&[u8]; 2] = [b"aof-base\xC0\x01", b"aof-preamble\xC0\x01"];
 const AUX_BYTES_MAX: u64 = 256;
 /// Size limit of an AOF manifest, which normally has a few lines.
 const MANIFEST_BYTES_MAX: u64 = 1 << 20;
@@ -59,7 +59,7 @@ impl<R: BufRead> Read for Gunzip<R> {
 }
 
 /// An open file: an RDB, commands, or an RDB and then commands.
-pub(crate) struct Part {
+pub(crate) struct InputFile {
     pub(crate) path: PathBuf,
     pub(crate) content: Box<dyn Read>,
     /// The length of the content, if it is known.
@@ -68,11 +68,12 @@ pub(crate) struct Part {
     pub(crate) may_have_commands: bool,
 }
 
-impl Part {
+impl InputFile {
     /// Whether the file has commands, or is marked as an AOF preamble. False for a plain dump, even on standard input.
     pub(crate) fn expects_commands(&mut self) -> io::Result<bool> {
         let start = read_up_to(&mut self.content, AUX_BYTES_MAX)?;
-        let is_preamble = PREAMBLE_FIELDS.iter().any(|field| start.windows(field.len()).any(|bytes| bytes == *field));
+        let is_preamble =
+            AOF_PREAMBLE_AUX_FIELDS.iter().any(|field| start.windows(field.len()).any(|bytes| bytes == *field));
         let rest = std::mem::replace(&mut self.content, Box::new(io::empty()));
         self.content = Box::new(Cursor::new(start).chain(rest));
         Ok(self.may_have_commands && (is_preamble || !self.has_rdb))
@@ -80,13 +81,13 @@ impl Part {
 }
 
 /// Opens the RDB file, or all files of a multi-part AOF in order. The handles stay readable if the server replaces the files.
-pub(crate) fn open(path: &Path) -> anyhow::Result<Vec<Part>> {
+pub(crate) fn open_input_files(path: &Path) -> anyhow::Result<Vec<InputFile>> {
     let cannot_read = |path: &Path| format!("cannot read {}", path.display());
-    let paths = find(path).with_context(|| cannot_read(path))?;
+    let paths = find_input_paths(path).with_context(|| cannot_read(path))?;
     paths
         .iter()
         .map(|part| {
-            open_part(part, (part != path && parse_name(part).is_some()) || paths.len() > 1)
+            open_input_file(part, (part != path && parse_aof_part_name(part).is_some()) || paths.len() > 1)
                 .with_context(|| cannot_read(part))
         })
         .collect()
@@ -94,11 +95,11 @@ pub(crate) fn open(path: &Path) -> anyhow::Result<Vec<Part>> {
 
 /// The manifest that should list the part at `path`, if that manifest does not exist.
 pub(crate) fn missing_manifest(path: &Path) -> Option<PathBuf> {
-    let (stem, ..) = parse_name(path)?;
+    let (stem, ..) = parse_aof_part_name(path)?;
     Some(path.with_file_name(format!("{stem}.manifest"))).filter(|manifest| !manifest.exists())
 }
 
-fn open_part(path: &Path, may_be_empty: bool) -> anyhow::Result<Part> {
+fn open_input_file(path: &Path, may_be_empty: bool) -> anyhow::Result<InputFile> {
     let (mut bytes, mut ends_as_rdb) = (None, false);
     let mut content: Box<dyn Read> = Box::new(std::io::stdin());
     if path != Path::new("-") {
@@ -108,7 +109,7 @@ fn open_part(path: &Path, may_be_empty: bool) -> anyhow::Result<Part> {
         content = Box::new(file);
     }
     let mut start = read_up_to(&mut content, 9)?;
-    if start.starts_with(GZIP) {
+    if start.starts_with(GZIP_MAGIC) {
         (bytes, ends_as_rdb) = (None, false);
         content = Box::new(Gunzip(Some(GzDecoder::new(BufReader::new(Cursor::new(start).chain(content))))));
         start = read_up_to(&mut content, 9)?;
@@ -120,11 +121,11 @@ fn open_part(path: &Path, may_be_empty: bool) -> anyhow::Result<Part> {
         Some(first) => ensure!(
             has_rdb || b"*#".contains(first),
             "it is neither an RDB nor an append-only file{}",
-            format_hint(path, &start)
+            unsupported_format_hint(path, &start)
         ),
     }
     let may_have_commands = !(has_rdb && ends_as_rdb || start.is_empty());
-    Ok(Part {
+    Ok(InputFile {
         path: path.to_owned(),
         content: Box::new(Cursor::new(start).chain(content)),
         bytes,
@@ -143,9 +144,9 @@ fn has_rdb_end(file: &File, bytes: u64) -> bool {
 }
 
 /// Advice for a file of an unsupported format, as the suffix of an error message.
-fn format_hint(path: &Path, start: &[u8]) -> String {
+fn unsupported_format_hint(path: &Path, start: &[u8]) -> String {
     let first_word = start.split(u8::is_ascii_whitespace).next().unwrap_or_default();
-    if name_of(path).split('.').any(|part| matches!(part, "tar" | "tgz")) {
+    if file_name_of(path).split('.').any(|part| matches!(part, "tar" | "tgz")) {
         ": unpack it with tar, and name the directory".to_owned()
     } else if let Some((_, unpack)) = UNSUPPORTED_COMPRESSIONS.iter().find(|(magic, _)| start.starts_with(magic)) {
         format!(": use `{unpack} FILE | dstore import -`")
@@ -164,26 +165,26 @@ fn read_up_to(content: impl Read, bytes: u64) -> io::Result<Vec<u8>> {
     Ok(start)
 }
 
-fn find(path: &Path) -> anyhow::Result<Vec<PathBuf>> {
+fn find_input_paths(path: &Path) -> anyhow::Result<Vec<PathBuf>> {
     if path.is_dir() {
-        return find(&find_data_file(path)?);
+        return find_input_paths(&find_data_file(path)?);
     }
     if is_manifest(path) {
         return read_manifest(path);
     }
-    let Some((stem, ..)) = parse_name(path) else { return Ok(vec![path.to_owned()]) };
+    let Some((stem, ..)) = parse_aof_part_name(path) else { return Ok(vec![path.to_owned()]) };
     path.metadata()?;
     let manifest = path.with_file_name(format!("{stem}.manifest"));
     if manifest.exists() {
         let parts = read_manifest(&manifest)?;
-        let is_listed = parts.iter().any(|part| parse_name(part) == parse_name(path));
+        let is_listed = parts.iter().any(|part| parse_aof_part_name(part) == parse_aof_part_name(path));
         ensure!(is_listed, "it is outdated: {} lists other files", manifest.display());
         return Ok(parts);
     }
-    let mut parts = list(&path.with_file_name("."))?;
-    parts.retain(|part| parse_name(part).is_some_and(|(other, ..)| other == stem));
-    parts.sort_by(|one, other| parse_name(one).cmp(&parse_name(other)));
-    let names: Vec<_> = parts.iter().filter_map(|part| parse_name(part)).collect();
+    let mut parts = list_directory(&path.with_file_name("."))?;
+    parts.retain(|part| parse_aof_part_name(part).is_some_and(|(other, ..)| other == stem));
+    parts.sort_by(|one, other| parse_aof_part_name(one).cmp(&parse_aof_part_name(other)));
+    let names: Vec<_> = parts.iter().filter_map(|part| parse_aof_part_name(part)).collect();
     let follows = |pair: &[(&str, bool, u64)]| pair[1].1 && (!pair[0].1 || pair[1].2 - pair[0].2 == 1);
     let has_start = names.first().is_some_and(|(_, is_increment, _)| !is_increment);
     ensure!(
@@ -200,38 +201,41 @@ fn is_manifest(path: &Path) -> bool {
 
 /// Finds the AOF manifest in a directory, or else its only data file. Fails if there are several: of an RDB and an AOF, either may be outdated.
 fn find_data_file(directory: &Path) -> anyhow::Result<PathBuf> {
-    let mut found = list(directory)?;
-    found.retain(|path| !name_of(path).starts_with("temp-") && !name_of(path).starts_with('.'));
+    let mut found = list_directory(directory)?;
+    found.retain(|path| !file_name_of(path).starts_with("temp-") && !file_name_of(path).starts_with('.'));
     let has_manifest = found.iter().any(|path| is_manifest(path));
     let is_data =
         |name: &str| [".rdb", ".aof", "appendonlydir"].iter().any(|end| name.trim_end_matches(".gz").ends_with(end));
-    found.retain(|path| if has_manifest { is_manifest(path) } else { is_data(name_of(path)) });
+    found.retain(|path| if has_manifest { is_manifest(path) } else { is_data(file_name_of(path)) });
     found.sort();
     match &found[..] {
         [] => bail!("it has no dump and no append-only file"),
         // An AOF part without its manifest must be named explicitly, so that the user gets the warning about it.
-        [one] if parse_name(one).is_none() => Ok(one.clone()),
-        _ => bail!("name the one to import: {}", found.iter().map(|path| name_of(path)).collect::<Vec<_>>().join(", ")),
+        [one] if parse_aof_part_name(one).is_none() => Ok(one.clone()),
+        _ => bail!(
+            "name the one to import: {}",
+            found.iter().map(|path| file_name_of(path)).collect::<Vec<_>>().join(", ")
+        ),
     }
 }
 
 /// Returns `path`, or `path.gz` if only that file exists.
-fn or_gzipped(path: PathBuf) -> PathBuf {
-    let packed = path.with_file_name(format!("{}.gz", name_of(&path)));
+fn plain_or_gzipped_path(path: PathBuf) -> PathBuf {
+    let packed = path.with_file_name(format!("{}.gz", file_name_of(&path)));
     if !path.exists() && packed.exists() { packed } else { path }
 }
 
-fn list(directory: &Path) -> io::Result<Vec<PathBuf>> {
+fn list_directory(directory: &Path) -> io::Result<Vec<PathBuf>> {
     directory.read_dir()?.map(|entry| Ok(entry?.path())).collect()
 }
 
-fn name_of(path: &Path) -> &str {
+fn file_name_of(path: &Path) -> &str {
     path.file_name().and_then(OsStr::to_str).unwrap_or_default()
 }
 
 /// Parses the name of an AOF part, such as `stem.sequence.base.rdb`: the stem, whether it is an increment, and the sequence number.
-fn parse_name(path: &Path) -> Option<(&str, bool, u64)> {
-    let words: Vec<&str> = name_of(path).trim_end_matches(".gz").rsplitn(4, '.').collect();
+fn parse_aof_part_name(path: &Path) -> Option<(&str, bool, u64)> {
+    let words: Vec<&str> = file_name_of(path).trim_end_matches(".gz").rsplitn(4, '.').collect();
     let ["rdb" | "aof", kind @ ("base" | "incr"), sequence, stem] = words[..] else { return None };
     Some((stem, kind == "incr", sequence.parse().ok()?))
 }
@@ -260,7 +264,7 @@ fn read_manifest(path: &Path) -> anyhow::Result<Vec<PathBuf>> {
         }
     }
     ensure!(bases.len() + increments.len() > 0, "the manifest lists no files");
-    Ok(bases.into_iter().chain(increments).map(or_gzipped).collect())
+    Ok(bases.into_iter().chain(increments).map(plain_or_gzipped_path).collect())
 }
 
 #[cfg(test)]
@@ -271,7 +275,7 @@ mod tests {
     fn a_directory_stands_for_its_only_data_and_other_files_get_a_remedy() {
         let directory = tempfile::tempdir().unwrap();
         let at = |name: &str| directory.path().join(name);
-        let refusal = |name: &str| format!("{:#}", open(&at(name)).err().unwrap());
+        let refusal = |name: &str| format!("{:#}", open_input_files(&at(name)).err().unwrap());
         for (name, start, format_hint) in
             [("d.bz2", "BZh9", "bzip2 -dc"), ("d.tar", "dump", "with tar"), ("d.txt", "SET a 1", "--pipe")]
         {
@@ -282,7 +286,7 @@ mod tests {
         std::fs::create_dir(at("appendonlydir")).unwrap();
         std::fs::write(at("appendonlydir/a.manifest"), "file a.1.base.rdb seq 1 type b").unwrap();
         std::fs::write(at("appendonlydir/a.1.base.rdb.gz"), "").unwrap();
-        assert_eq!(find(&at("")).unwrap(), [at("appendonlydir/a.1.base.rdb.gz")]);
+        assert_eq!(find_input_paths(&at("")).unwrap(), [at("appendonlydir/a.1.base.rdb.gz")]);
         std::fs::write(at("dump.rdb"), "").unwrap();
         assert!(refusal("").ends_with("appendonlydir, dump.rdb"));
     }
@@ -292,8 +296,8 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let write = |name: &str, text: &str| std::fs::write(directory.path().join(name), text).unwrap();
         let found = |name: &str| {
-            let parts = find(&directory.path().join(name)).map_err(|error| error.to_string())?;
-            Ok::<_, String>(parts.iter().map(|part| name_of(part).to_owned()).collect::<Vec<_>>())
+            let parts = find_input_paths(&directory.path().join(name)).map_err(|error| error.to_string())?;
+            Ok::<_, String>(parts.iter().map(|part| file_name_of(part).to_owned()).collect::<Vec<_>>())
         };
         let parts = ["a b.3.base.rdb", "a b.9.incr.aof", "a b.10.incr.aof"];
         parts.iter().for_each(|part| write(part, ""));

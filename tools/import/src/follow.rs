@@ -7,15 +7,15 @@ use std::time::{Duration, Instant};
 use anyhow::{anyhow, ensure};
 use dstore_transfer::command::{Command, Key};
 
-use crate::applier::{Applier, BATCH_BYTES, MARK};
+use crate::applier::{Applier, BATCH_BYTES, CHECKPOINT_KEY};
 use crate::checkpoint::Checkpoint;
-use crate::connection::Side;
-use crate::deadlines::Deadlines;
+use crate::connection::FailedSide;
+use crate::deadlines::DeadlinePostponer;
 use crate::definitions;
-use crate::moves::{allow_replacing, fails_if_repeated};
-use crate::progress::Following;
-use crate::translate::{DELETES_KEPT_KEYS, translate};
-use crate::unverified::Unverified;
+use crate::moves::{add_replace_option, fails_if_repeated};
+use crate::progress::ReplicationProgress;
+use crate::translate::{DELETES_KEPT_KEYS_ERROR, translate};
+use crate::unverified::UnverifiedKeys;
 use crate::upstream::Upstream;
 
 /// A batch is sent when it has this many commands, at the next boundary between the source's transactions.
@@ -23,21 +23,21 @@ const BATCH_COMMANDS: usize = 256;
 /// Interval at which the operator's input is polled.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Maximum replication lag at which the cluster counts as close to the source. A comparison then finds few differences.
-const CLOSE_BYTES: u64 = 64 << 10;
+const CAUGHT_UP_LAG_BYTES_MAX: u64 = 64 << 10;
 /// A primary of a Redis Cluster that has unsent changes and is silent for this time may have been replaced.
-const SILENCE_MAX: Duration = Duration::from_secs(10);
+const PRIMARY_SILENCE_MAX: Duration = Duration::from_secs(10);
 
 /// Applies the replication streams of all source servers to the cluster, and checkpoints their offsets.
 ///
-/// After an error with [`Side::Source`], every change that was decoded is applied, and the follower can go on.
+/// After an error with [`FailedSide::Source`], every change that was decoded is applied, and the follower can go on.
 pub(crate) struct Follower<'a> {
     upstreams: Vec<Upstream>,
     /// The checkpoint that was last written to the cluster.
     checkpoint: Checkpoint,
     applier: &'a mut Applier,
-    deadlines: &'a Deadlines,
+    deadlines: &'a DeadlinePostponer,
     applied: u64,
-    unverified: Unverified,
+    unverified: UnverifiedKeys,
     /// The keys passed to `catch_up` that no replicated command has written since.
     unwritten: BTreeSet<Key>,
 }
@@ -46,15 +46,16 @@ impl<'a> Follower<'a> {
     /// Starts at the upstreams' cursors, and checkpoints them. `is_switched` says whether applications may have moved to the cluster.
     pub(crate) fn new(
         upstreams: Vec<Upstream>,
-        unverified: Unverified,
+        unverified: UnverifiedKeys,
         is_switched: bool,
         applier: &'a mut Applier,
-        deadlines: &'a Deadlines,
+        deadlines: &'a DeadlinePostponer,
     ) -> anyhow::Result<Follower<'a>> {
-        let checkpoint = Checkpoint { is_switched, keeps_keys: Some(applier.keeps_keys()), ..Checkpoint::default() };
+        let checkpoint =
+            Checkpoint { is_switched, keeps_keys: Some(applier.keeps_existing_keys()), ..Checkpoint::default() };
         let mut follower =
             Follower { upstreams, checkpoint, applier, deadlines, applied: 0, unverified, unwritten: BTreeSet::new() };
-        follower.store(Vec::new())?;
+        follower.apply_with_checkpoint(Vec::new())?;
         Ok(follower)
     }
 
@@ -62,12 +63,12 @@ impl<'a> Follower<'a> {
         self.applier
     }
 
-    pub(crate) fn unverified(&mut self) -> &mut Unverified {
+    pub(crate) fn unverified_keys(&mut self) -> &mut UnverifiedKeys {
         &mut self.unverified
     }
 
     /// Borrows the fields that loading an RDB needs.
-    pub(crate) fn parts(&mut self) -> (&mut Applier, &'a Deadlines, &mut Unverified) {
+    pub(crate) fn borrow_for_rdb_load(&mut self) -> (&mut Applier, &'a DeadlinePostponer, &mut UnverifiedKeys) {
         (self.applier, self.deadlines, &mut self.unverified)
     }
 
@@ -76,43 +77,43 @@ impl<'a> Follower<'a> {
         &mut self.upstreams
     }
 
-    pub(crate) fn progress(&self) -> Following {
-        Following {
+    pub(crate) fn progress(&self) -> ReplicationProgress {
+        ReplicationProgress {
             changes: self.applied,
-            bytes_behind: self.upstreams.iter().map(Upstream::waiting).sum(),
-            refused: self.applier.report().refused().count,
+            bytes_behind: self.upstreams.iter().map(Upstream::unread_bytes).sum(),
+            refused: self.applier.report().refused_commands().count,
         }
     }
 
-    pub(crate) fn is_close(&self) -> bool {
-        self.upstreams.iter().all(|upstream| upstream.waiting() <= CLOSE_BYTES)
+    pub(crate) fn is_nearly_caught_up(&self) -> bool {
+        self.upstreams.iter().all(|upstream| upstream.unread_bytes() <= CAUGHT_UP_LAG_BYTES_MAX)
     }
 
-    pub(crate) fn hears_sentinel(&self) -> bool {
-        self.upstreams.iter().any(Upstream::hears_sentinel)
+    pub(crate) fn has_recent_sentinel_hello(&self) -> bool {
+        self.upstreams.iter().any(Upstream::has_recent_sentinel_hello)
     }
 
-    pub(crate) fn is_switched(&self) -> bool {
+    pub(crate) fn is_cut_over(&self) -> bool {
         self.checkpoint.is_switched
     }
 
     /// Records in the checkpoint that applications may move to the cluster (the *switch*, or cutover).
-    pub(crate) fn set_switched(&mut self) -> anyhow::Result<()> {
+    pub(crate) fn record_cutover(&mut self) -> anyhow::Result<()> {
         self.checkpoint.is_switched = true;
-        self.store(Vec::new())
+        self.apply_with_checkpoint(Vec::new())
     }
 
     /// Applies one chunk of the received data of each server. Waits up to `patience` if there is none.
-    pub(crate) fn step(&mut self, patience: Duration) -> anyhow::Result<()> {
-        self.step_awaiting(0, patience)
+    pub(crate) fn apply_next_chunks(&mut self, patience: Duration) -> anyhow::Result<()> {
+        self.apply_chunks_waiting_on(0, patience)
     }
 
-    fn step_awaiting(&mut self, awaited: usize, patience: Duration) -> anyhow::Result<()> {
+    fn apply_chunks_waiting_on(&mut self, awaited: usize, patience: Duration) -> anyhow::Result<()> {
         self.applier.report().check_interrupt()?;
-        let is_idle = self.upstreams.iter().all(|upstream| upstream.waiting() == 0);
+        let is_idle = self.upstreams.iter().all(|upstream| upstream.unread_bytes() == 0);
         for (at, upstream) in self.upstreams.iter_mut().enumerate() {
-            match upstream.receive(if is_idle && at == awaited { patience } else { Duration::ZERO }) {
-                Err(error) if self.unverified.moves.is_some() => return Err(error.context(Side::Source)),
+            match upstream.feed_next_chunk(if is_idle && at == awaited { patience } else { Duration::ZERO }) {
+                Err(error) if self.unverified.moves.is_some() => return Err(error.context(FailedSide::Source)),
                 received => received?,
             };
         }
@@ -120,12 +121,12 @@ impl<'a> Follower<'a> {
     }
 
     /// Applies all data received so far from the server at position `at`, even if its link has ended.
-    pub(crate) fn drain(&mut self, at: usize) -> anyhow::Result<()> {
-        let mut left = self.upstreams[at].waiting();
+    pub(crate) fn drain_upstream(&mut self, at: usize) -> anyhow::Result<()> {
+        let mut left = self.upstreams[at].unread_bytes();
         self.apply_received()?;
         while left > 0 {
             self.applier.report().check_interrupt()?;
-            left = left.saturating_sub(self.upstreams[at].receive(Duration::ZERO)?);
+            left = left.saturating_sub(self.upstreams[at].feed_next_chunk(Duration::ZERO)?);
             self.apply_received()?;
         }
         Ok(())
@@ -136,20 +137,20 @@ impl<'a> Follower<'a> {
         for at in 0..self.upstreams.len() {
             while let Some(mut change) = self.upstreams[at].next()? {
                 self.applied += 1;
-                self.applier.report().count_change(&mut change.commands);
+                self.applier.report().assign_change_number(&mut change.commands);
                 for command in change.commands {
-                    let commands = self.adapt(at, command)?;
-                    bytes += commands.iter().map(Command::bytes).sum::<usize>();
+                    let commands = self.track_and_translate_command(at, command)?;
+                    bytes += commands.iter().map(Command::memory_bytes).sum::<usize>();
                     batch.extend(commands);
                 }
                 if batch.len() >= BATCH_COMMANDS || bytes >= BATCH_BYTES {
-                    self.store(std::mem::take(&mut batch))?;
+                    self.apply_with_checkpoint(std::mem::take(&mut batch))?;
                     bytes = 0;
                 }
             }
         }
         if !batch.is_empty() {
-            self.store(batch)?;
+            self.apply_with_checkpoint(batch)?;
         }
         self.upstreams.iter().for_each(Upstream::acknowledge);
         Ok(())
@@ -162,27 +163,28 @@ impl<'a> Follower<'a> {
         if self.unverified.moves.is_some()
             && self.upstreams.iter().zip(offsets).any(|(upstream, sent)| upstream.offset() > *sent)
         {
-            return Err(anyhow!("a primary has lost changes that it had sent").context(Side::Source));
+            return Err(anyhow!("a primary has lost changes that it had sent").context(FailedSide::Source));
         }
         let began = Instant::now();
         for (at, offset) in offsets.iter().enumerate() {
             while self.upstreams[at].offset() < *offset {
-                let is_silent = began.elapsed() >= SILENCE_MAX && self.upstreams[at].is_silent_for(SILENCE_MAX);
+                let is_silent =
+                    began.elapsed() >= PRIMARY_SILENCE_MAX && self.upstreams[at].is_silent_for(PRIMARY_SILENCE_MAX);
                 if is_silent && self.unverified.moves.is_some() {
-                    return Err(anyhow!("a primary does not send its changes").context(Side::Source));
+                    return Err(anyhow!("a primary does not send its changes").context(FailedSide::Source));
                 }
-                self.step_awaiting(at, POLL_INTERVAL)?;
+                self.apply_chunks_waiting_on(at, POLL_INTERVAL)?;
             }
         }
         Ok(std::mem::take(&mut self.unwritten))
     }
 
     /// Reads the received data, and at least up to the offset of each server, without applying it. Returns the first write.
-    pub(crate) fn find_write(&mut self, offsets: &[u64]) -> anyhow::Result<Option<Command>> {
+    pub(crate) fn find_unapplied_write(&mut self, offsets: &[u64]) -> anyhow::Result<Option<Command>> {
         for (upstream, offset) in self.upstreams.iter_mut().zip(offsets) {
-            while upstream.offset() < *offset || upstream.waiting() > 0 {
+            while upstream.offset() < *offset || upstream.unread_bytes() > 0 {
                 self.applier.report().check_interrupt()?;
-                upstream.receive(POLL_INTERVAL)?;
+                upstream.feed_next_chunk(POLL_INTERVAL)?;
                 if let Some(change) = upstream.next()? {
                     return Ok(change.commands.into_iter().next());
                 }
@@ -192,10 +194,10 @@ impl<'a> Follower<'a> {
     }
 
     /// Notes the keys that a replicated command writes. Returns the commands for the cluster.
-    fn adapt(&mut self, at: usize, command: Command) -> anyhow::Result<Vec<Command>> {
+    fn track_and_translate_command(&mut self, at: usize, command: Command) -> anyhow::Result<Vec<Command>> {
         let Some(moves) = &mut self.unverified.moves else {
-            if self.unverified.is_switching() || !self.unwritten.is_empty() {
-                self.note_written(at, &command)?;
+            if self.unverified.has_cutover_begun() || !self.unwritten.is_empty() {
+                self.record_written_keys(at, &command)?;
             }
             return Ok(translate(command, self.deadlines, self.applier));
         };
@@ -203,57 +205,57 @@ impl<'a> Follower<'a> {
         ensure!(
             !self.checkpoint.is_switched,
             "the source has accepted writes since an earlier import was ready, and applications may have moved to the cluster. The \
-             first one is {command}. To begin anew, delete the key {MARK} in the cluster, and use --existing delete"
+             first one is {command}. To begin anew, delete the key {CHECKPOINT_KEY} in the cluster, and use --existing delete"
         );
-        if let Some(slots) = moves.emptied_by(at, &command) {
-            if self.applier.keeps_keys() && !command.is(&["TRIMSLOTS"]) {
-                self.applier.report().refuse(&command, DELETES_KEPT_KEYS);
+        if let Some(slots) = moves.slots_emptied_by(at, &command) {
+            if self.applier.keeps_existing_keys() && !command.has_name_in(&["TRIMSLOTS"]) {
+                self.applier.report().record_refused_command(&command, DELETES_KEPT_KEYS_ERROR);
             } else {
                 moves.mark_suspect(slots);
             }
             self.unwritten.clear();
             return Ok(Vec::new());
         }
-        self.note_written(at, &command)?;
+        self.record_written_keys(at, &command)?;
         let mut commands = translate(command, self.deadlines, self.applier);
-        commands.iter_mut().for_each(allow_replacing);
+        commands.iter_mut().for_each(add_replace_option);
         Ok(commands)
     }
 
-    fn note_written(&mut self, at: usize, command: &Command) -> anyhow::Result<()> {
+    fn record_written_keys(&mut self, at: usize, command: &Command) -> anyhow::Result<()> {
         let keys = match definitions::translate(command) {
             Some(commands) => (!commands.iter().any(definitions::deletes_documents)).then(Vec::new),
             None => command.written_keys(),
         };
         let Some(keys) = keys else {
             self.unwritten.clear();
-            self.unverified.is_all |= self.unverified.is_switching();
+            self.unverified.is_all |= self.unverified.has_cutover_begun();
             return Ok(());
         };
         for key in &keys {
             self.unwritten.remove(key);
-            self.unverified.note_written(at, key)?;
+            self.unverified.record_key_write(at, key)?;
         }
         Ok(())
     }
 
     /// Executes `batch` together with the new checkpoint. `batch` must hold all decoded changes that are not applied yet.
-    pub(crate) fn store(&mut self, batch: Vec<Command>) -> anyhow::Result<()> {
+    pub(crate) fn apply_with_checkpoint(&mut self, batch: Vec<Command>) -> anyhow::Result<()> {
         self.checkpoint.cursors = self.upstreams.iter().map(Upstream::cursor).collect();
         self.checkpoint.lost = self.applier.report().unrepairable_count();
         let unverified = &self.unverified;
         if let Some(moves) = &unverified.moves {
-            self.checkpoint.moved.update(moves.moved());
+            self.checkpoint.moved.update(moves.moved_slots());
         }
         // Commands on a migrating key may fail, since it can be missing or outdated for a while. It is compared later anyway.
         let may_fail = |command: &Command| {
-            let has_moved = |keys: Vec<Key>| keys.iter().any(|key| unverified.has_moved(key));
+            let has_moved = |keys: Vec<Key>| keys.iter().any(|key| unverified.is_key_in_moved_slot(key));
             unverified.moves.is_some() && (fails_if_repeated(command) || command.written_keys().is_some_and(has_moved))
         };
-        self.applier.apply_tolerating(batch, Some(&self.checkpoint.text()), &may_fail)?;
+        self.applier.apply_tolerating_errors(batch, Some(&self.checkpoint.to_text()), &may_fail)?;
         // Refusals are known only after the transaction, so their count needs another checkpoint.
         if self.checkpoint.lost != self.applier.report().unrepairable_count() {
-            return self.store(Vec::new());
+            return self.apply_with_checkpoint(Vec::new());
         }
         self.upstreams.iter().for_each(Upstream::acknowledge);
         Ok(())

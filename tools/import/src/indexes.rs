@@ -9,16 +9,16 @@ use anyhow::Context;
 use bytes::Bytes;
 use dstore_rdb::{ModuleName, ModuleParts};
 use dstore_resp::Reply;
-use dstore_search::{described_commands, saved_commands};
-use dstore_transfer::command::{Command, shown};
-use dstore_transfer::reply::{array, string, strings};
+use dstore_search::{commands_from_ft_info, commands_from_rdb};
+use dstore_transfer::command::{Command, format_key_name};
+use dstore_transfer::reply::{parse_array, parse_string, parse_strings};
 
 use crate::applier::Applier;
 use crate::connection::Connection;
 use crate::definitions;
-use crate::progress::Listing;
+use crate::progress::CappedListing;
 use crate::source::Server;
-use crate::target::PATIENCE;
+use crate::target::RETRY_TIMEOUT;
 
 /// Search indexes that an RDB stores in an unknown encoding.
 pub(crate) struct UndecodedIndexes {
@@ -29,26 +29,26 @@ pub(crate) struct UndecodedIndexes {
 
 /// Copies or reports a module's auxiliary data; `data` is none if it was too long. Returns indexes in an unknown encoding, which the caller must
 /// query from the source or report.
-pub(crate) fn copy(
+pub(crate) fn copy_module_aux_data(
     name: ModuleName,
     data: Option<&[u8]>,
     applier: &mut Applier,
 ) -> anyhow::Result<Option<UndecodedIndexes>> {
     let parts = data.and_then(|data| ModuleParts::new(data, applier.string_bytes_max()).ok());
-    if let Some(commands) = parts.clone().and_then(saved_commands) {
-        return define(commands, applier).map(|()| None);
+    if let Some(commands) = parts.clone().and_then(commands_from_rdb) {
+        return apply_search_definitions(commands, applier).map(|()| None);
     }
     let what = match name {
         ModuleName::INDEXES => "the search indexes".to_owned(),
         ModuleName::DICTIONARIES => "the dictionaries of FT.DICTADD".to_owned(),
         _ => format!("what the module {name} keeps beside the keys"),
     };
-    match parts.and_then(UndecodedIndexes::of) {
+    match parts.and_then(UndecodedIndexes::from_module_parts) {
         // Indexes and dictionaries have names, so data without strings defines none.
         Some(unread) if unread.strings.is_empty() && matches!(name, ModuleName::INDEXES | ModuleName::DICTIONARIES) => {
         }
         Some(unread) if unread.strings.is_empty() => {
-            applier.report().tell(&format!("not copied: {what}: only numbers"))
+            applier.report().print_message(&format!("not copied: {what}: only numbers"))
         }
         Some(unread) if name == ModuleName::INDEXES => return Ok(Some(unread)),
         _ => applier.report().note_not_copied(&format!("{what}: the saved form is unknown or too long")),
@@ -56,22 +56,25 @@ pub(crate) fn copy(
     Ok(None)
 }
 
-fn define(commands: Vec<Vec<Bytes>>, applier: &mut Applier) -> anyhow::Result<()> {
+fn apply_search_definitions(commands: Vec<Vec<Bytes>>, applier: &mut Applier) -> anyhow::Result<()> {
     for definition in
         commands.into_iter().filter_map(|args| definitions::translate(&Command { database: 0, args, change: None }))
     {
-        let definition =
-            if applier.only_adds() { Vec::from_iter(crate::missing::define(definition, applier)) } else { definition };
-        applier.report().define(&definition);
+        let definition = if applier.adds_only_missing_keys() {
+            Vec::from_iter(crate::missing::non_replacing_definition(definition, applier))
+        } else {
+            definition
+        };
+        applier.report().record_search_definition(&definition);
         for command in definition {
-            applier.put(command)?;
+            applier.queue_command(command)?;
         }
     }
     applier.flush()
 }
 
 /// Sends a command to the source. The reply may be an error.
-type Ask<'a> = dyn FnMut(&[&[u8]]) -> anyhow::Result<Reply> + 'a;
+type SourceCall<'a> = dyn FnMut(&[&[u8]]) -> anyhow::Result<Reply> + 'a;
 
 /// The commands that recreate a source's indexes, and a message for each thing that cannot be copied.
 #[derive(Default)]
@@ -81,7 +84,7 @@ struct IndexCommands {
 }
 
 impl UndecodedIndexes {
-    fn of(mut parts: ModuleParts<'_>) -> Option<UndecodedIndexes> {
+    fn from_module_parts(mut parts: ModuleParts<'_>) -> Option<UndecodedIndexes> {
         let mut strings = BTreeSet::new();
         while parts.clone().end().is_err() {
             if parts.clone().integer().is_ok() {
@@ -98,7 +101,7 @@ impl UndecodedIndexes {
     }
 
     /// Reports the indexes as not copied. A file import has no server to ask for their definitions.
-    pub(crate) fn refuse(&self, applier: &Applier) {
+    pub(crate) fn report_not_copied(&self, applier: &Applier) {
         applier.report().note_not_copied(&format!(
             "the search indexes: their saved form (version {}) is unknown. Import from a running server, or create them with FT.CREATE",
             self.version
@@ -106,48 +109,50 @@ impl UndecodedIndexes {
     }
 
     /// Queries the source server for its index definitions, and creates the indexes in the cluster.
-    pub(crate) fn ask(&self, server: &Server, applier: &mut Applier) -> anyhow::Result<()> {
-        let (mut source, report) = (Connection::to_source(server, PATIENCE), applier.report().clone());
-        report.tell_once(
+    pub(crate) fn copy_from_server(&self, server: &Server, applier: &mut Applier) -> anyhow::Result<()> {
+        let (mut source, report) = (Connection::to_source(server, RETRY_TIMEOUT), applier.report().clone());
+        report.print_message_once(
             "warning: search indexes are copied as FT.INFO shows them, so a TEMPORARY index becomes permanent",
         );
-        let described = self.describe(&mut |args| {
+        let described = self.fetch_index_commands(&mut |args| {
             report.check_interrupt()?;
-            source.run(0, |client| {
-                client.put(args);
-                client.reply()
+            source.run_with_retries(0, |client| {
+                client.queue_command(args);
+                client.read_reply()
             })
         })?;
         for loss in &described.losses {
             report.note_not_copied(loss);
         }
-        define(described.commands, applier)
+        apply_search_definitions(described.commands, applier)
     }
 
-    fn describe(&self, ask: &mut Ask<'_>) -> anyhow::Result<IndexCommands> {
+    fn fetch_index_commands(&self, ask: &mut SourceCall<'_>) -> anyhow::Result<IndexCommands> {
         let mut described = IndexCommands::default();
-        let Ok(names) = strings(&ask(&[b"FT._LIST"])?) else {
+        let Ok(names) = parse_strings(&ask(&[b"FT._LIST"])?) else {
             described.losses.push("the search indexes: the source refuses FT._LIST".to_owned());
             return Ok(described);
         };
         for name in &names {
-            let mut lose = |why: &str| described.losses.push(format!("the search index {}: {why}", shown(name)));
-            let Some(commands) = described_commands(&ask(&[b"FT.INFO", name])?, &ask(&[b"FT.SYNDUMP", name])?) else {
+            let mut lose =
+                |why: &str| described.losses.push(format!("the search index {}: {why}", format_key_name(name)));
+            let Some(commands) = commands_from_ft_info(&ask(&[b"FT.INFO", name])?, &ask(&[b"FT.SYNDUMP", name])?)
+            else {
                 lose("the source refuses FT.INFO or FT.SYNDUMP, or answers in an unknown form");
                 continue;
             };
             let has_text = commands.iter().flatten().any(|word| word == "TEXT");
             let probe: [&[u8]; 5] = [b"FT.EXPLAIN", name, b"dstore=>{$phonetic:true}", b"DIALECT", b"2"];
-            if has_text && !is_error(&ask(&probe)?, &["does not support phonetic"]) {
+            if has_text && !is_error_with_any_text(&ask(&probe)?, &["does not support phonetic"]) {
                 lose("it is copied without PHONETIC, because FT.INFO does not show which fields have that");
             }
             described.commands.extend(commands);
         }
         for alias in self.strings.iter().filter(|string| !names.contains(string)) {
             let info = ask(&[b"FT.INFO", alias])?;
-            match array(&info).and_then(|entries| string(entries.get(1).context("the reply is empty")?)) {
+            match parse_array(&info).and_then(|entries| parse_string(entries.get(1).context("the reply is empty")?)) {
                 Ok(index) => described.commands.push(vec!["FT.ALIASADD".into(), alias.clone(), index]),
-                Err(_) if is_error(&info, &["unknown index", "no such index", "index not found"]) => {}
+                Err(_) if is_error_with_any_text(&info, &["unknown index", "no such index", "index not found"]) => {}
                 Err(error) => {
                     described.losses.push(format!("any aliases of search indexes: {error}"));
                     break;
@@ -159,19 +164,22 @@ impl UndecodedIndexes {
 }
 
 /// Whether a reply is an error with one of these texts, ignoring case.
-fn is_error(reply: &Reply, texts: &[&str]) -> bool {
+fn is_error_with_any_text(reply: &Reply, texts: &[&str]) -> bool {
     let Reply::Error(error) = reply else { return false };
     texts.iter().any(|text| String::from_utf8_lossy(error).to_lowercase().contains(text))
 }
 
 /// The indexes that the cluster lacks, if there are any.
-pub(crate) fn missing(source: &mut Connection, cluster: &mut Connection) -> anyhow::Result<Option<Listing>> {
+pub(crate) fn find_missing_indexes(
+    source: &mut Connection,
+    cluster: &mut Connection,
+) -> anyhow::Result<Option<CappedListing>> {
     if !source.info("modules")?.contains("module:name=search") {
         return Ok(None);
     }
-    let (ours, mut missing) = (cluster.indexes()?, Listing::default());
-    for name in source.indexes()?.iter().filter(|name| !ours.contains(name)) {
-        missing.push(format!("the search index {}: missing in the cluster", shown(name)));
+    let (ours, mut missing) = (cluster.search_index_names()?, CappedListing::default());
+    for name in source.search_index_names()?.iter().filter(|name| !ours.contains(name)) {
+        missing.push(format!("the search index {}: missing in the cluster", format_key_name(name)));
     }
     Ok((missing.count > 0).then_some(missing))
 }
@@ -189,7 +197,7 @@ mod tests {
         info[5] = Reply::Array(words("key_type HASH"));
         info[7] = Reply::Array(vec![Reply::Array(words("identifier t attribute t type TEXT"))]);
         let unread = UndecodedIndexes { version: 99, strings: command("i t HASH a").args.into_iter().collect() };
-        let described = unread.describe(&mut |args| {
+        let described = unread.fetch_index_commands(&mut |args| {
             Ok(match args {
                 _ if args.join(&b' ').starts_with(refused.as_bytes()) => Reply::Error("NOPERM no".into()),
                 [b"FT._LIST"] => Reply::Array(words("i")),

@@ -53,7 +53,9 @@ impl KeySet {
     }
 
     /// Empties the set. Returns its keys in batches, each of one database.
-    pub(crate) fn take(&mut self) -> anyhow::Result<impl Iterator<Item = io::Result<(u64, Vec<Bytes>)>> + use<>> {
+    pub(crate) fn drain_batches(
+        &mut self,
+    ) -> anyhow::Result<impl Iterator<Item = io::Result<(u64, Vec<Bytes>)>> + use<>> {
         self.spill()?;
         let mut records = std::mem::replace(&mut self.earlier, CommandFile::new(&self.directory)?).read()?.peekable();
         Ok(std::iter::from_fn(move || {
@@ -83,7 +85,7 @@ mod tests {
             set.insert(key.clone()).unwrap();
             assert!(set.recent_bytes < MEMORY_BYTES_MAX);
         }
-        let batches = set.take().unwrap().map(Result::unwrap);
+        let batches = set.drain_batches().unwrap().map(Result::unwrap);
         assert!(
             batches.flat_map(|(database, names)| names.into_iter().map(move |name| Key { database, name })).eq(keys)
         );

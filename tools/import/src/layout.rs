@@ -1,4 +1,4 @@
-//! [`Layout`]: which node of a Redis Cluster serves which slot, from the answers of several nodes to CLUSTER NODES.
+//! [`SlotMap`]: which node of a Redis Cluster serves which slot, from the answers of several nodes to CLUSTER NODES.
 //!
 //! ```text
 //! id ip:port@bus[,hostname] flags primary ping pong epoch link slots ... [slot->-target]
@@ -37,7 +37,7 @@ struct NodeLine {
 
 /// The slot map of a Redis Cluster, merged from the views of several nodes.
 #[derive(Clone)]
-pub(crate) struct Layout {
+pub(crate) struct SlotMap {
     lines: Vec<NodeLine>,
     /// For each slot, the index of its owner in `lines`.
     owners: Vec<Option<usize>>,
@@ -47,11 +47,11 @@ pub(crate) struct Layout {
 
 impl NodesView {
     pub(crate) fn parse(text: &str) -> anyhow::Result<NodesView> {
-        const UNKNOWN_FORM: &str = "ERR CLUSTER NODES was answered in an unknown form";
+        const MALFORMED_REPLY_ERROR: &str = "ERR CLUSTER NODES was answered in an unknown form";
         let lines: Option<Vec<NodeLine>> =
             text.lines().filter(|line| !line.trim().is_empty()).map(NodeLine::parse).collect();
-        let lines = lines.context(UNKNOWN_FORM)?;
-        let id = lines.iter().find(|line| line.is_own).context(UNKNOWN_FORM)?.id.clone();
+        let lines = lines.context(MALFORMED_REPLY_ERROR)?;
+        let id = lines.iter().find(|line| line.is_own).context(MALFORMED_REPLY_ERROR)?.id.clone();
         Ok(NodesView { id, lines })
     }
 }
@@ -87,8 +87,8 @@ impl NodeLine {
     }
 }
 
-impl Layout {
-    pub(crate) fn merge(views: &[NodesView]) -> Layout {
+impl SlotMap {
+    pub(crate) fn merge(views: &[NodesView]) -> SlotMap {
         let was_asked = |id: &str| views.iter().any(|view| view.id == id);
         let lines = views.iter().flat_map(|view| &view.lines).filter(|line| line.is_own || !was_asked(&line.id));
         let mut lines: Vec<NodeLine> = lines.cloned().collect();
@@ -108,7 +108,7 @@ impl Layout {
                 }
             }
         }
-        Layout { lines, owners, targets }
+        SlotMap { lines, owners, targets }
     }
 
     /// The nodes that clients write to: those that have slots, or are getting one.
@@ -131,7 +131,7 @@ impl Layout {
     }
 
     /// The target of a migrating slot, which has the keys that have left the owner.
-    pub(crate) fn target(&self, slot: u16) -> Option<&str> {
+    pub(crate) fn migration_target(&self, slot: u16) -> Option<&str> {
         self.targets.get(&slot).map(String::as_str)
     }
 }
@@ -150,9 +150,9 @@ mod tests {
             "b 10.0.0.2:1@2 myself,master - 0 0 2 connected 9-19\r\n\
              r 10.0.0.4:1 master - 0 0 4 connected 30\r\n",
         ];
-        let layout = Layout::merge(&views.map(|text| NodesView::parse(text).unwrap()));
+        let layout = SlotMap::merge(&views.map(|text| NodesView::parse(text).unwrap()));
         assert_eq!([0, 9, 20, 30].map(|slot| layout.owner(slot)), [Some("a"), Some("b"), None, Some("r")]);
-        assert_eq!([5, 20].map(|slot| layout.target(slot)), [Some("n"), None]);
+        assert_eq!([5, 20].map(|slot| layout.migration_target(slot)), [Some("n"), None]);
         assert_eq!(layout.primaries(), ["a", "b", "n", "r"].into());
         assert_eq!(layout.addresses("n"), ["new.example:7", "[::1]:7"]);
         for wrong in ["", "a :1@2 myself", "a :1@2 myself,master - 0 0 1 connected 0-16384"] {

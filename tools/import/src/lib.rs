@@ -76,19 +76,19 @@ mod write_pause;
 
 use std::sync::Arc;
 
-pub use self::applier::MARK;
+pub use self::applier::CHECKPOINT_KEY;
 pub use self::client::{Client, Dial, Login, Stream, dial, socket_path};
 pub use self::endpoint::Endpoint;
 pub use self::missing::STAGING_PREFIX;
-pub use self::options::{Existing, Options, Source};
-pub use self::progress::{Following, Listing, Observer, Operator, Progress, Snapshot, Summary};
+pub use self::options::{ExistingDataPolicy, Options, Source};
+pub use self::progress::{CappedListing, Observer, Operator, Progress, RdbLoadProgress, ReplicationProgress, Summary};
 pub use self::source::Server;
 pub use self::target::Target;
 
 use self::applier::Applier;
-use self::deadlines::{Deadlines, Postponed};
+use self::deadlines::{DeadlinePostponer, PostponedScope};
 use self::report::Report;
-use self::target::FIRST_PATIENCE;
+use self::target::FIRST_CONNECT_TIMEOUT;
 
 /// Imports a file, or follows a server until the operator has moved the applications to the cluster.
 ///
@@ -100,34 +100,33 @@ use self::target::FIRST_PATIENCE;
 pub fn import(options: &Options, operator: &mut dyn Operator, observer: Arc<dyn Observer>) -> anyhow::Result<Summary> {
     let report = Report::new(observer);
     let mut applier = Applier::new(&options.target, &report)?;
-    let deadlines = Deadlines::new(&report);
+    let deadlines = DeadlinePostponer::new(&report);
     let result = match &options.source {
         Source::File(path) => replay::import(options, path, &mut applier, &deadlines, operator),
-        Source::Server(server) if options.existing == Existing::Prefer => {
+        Source::Server(server) if options.existing == ExistingDataPolicy::Prefer => {
             live::copy_snapshot(options, server, &mut applier, &deadlines, operator)
         }
         Source::Server(server) => live::import(options, server, &mut applier, &deadlines, operator),
     };
     if result.is_ok() {
-        return applier.finish().and(result).map(|summary| report.complete(summary));
+        return applier.finish_import().and(result).map(|summary| report.complete_summary(summary));
     }
-    if let count @ 1.. = report.complete(Summary::default()).overwritten.count {
-        report.tell(&format!("{count} keys of the cluster were overwritten so far"));
+    if let count @ 1.. = report.complete_summary(Summary::default()).overwritten.count {
+        report.print_message(&format!("{count} keys of the cluster were overwritten so far"));
     }
-    if deadlines.postponed() != Postponed::Nothing {
+    if deadlines.postponed_scope() != PostponedScope::Nothing {
         // Restore the expiry times despite the failure: the source may be lost for good, and the cluster used as it is.
-        let restored = options
-            .target
-            .connect_within(FIRST_PATIENCE)
-            .and_then(|_| expiry::restore_all(&options.target, deadlines.postponed(), &mut applier, operator));
+        let restored = options.target.connect_within(FIRST_CONNECT_TIMEOUT).and_then(|_| {
+            expiry::restore_postponed_expiries(&options.target, deadlines.postponed_scope(), &mut applier, operator)
+        });
         if let Err(error) = restored {
-            report.tell(&format!(
+            report.print_message(&format!(
                 "imported keys do not expire yet ({error:#}): continue the import, or run dstore import --restore-deadlines"
             ));
             return result;
         }
     }
-    applier.abandon();
+    applier.abandon_import();
     result
 }
 
@@ -142,8 +141,8 @@ pub fn restore_deadlines(
     observer: Arc<dyn Observer>,
 ) -> anyhow::Result<()> {
     let mut applier = Applier::new(target, &Report::new(observer))?;
-    expiry::restore_all(target, Postponed::KeysAndFields, &mut applier, operator)?;
-    applier.finish()
+    expiry::restore_postponed_expiries(target, PostponedScope::KeysAndFields, &mut applier, operator)?;
+    applier.finish_import()
 }
 
 #[cfg(test)]

@@ -22,36 +22,36 @@ use crate::applier::Applier;
 use crate::attach;
 use crate::checkpoint::Checkpoint;
 use crate::compare::Comparer;
-use crate::connection::{Side, is_permanent};
+use crate::connection::{FailedSide, is_permanent};
 use crate::cutover::await_cutover;
-use crate::deadlines::{Deadlines, Postponed};
-use crate::expiry::{ExpiryRestorer, restore_all};
+use crate::deadlines::{DeadlinePostponer, PostponedScope};
+use crate::expiry::{ExpiryRestorer, restore_postponed_expiries};
 use crate::follow::{Follower, POLL_INTERVAL};
 use crate::indexes;
 use crate::key_set::KeySet;
 use crate::options::Options;
 use crate::preflight;
-use crate::progress::{Listing, Operator, Progress, Summary};
+use crate::progress::{CappedListing, Operator, Progress, Summary};
 use crate::report::Report;
 use crate::source::Server;
-use crate::target::PATIENCE;
+use crate::target::RETRY_TIMEOUT;
 use crate::verify::VerifyRound;
 use crate::write_pause::{WritePause, pause};
 
 /// With at most this many unverified keys left, the final comparison is short enough to run while writes are paused.
-const FEW_KEYS: u64 = 200;
+const FINAL_COMPARE_KEYS_MAX: u64 = 200;
 /// Maximum attempts at the final comparison. It is repeated if the source has accepted writes despite the pause.
 const FINAL_COMPARISONS_MAX: usize = 5;
 /// Time between two attempts at a blocked cutover.
-const BLOCKED_INTERVAL: Duration = Duration::from_millis(500);
+const CUTOVER_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// Interval at which the slot map of a Redis Cluster is refreshed.
-const LAYOUT_INTERVAL: Duration = Duration::from_secs(1);
+const SLOT_MAP_REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 /// If a step has run this long before it fails, the failure counts as new, and the retry deadline starts again.
 const RETRY_RESET_AFTER: Duration = Duration::from_secs(150);
 
 struct LiveImport<'a> {
     options: &'a Options,
-    deadlines: &'a Deadlines,
+    deadlines: &'a DeadlinePostponer,
     operator: &'a mut dyn Operator,
     report: Report,
     sides: Comparer,
@@ -67,7 +67,7 @@ pub(crate) fn import(
     options: &Options,
     server: &Server,
     applier: &mut Applier,
-    deadlines: &Deadlines,
+    deadlines: &DeadlinePostponer,
     operator: &mut dyn Operator,
 ) -> anyhow::Result<Summary> {
     let report = applier.report().clone();
@@ -79,30 +79,30 @@ pub(crate) fn import(
             !options.compares,
             "the source refuses {command}, which the comparison needs: allow it, or use --no-compare"
         );
-        let may_continue = applier.state().and_then(Checkpoint::parse).is_some();
+        let may_continue = applier.checkpoint_state().and_then(Checkpoint::parse).is_some();
         ensure!(!may_continue, "the source refuses {command}, which an interrupted import needs to continue");
     }
     report_preflight(&mut sides, &report)?;
-    let (follower, loaded_keys) = attach::start(options, &mut sides.source, applier, deadlines, operator)?;
+    let (follower, loaded_keys) = attach::start_replication(options, &mut sides.source, applier, deadlines, operator)?;
     let (extra, can_compare) = (KeySet::new(&options.directory)?, denied_command.is_none());
     let mut live = LiveImport { options, deadlines, operator, report, sides, follower, extra, can_compare };
     let is_continued = loaded_keys.is_none();
-    if is_continued && !live.follower.is_switched() {
+    if is_continued && !live.follower.is_cut_over() {
         // The cluster may have refused a function library in the earlier run.
         live.with_retries(LiveImport::load_missing_functions)?;
     }
     // One full comparison before the cutover finds faults early.
-    live.follower.unverified().is_all |= options.compares;
-    live.with_retries(LiveImport::follow)?;
+    live.follower.unverified_keys().is_all |= options.compares;
+    live.with_retries(LiveImport::follow_until_cutover)?;
     let has_doubts = is_continued
-        || live.report.refused().count + live.report.lost_replies() > 0
-        || live.follower.unverified().has_any_moved();
+        || live.report.refused_commands().count + live.report.lost_replies() > 0
+        || live.follower.unverified_keys().has_moved_slots();
     let compares_all = can_compare && (options.compares || has_doubts);
-    let (hold, summary) = live.with_retries(|live| live.switch(compares_all))?;
-    let source = &mut live.sides.source.fail_fast();
+    let (hold, summary) = live.with_retries(|live| live.cut_over(compares_all))?;
+    let source = &mut live.sides.source.clone_fail_fast();
     let source_goes_on =
         await_cutover(source, &mut live.follower, &hold, &summary, live.operator).inspect_err(|error| {
-            live.report.tell(&format!("not ready: {error:#}"));
+            live.report.print_message(&format!("not ready: {error:#}"));
         })?;
     Ok(Summary { keys: loaded_keys.unwrap_or(0), is_compared: compares_all, source_goes_on, ..summary })
 }
@@ -112,7 +112,7 @@ pub(crate) fn copy_snapshot(
     options: &Options,
     server: &Server,
     applier: &mut Applier,
-    deadlines: &Deadlines,
+    deadlines: &DeadlinePostponer,
     operator: &mut dyn Operator,
 ) -> anyhow::Result<Summary> {
     let (report, mut sides) =
@@ -123,25 +123,29 @@ pub(crate) fn copy_snapshot(
          of each primary, taken while no slots move"
     );
     preflight::warn_of_eviction(&mut sides.cluster, &report)?;
-    let keys = attach::load_once(options, &mut sides.source, applier, deadlines, operator)?;
-    report
-        .tell("not copied: what the source has accepted since the import began. --existing prefer copies one snapshot");
-    Ok(Summary { keys, refused: report.refused(), ..Summary::default() })
+    let keys = attach::load_without_following(options, &mut sides.source, applier, deadlines, operator)?;
+    report.print_message(
+        "not copied: what the source has accepted since the import began. --existing prefer copies one snapshot",
+    );
+    Ok(Summary { keys, refused: report.refused_commands(), ..Summary::default() })
 }
 
 /// Prints, at the start of an import, what is copied, what is not, and what would block the cutover.
 fn report_preflight(Comparer { source, cluster, .. }: &mut Comparer, report: &Report) -> anyhow::Result<()> {
     if source.is_cluster() {
-        report.tell(&format!("the source is a Redis Cluster. All its primaries are imported: {}", source.addresses()));
+        report.print_message(&format!(
+            "the source is a Redis Cluster. All its primaries are imported: {}",
+            source.format_addresses()
+        ));
     }
     let obstacles =
         [source.find_map(preflight::other_primary)?, source.find_map(|server| preflight::clock_lead(server, cluster))?];
     for obstacle in obstacles.into_iter().flatten() {
-        report.tell(&format!("warning: {obstacle}"));
+        report.print_message(&format!("warning: {obstacle}"));
     }
     preflight::warn_of_eviction(cluster, report)?;
     if let Some(line) = source.find_map(|server| preflight::missing_users(server, cluster))? {
-        report.tell(&line);
+        report.print_message(&line);
     }
     preflight::tell_not_copied(&mut source.members()[0].connection, cluster, report)
 }
@@ -157,64 +161,65 @@ impl LiveImport<'_> {
                 result => return result,
             };
             let since = failing_since.filter(|_| began.elapsed() < RETRY_RESET_AFTER).unwrap_or_else(Instant::now);
-            let has_changed = self.recover(error, since + PATIENCE)?;
+            let has_changed = self.reconnect_to_primaries(error, since + RETRY_TIMEOUT)?;
             failing_since = (!has_changed).then_some(since);
         }
     }
 
     /// Waits until all primaries answer, and follows them. Returns whether the set of primaries has changed.
-    fn recover(&mut self, error: anyhow::Error, until: Instant) -> anyhow::Result<bool> {
-        let mut found = self.sides.source.discover();
+    fn reconnect_to_primaries(&mut self, error: anyhow::Error, until: Instant) -> anyhow::Result<bool> {
+        let mut found = self.sides.source.rediscover();
         while let Err(why) = &found {
-            self.report.wait_for_source(why);
+            self.report.report_source_unavailable(why);
             self.report.check_interrupt()?;
             if Instant::now() >= until {
                 break;
             }
-            std::thread::sleep(LAYOUT_INTERVAL);
-            found = self.sides.source.discover();
+            std::thread::sleep(SLOT_MAP_REFRESH_INTERVAL);
+            found = self.sides.source.rediscover();
         }
         let mut found = found?;
         let has_changed = !found.has_same_members(&self.sides.source);
         if has_changed {
-            self.report.tell(&format!("the primaries of the source have changed: {}", found.addresses()));
+            self.report
+                .print_message(&format!("the primaries of the source have changed: {}", found.format_addresses()));
         } else {
             self.follower.upstreams().iter().try_for_each(|upstream| upstream.check_link())?;
             if Instant::now() >= until {
                 return Err(error);
             }
-            self.report.wait_for_source(&error);
-            std::thread::sleep(LAYOUT_INTERVAL);
+            self.report.report_source_unavailable(&error);
+            std::thread::sleep(SLOT_MAP_REFRESH_INTERVAL);
         }
-        attach::adjust(&mut self.follower, &mut found, self.options, self.operator)?;
+        attach::relink_to_primaries(&mut self.follower, &mut found, self.options, self.operator)?;
         self.sides.source = found;
         Ok(has_changed)
     }
 
     /// Applies the replication stream until the operator asks for the cutover.
-    fn follow(&mut self) -> anyhow::Result<()> {
+    fn follow_until_cutover(&mut self) -> anyhow::Result<()> {
         let mut refreshed_at = Instant::now();
         loop {
             self.operator.show(&Progress::Following(self.follower.progress()));
             if self.operator.wants_next_step() {
                 return Ok(());
             }
-            self.follower.step(POLL_INTERVAL)?;
-            if refreshed_at.elapsed() >= LAYOUT_INTERVAL {
-                self.sides.source.refresh()?;
+            self.follower.apply_next_chunks(POLL_INTERVAL)?;
+            if refreshed_at.elapsed() >= SLOT_MAP_REFRESH_INTERVAL {
+                self.sides.source.refresh_slot_map()?;
                 refreshed_at = Instant::now();
             }
-            if self.follower.is_close() && self.follower.unverified().take_due() {
-                self.round(true)?;
+            if self.follower.is_nearly_caught_up() && self.follower.unverified_keys().take_due_comparison() {
+                self.run_comparison_round(true)?;
             }
         }
     }
 
     /// Performs the cutover. Returns when the source's writes are paused, and all its changes are applied.
-    fn switch(&mut self, compares_all: bool) -> anyhow::Result<(WritePause, Summary)> {
+    fn cut_over(&mut self, compares_all: bool) -> anyhow::Result<(WritePause, Summary)> {
         self.catch_up()?;
         if self.can_compare {
-            self.prepare(compares_all)?;
+            self.prepare_cutover(compares_all)?;
         }
         let hold = self.pause_writes()?;
         match self.apply_and_verify_last() {
@@ -249,10 +254,10 @@ impl LiveImport<'_> {
     /// Makes the cluster hold the union of all primaries' function libraries. One primary may have deleted or replaced a library that another still
     /// has.
     fn merge_functions(&mut self) -> anyhow::Result<()> {
-        if self.sides.source.is_cluster() && !self.follower.is_switched() && !self.missing_functions()?.is_empty() {
+        if self.sides.source.is_cluster() && !self.follower.is_cut_over() && !self.missing_functions()?.is_empty() {
             self.load_missing_functions()?;
             if !self.missing_functions()?.is_empty() {
-                self.report.tell_once(
+                self.report.print_message_once(
                     "warning: the cluster lacks a library of functions as one primary has it. The primaries may differ",
                 );
             }
@@ -260,35 +265,35 @@ impl LiveImport<'_> {
         Ok(())
     }
 
-    fn clock_lead(&mut self) -> anyhow::Result<Option<String>> {
+    fn describe_clock_lead(&mut self) -> anyhow::Result<Option<String>> {
         let Comparer { source, cluster, .. } = &mut self.sides;
         source.find_map(|server| preflight::clock_lead(server, cluster))
     }
 
     /// Restores expiry times and compares keys. This is the slow part of the cutover, so it runs while the source still accepts writes.
-    fn prepare(&mut self, compares_all: bool) -> anyhow::Result<()> {
+    fn prepare_cutover(&mut self, compares_all: bool) -> anyhow::Result<()> {
         // Wait while the cluster's clock is ahead of the source's: it would expire keys early, and no later write would repair them.
-        while let Some(obstacle) = self.clock_lead()? {
-            self.wait_blocked(obstacle)?;
+        while let Some(obstacle) = self.describe_clock_lead()? {
+            self.wait_on_blocked_cutover(obstacle)?;
         }
-        self.follower.unverified().begin_switch();
-        self.follower.unverified().is_all |= compares_all || self.report.has_vector_sets();
-        self.deadlines.set_postpones(false);
-        let mut restorer = ExpiryRestorer::new(&self.options.target, self.deadlines.postponed());
-        while restorer.step(self.follower.applier(), self.operator)? {
-            self.follower.step(Duration::ZERO)?;
+        self.follower.unverified_keys().begin_cutover();
+        self.follower.unverified_keys().is_all |= compares_all || self.report.has_vector_sets();
+        self.deadlines.set_postponing(false);
+        let mut restorer = ExpiryRestorer::new(&self.options.target, self.deadlines.postponed_scope());
+        while restorer.restore_next_page(self.follower.applier(), self.operator)? {
+            self.follower.apply_next_chunks(Duration::ZERO)?;
         }
-        self.converge()
+        self.compare_while_converging()
     }
 
     /// Repeats the comparison for the keys written during the previous round, as long as their number falls.
-    fn converge(&mut self) -> anyhow::Result<()> {
+    fn compare_while_converging(&mut self) -> anyhow::Result<()> {
         let mut before = u64::MAX;
         while self.can_compare {
-            self.round(true)?;
+            self.run_comparison_round(true)?;
             self.catch_up()?;
-            let left = self.follower.unverified().keys.count();
-            if left <= FEW_KEYS || left > before - before / 4 {
+            let left = self.follower.unverified_keys().keys.count();
+            if left <= FINAL_COMPARE_KEYS_MAX || left > before - before / 4 {
                 break;
             }
             before = left;
@@ -299,9 +304,14 @@ impl LiveImport<'_> {
     /// Pauses the source's writes, as soon as that is safe.
     fn pause_writes(&mut self) -> anyhow::Result<WritePause> {
         loop {
-            self.sides.source.refresh()?;
-            let heard = self.follower.hears_sentinel().then(|| preflight::SENTINEL_WATCHES.to_owned());
-            let obstacle = match self.sides.source.find_map(preflight::other_primary)?.or(heard).or(self.clock_lead()?)
+            self.sides.source.refresh_slot_map()?;
+            let heard = self.follower.has_recent_sentinel_hello().then(|| preflight::SENTINEL_WATCHES.to_owned());
+            let obstacle = match self
+                .sides
+                .source
+                .find_map(preflight::other_primary)?
+                .or(heard)
+                .or(self.describe_clock_lead()?)
             {
                 Some(obstacle) => obstacle,
                 None => match WritePause::begin(&mut self.sides.source) {
@@ -311,19 +321,19 @@ impl LiveImport<'_> {
                     hold => return hold,
                 },
             };
-            let waited = self.wait_blocked(obstacle);
+            let waited = self.wait_on_blocked_cutover(obstacle);
             // Repair differences even if the operator has given up on the cutover.
-            self.converge()?;
+            self.compare_while_converging()?;
             waited?;
         }
     }
 
-    /// Shows why the cutover is blocked, and applies changes for `BLOCKED_INTERVAL`. Fails if the operator gives up.
-    fn wait_blocked(&mut self, obstacle: String) -> anyhow::Result<()> {
+    /// Shows why the cutover is blocked, and applies changes for `CUTOVER_RETRY_INTERVAL`. Fails if the operator gives up.
+    fn wait_on_blocked_cutover(&mut self, obstacle: String) -> anyhow::Result<()> {
         self.operator.show(&Progress::Blocked(obstacle.clone()));
         let since = Instant::now();
-        while since.elapsed() < BLOCKED_INTERVAL {
-            self.follower.step(POLL_INTERVAL)?;
+        while since.elapsed() < CUTOVER_RETRY_INTERVAL {
+            self.follower.apply_next_chunks(POLL_INTERVAL)?;
         }
         let gives_up = self.operator.wants_next_step();
         self.catch_up()?;
@@ -336,63 +346,71 @@ impl LiveImport<'_> {
         for _ in 0..FINAL_COMPARISONS_MAX {
             self.catch_up()?;
             let changes = self.follower.progress().changes;
-            let different = self.last_rounds()?;
+            let different = self.run_final_comparisons()?;
             self.merge_functions()?;
             let Comparer { source, cluster, .. } = &mut self.sides;
             let missing_users = source.find_map(|server| preflight::missing_users(server, cluster))?;
-            let missing_indexes = source.find_map(|server| indexes::missing(server, cluster))?;
+            let missing_indexes = source.find_map(|server| indexes::find_missing_indexes(server, cluster))?;
             source.members().iter_mut().try_for_each(|member| pause(&mut member.connection))?;
-            source.refresh()?;
+            source.refresh_slot_map()?;
             self.catch_up()?;
             if self.follower.progress().changes != changes {
                 ensure!(self.can_compare, "the source has accepted writes while deadlines were restored");
                 continue;
             }
-            self.deadlines.set_postponed(Postponed::Nothing);
+            self.deadlines.set_postponed_scope(PostponedScope::Nothing);
             ensure!(
                 self.can_compare || self.report.lost_replies() == 0,
                 "replies were lost when a node failed, so commands may have been refused unnoticed: give the source's user the rights \
                  for a comparison, and start the import again"
             );
             let is_repaired = self.can_compare && different.count == 0;
-            let mut refused = if is_repaired { self.report.lost() } else { self.report.refused() };
+            let mut refused =
+                if is_repaired { self.report.unrepairable_commands() } else { self.report.refused_commands() };
             refused.append(missing_indexes.unwrap_or_default());
-            let keeps_keys = self.follower.applier().keeps_keys();
+            let keeps_keys = self.follower.applier().keeps_existing_keys();
             return Ok(Summary { refused, different, keeps_keys, missing_users, ..Summary::default() });
         }
         bail!("the source accepts writes although it was told to hold them back")
     }
 
-    fn last_rounds(&mut self) -> anyhow::Result<Listing> {
+    fn run_final_comparisons(&mut self) -> anyhow::Result<CappedListing> {
         if !self.can_compare {
             if self.report.has_vector_sets() {
-                self.report.tell_once("warning: without a comparison, vectors that VADD has replaced may be outdated");
+                self.report.print_message_once(
+                    "warning: without a comparison, vectors that VADD has replaced may be outdated",
+                );
             }
-            restore_all(&self.options.target, self.deadlines.postponed(), self.follower.applier(), self.operator)?;
-            return Ok(Listing::default());
+            restore_postponed_expiries(
+                &self.options.target,
+                self.deadlines.postponed_scope(),
+                self.follower.applier(),
+                self.operator,
+            )?;
+            return Ok(CappedListing::default());
         }
-        let mut different = self.round(true)?;
+        let mut different = self.run_comparison_round(true)?;
         if different.count > 0 {
             // The leader may have expired a key that still lives by the clock of the node that was asked.
-            std::thread::sleep(BLOCKED_INTERVAL);
-            different = self.round(true)?;
+            std::thread::sleep(CUTOVER_RETRY_INTERVAL);
+            different = self.run_comparison_round(true)?;
         }
-        if self.sides.cluster.evicts()? {
+        if self.sides.cluster.has_eviction_enabled()? {
             // In a cluster that evicts, any write or repair may have evicted any key, so all keys are compared again.
-            self.follower.unverified().is_all = true;
-            different = self.round(false)?;
+            self.follower.unverified_keys().is_all = true;
+            different = self.run_comparison_round(false)?;
         }
         Ok(different)
     }
 
     /// Applies everything that the source has accepted so far.
     fn catch_up(&mut self) -> anyhow::Result<()> {
-        self.follower.catch_up(&self.sides.source.offsets()?, BTreeSet::new()).map(drop)
+        self.follower.catch_up(&self.sides.source.replication_offsets()?, BTreeSet::new()).map(drop)
     }
 
-    fn round(&mut self, repairs: bool) -> anyhow::Result<Listing> {
+    fn run_comparison_round(&mut self, repairs: bool) -> anyhow::Result<CappedListing> {
         let LiveImport { sides, follower, extra, deadlines, options, operator, .. } = self;
-        let repairs = repairs && !follower.is_switched();
+        let repairs = repairs && !follower.is_cut_over();
         let result = VerifyRound {
             sides,
             follower,
@@ -404,7 +422,7 @@ impl LiveImport<'_> {
         }
         .run();
         if result.is_err() {
-            follower.unverified().forget();
+            follower.unverified_keys().mark_all_unverified();
         }
         result
     }
@@ -412,5 +430,5 @@ impl LiveImport<'_> {
 
 /// Whether the error is a transient failure of a source server.
 fn is_transient(error: &anyhow::Error) -> bool {
-    error.downcast_ref::<Side>() == Some(&Side::Source) && !is_permanent(error)
+    error.downcast_ref::<FailedSide>() == Some(&FailedSide::Source) && !is_permanent(error)
 }

@@ -10,38 +10,38 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, anyhow};
 use bytes::Bytes;
 use dstore_resp::Reply;
-use dstore_transfer::command::{Command, Key, number};
+use dstore_transfer::command::{Command, Key, parse_number};
 
 use crate::client::Client;
 use crate::connection::Connection;
 use crate::counts::SkipReason;
 use crate::preflight::cluster_time_ms;
 use crate::report::Report;
-use crate::target::{Databases, PATIENCE, RETRY_INTERVAL, Target, is_final};
+use crate::target::{KnownDatabases, RETRY_INTERVAL, RETRY_TIMEOUT, Target, is_permanent_error_reply};
 
 /// Maximum number and size of the commands that a connection sends at once.
 const BATCH_KEYS: usize = 128;
 const BATCH_BYTES: usize = 1 << 20;
 /// Capacity of the workers' command queue. A longer queue would only cost memory.
-const QUEUE: usize = 32;
+const COMMAND_QUEUE_CAPACITY: usize = 32;
 /// Maximum size of a command, so that the queue is bounded in bytes.
 pub(crate) const COMMAND_BYTES_MAX: usize = 2 << 20;
 /// A node works on a command for no longer than this after its connection was lost.
 const IN_FLIGHT_TIME_MAX: Duration = Duration::from_secs(15);
 /// The error of a RESTORE without REPLACE if the key exists.
-const KEY_EXISTS: &[u8] = b"BUSYKEY ";
+const BUSYKEY_ERROR_PREFIX: &[u8] = b"BUSYKEY ";
 
 /// A pool of worker threads that restore keys, each over its own connection.
 pub(crate) struct Loader {
     target: Target,
-    databases: Databases,
+    databases: KnownDatabases,
     /// The workers' command queue. Dropping it tells them to end.
     queue: Option<SyncSender<Command>>,
     workers: Vec<JoinHandle<anyhow::Result<()>>>,
-    shared: Arc<Shared>,
+    shared: Arc<SharedLoaderState>,
 }
 
-struct Shared {
+struct SharedLoaderState {
     report: Report,
     /// When a connection was last lost with commands in flight.
     lost_at: Mutex<Option<Instant>>,
@@ -49,8 +49,8 @@ struct Shared {
     date: Option<(i64, Instant)>,
 }
 
-impl Shared {
-    fn has_passed(&self, deadline_ms: i64) -> bool {
+impl SharedLoaderState {
+    fn is_deadline_past(&self, deadline_ms: i64) -> bool {
         self.date.is_some_and(|(ms, at)| deadline_ms.saturating_sub(ms) <= at.elapsed().as_millis() as i64)
     }
 }
@@ -60,37 +60,41 @@ struct Worker {
     client: Client,
     /// The database that the connection has selected.
     database: u64,
-    shared: Arc<Shared>,
+    shared: Arc<SharedLoaderState>,
 }
 
 impl Loader {
     /// Opens the connections.
     pub(crate) fn new(target: &Target, connections: usize, report: &Report) -> anyhow::Result<Loader> {
-        let (queue, commands) = sync_channel(QUEUE);
+        let (queue, commands) = sync_channel(COMMAND_QUEUE_CAPACITY);
         let commands = Arc::new(Mutex::new(commands));
         let date = cluster_time_ms(&mut target.connect()?).ok().map(|ms| (ms, Instant::now()));
-        let shared = Arc::new(Shared { report: report.clone(), lost_at: Mutex::default(), date });
+        let shared = Arc::new(SharedLoaderState { report: report.clone(), lost_at: Mutex::default(), date });
         let mut workers = Vec::new();
         for _ in 0..connections {
-            let worker =
-                Worker { target: target.clone(), client: connect(target)?, database: 0, shared: shared.clone() };
+            let worker = Worker {
+                target: target.clone(),
+                client: connect_with_per_key_order(target)?,
+                database: 0,
+                shared: shared.clone(),
+            };
             let commands = commands.clone();
             let thread = std::thread::Builder::new().name("load".to_owned()).spawn(move || worker.run(&commands))?;
             workers.push(thread);
         }
-        Ok(Loader { target: target.clone(), databases: Databases::default(), queue: Some(queue), workers, shared })
+        Ok(Loader { target: target.clone(), databases: KnownDatabases::default(), queue: Some(queue), workers, shared })
     }
 
     /// Whether this expiry time is already past by the cluster's clock, so that the key would expire at once.
-    pub(crate) fn has_passed(&self, deadline_ms: i64) -> bool {
-        self.shared.has_passed(deadline_ms)
+    pub(crate) fn is_deadline_past(&self, deadline_ms: i64) -> bool {
+        self.shared.is_deadline_past(deadline_ms)
     }
 
     /// Queues the RESTORE of a key, with ABSTTL. It may be executed more than once.
-    pub(crate) fn put(&mut self, command: Command) -> anyhow::Result<()> {
-        self.databases.check(&self.target, &command)?;
+    pub(crate) fn queue_restore(&mut self, command: Command) -> anyhow::Result<()> {
+        self.databases.check_database_exists(&self.target, &command)?;
         if self.queue.as_ref().is_none_or(|queue| queue.send(command).is_err()) {
-            return Err(self.failure());
+            return Err(self.join_failed_workers());
         }
         Ok(())
     }
@@ -110,7 +114,7 @@ impl Loader {
     }
 
     /// Joins the workers after they have all stopped, and returns the first error.
-    fn failure(&mut self) -> anyhow::Error {
+    fn join_failed_workers(&mut self) -> anyhow::Error {
         for worker in self.workers.drain(..) {
             match worker.join() {
                 Ok(Ok(())) => {}
@@ -138,8 +142,9 @@ impl Worker {
             if batch.is_empty() {
                 return Ok(());
             }
-            let until = Instant::now() + PATIENCE;
-            let (first_writes, mut is_repeated) = (self.shared.report.first_writes(&batch, &mut reader)?, false);
+            let until = Instant::now() + RETRY_TIMEOUT;
+            let (first_writes, mut is_repeated) =
+                (self.shared.report.probe_preexisting_keys(&batch, &mut reader)?, false);
             let errors = loop {
                 let error = match self.execute(&batch) {
                     Ok(errors) => break errors,
@@ -150,24 +155,25 @@ impl Worker {
                 if Instant::now() >= until {
                     return Err(error).context("the cluster accepts no keys");
                 }
-                self.shared.report.retry(&error);
+                self.shared.report.report_cluster_unavailable(&error);
                 std::thread::sleep(RETRY_INTERVAL);
-                self.client = connect(&self.target)?;
+                self.client = connect_with_per_key_order(&self.target)?;
                 self.database = 0;
             };
             for (command, error) in batch.iter().zip(errors) {
                 match error {
                     None => {
-                        if number(&command.args[2]).is_some_and(|ms| ms != 0 && self.shared.has_passed(ms)) {
-                            self.shared.report.leave_out(SkipReason::Expired);
+                        if parse_number(&command.args[2]).is_some_and(|ms| ms != 0 && self.shared.is_deadline_past(ms))
+                        {
+                            self.shared.report.record_skipped_key(SkipReason::Expired);
                         }
-                        self.shared.report.note_executed(command, &first_writes)?;
+                        self.shared.report.record_overwritten_keys(command, &first_writes)?;
                     }
-                    Some(text) if text.starts_with(KEY_EXISTS) => {
+                    Some(text) if text.starts_with(BUSYKEY_ERROR_PREFIX) => {
                         let key = Key { database: command.database, name: command.args[1].clone() };
                         self.shared.report.note_kept_key(&key, is_repeated);
                     }
-                    Some(text) => self.shared.report.refuse_key(command, &String::from_utf8_lossy(&text)),
+                    Some(text) => self.shared.report.record_refused_key(command, &String::from_utf8_lossy(&text)),
                 }
             }
         }
@@ -179,20 +185,22 @@ impl Worker {
         for command in batch {
             if command.database != database {
                 database = command.database;
-                self.client.put(&["SELECT", &database.to_string()]);
+                self.client.queue_command(&["SELECT", &database.to_string()]);
             }
-            self.client.put(&command.args);
+            self.client.queue_command(&command.args);
         }
         let mut errors = Vec::new();
         for command in batch {
             if command.database != self.database {
-                if let Reply::Error(text) = self.client.reply()? {
+                if let Reply::Error(text) = self.client.read_reply()? {
                     return Err(anyhow!("{}", String::from_utf8_lossy(&text)));
                 }
                 self.database = command.database;
             }
-            match self.client.reply()? {
-                Reply::Error(text) if is_final(&text) || text.starts_with(KEY_EXISTS) => errors.push(Some(text)),
+            match self.client.read_reply()? {
+                Reply::Error(text) if is_permanent_error_reply(&text) || text.starts_with(BUSYKEY_ERROR_PREFIX) => {
+                    errors.push(Some(text))
+                }
                 Reply::Error(text) => return Err(anyhow!("{}", String::from_utf8_lossy(&text))),
                 _ => errors.push(None),
             }
@@ -202,7 +210,7 @@ impl Worker {
 }
 
 /// Opens a connection with `KV.ORDER KEY`, so that its pipelined commands run in all ranges concurrently.
-fn connect(target: &Target) -> anyhow::Result<Client> {
+fn connect_with_per_key_order(target: &Target) -> anyhow::Result<Client> {
     let mut client = target.connect()?;
     // Only an optimization: an older cluster or a missing permission may refuse it. A lost connection shows with the next command.
     _ = client.call(&["KV.ORDER", "KEY"]);
@@ -212,10 +220,10 @@ fn connect(target: &Target) -> anyhow::Result<Client> {
 /// Waits for one command, and adds the already queued commands up to the batch limits. Empty when the queue is closed.
 fn next_batch(queue: &Receiver<Command>) -> Vec<Command> {
     let mut batch: Vec<Command> = queue.recv().into_iter().collect();
-    let mut bytes = batch.iter().map(Command::bytes).sum::<usize>();
+    let mut bytes = batch.iter().map(Command::memory_bytes).sum::<usize>();
     while !batch.is_empty() && batch.len() < BATCH_KEYS && bytes < BATCH_BYTES {
         let Ok(command) = queue.try_recv() else { break };
-        bytes += command.bytes();
+        bytes += command.memory_bytes();
         batch.push(command);
     }
     batch

@@ -8,10 +8,10 @@ use std::path::Path;
 use anyhow::bail;
 use bytes::Bytes;
 use dstore_rdb::FileReader;
-use dstore_transfer::command::{Command, Key, shown};
+use dstore_transfer::command::{Command, Key, format_key_name};
 use dstore_transfer::command_file::CommandFile;
-use dstore_transfer::pieces::Sink;
-use dstore_transfer::reply::integer;
+use dstore_transfer::pieces::CommandSink;
+use dstore_transfer::reply::parse_integer;
 
 use crate::applier::Applier;
 use crate::conditional::Attempt;
@@ -19,16 +19,16 @@ use crate::connection::Connection;
 use crate::counts::SkipReason;
 use crate::load::COMMAND_BYTES_MAX;
 use crate::preflight::cluster_time_ms;
-use crate::staging::{Destination, Staging};
+use crate::staging::{Destination, StagedWrite};
 use crate::target::Target;
-use crate::value::{Feed, Output, Value};
+use crate::value::{LargeValueSink, PendingRdbValue, RdbFeeder};
 
 /// The names of the temporary keys of an import begin with this.
 pub const STAGING_PREFIX: &str = "dstore:import:";
 /// Maximum attempts to build a large value while nodes fail.
-const ATTEMPTS_MAX: usize = 10;
+const STAGING_ATTEMPTS_MAX: usize = 10;
 
-pub(crate) const NO_COMMANDS: &str = "--existing prefer cannot replay the commands of an append-only file, because they would change \
+pub(crate) const AOF_UNSUPPORTED_ERROR: &str = "--existing prefer cannot replay the commands of an append-only file, because they would change \
     the cluster's own keys. Start a Redis on the file, and import that server or its dump";
 
 /// Keeps the commands for a large value on disk. The source sends the value once, but it may have to be built again.
@@ -38,7 +38,7 @@ struct SpooledValue<'a> {
     commands: Option<CommandFile>,
 }
 
-impl Output for SpooledValue<'_> {
+impl LargeValueSink for SpooledValue<'_> {
     fn applier(&self) -> &Applier {
         self.applier
     }
@@ -54,34 +54,34 @@ impl Output for SpooledValue<'_> {
     }
 }
 
-/// As [`Value::copy`], but replaces no key. A large value appears as a whole or not at all.
-pub(crate) fn copy(
-    value: &Value<'_>,
+/// As [`PendingRdbValue::copy`], but replaces no key. A large value appears as a whole or not at all.
+pub(crate) fn copy_value_if_absent(
+    value: &PendingRdbValue<'_>,
     reader: &mut FileReader,
-    feed: &mut Feed<'_>,
+    feed: &mut RdbFeeder<'_>,
     applier: &mut Applier,
     target: &Target,
 ) -> anyhow::Result<Option<Command>> {
     let bytes_max = COMMAND_BYTES_MAX.min(applier.value_bytes_max());
-    let deadline_ms = value.deadline_ms.map(|ms| value.deadlines.of_key(ms));
+    let deadline_ms = value.deadline_ms.map(|ms| value.deadlines.map_key_deadline(ms));
     let mut recording = SpooledValue { applier, directory: value.directory, commands: None };
     // Copy without the deadline: a large value is built under a temporary key, which has its own TTL.
-    if let Some(restore) = (Value { deadline_ms: None, ..*value }).copy(reader, feed, &mut recording)? {
-        let mut add = value.key.command("RESTORE", &[deadline_ms.unwrap_or(0).to_string().as_bytes()]);
+    if let Some(restore) = (PendingRdbValue { deadline_ms: None, ..*value }).copy(reader, feed, &mut recording)? {
+        let mut add = value.key.build_command("RESTORE", &[deadline_ms.unwrap_or(0).to_string().as_bytes()]);
         add.args.extend([restore.args[3].clone(), Bytes::from("ABSTTL")]);
-        if add.bytes() <= bytes_max {
+        if add.memory_bytes() <= bytes_max {
             return Ok(Some(add));
         }
         recording.put(restore)?;
     }
     if let Some(commands) = recording.commands {
-        add_large(Destination { key: value.key, deadline_ms, seen: 0 }, commands, applier, target)?;
+        create_large_key_if_absent(Destination { key: value.key, deadline_ms, seen: 0 }, commands, applier, target)?;
     }
     Ok(None)
 }
 
 /// Creates a key with these commands, unless the cluster has it.
-fn add_large(
+fn create_large_key_if_absent(
     to: Destination<'_>,
     mut commands: CommandFile,
     applier: &mut Applier,
@@ -89,7 +89,7 @@ fn add_large(
 ) -> anyhow::Result<()> {
     let (mut cluster, report) = (Connection::to_cluster(target), applier.report().clone());
     let check_interrupt = || report.check_interrupt();
-    let mut pieces = |temporary: &Key, sink: &mut Sink<'_>| {
+    let mut pieces = |temporary: &Key, sink: &mut CommandSink<'_>| {
         for command in commands.duplicate()?.read()? {
             let mut command = command?;
             command.args[1] = temporary.name.clone();
@@ -98,22 +98,25 @@ fn add_large(
         Ok(())
     };
     let mut may_be_added = false;
-    for _ in 0..ATTEMPTS_MAX {
-        if cluster.run(to.key.database, |client| integer(&client.call(&to.key.command("EXISTS", &[]).args)?))? > 0 {
+    for _ in 0..STAGING_ATTEMPTS_MAX {
+        if cluster.run_with_retries(to.key.database, |client| {
+            parse_integer(&client.call(&to.key.build_command("EXISTS", &[]).args)?)
+        })? > 0
+        {
             report.note_kept_key(to.key, may_be_added);
             return Ok(());
         }
         if let Some(deadline_ms) = to.deadline_ms
-            && deadline_ms <= cluster.run(to.key.database, cluster_time_ms)?
+            && deadline_ms <= cluster.run_with_retries(to.key.database, cluster_time_ms)?
         {
-            report.leave_out(SkipReason::Expired);
+            report.record_skipped_key(SkipReason::Expired);
             return Ok(());
         }
-        let staging = Staging::new(&mut cluster, STAGING_PREFIX, to, &check_interrupt);
+        let staging = StagedWrite::new(&mut cluster, STAGING_PREFIX, to, &check_interrupt);
         match staging.write(&mut pieces, applier.value_bytes_max())? {
             Some(Attempt::Executed) => return Ok(()),
             None => {
-                report.leave_out(SkipReason::Expired);
+                report.record_skipped_key(SkipReason::Expired);
                 return Ok(());
             }
             Some(Attempt::Refused(why)) => {
@@ -124,22 +127,22 @@ fn add_large(
             Some(Attempt::NotExecuted) => {}
         }
     }
-    bail!("nodes have failed or evicted its pieces {ATTEMPTS_MAX} times: run the import again")
+    bail!("nodes have failed or evicted its pieces {STAGING_ATTEMPTS_MAX} times: run the import again")
 }
 
 /// Reduces the commands for one definition to those that replace no index or alias of the cluster.
-pub(crate) fn define(mut commands: Vec<Command>, applier: &Applier) -> Option<Command> {
+pub(crate) fn non_replacing_definition(mut commands: Vec<Command>, applier: &Applier) -> Option<Command> {
     let mut command = commands.pop()?;
-    let is_alias = command.is(&["FT.ALIASUPDATE"]);
+    let is_alias = command.has_name_in(&["FT.ALIASUPDATE"]);
     if is_alias {
         command.args[0] = "FT.ALIASADD".into();
     }
     let index = command.args.get(1 + usize::from(is_alias))?;
-    if command.is(&["FT.DICTADD"]) || !applier.report().is_earlier_index(index) {
+    if command.has_name_in(&["FT.DICTADD"]) || !applier.report().is_preexisting_index(index) {
         return Some(command);
     }
-    if command.is(&["FT.CREATE"]) {
-        applier.report().tell(&format!("kept: the cluster's search index {}", shown(index)));
+    if command.has_name_in(&["FT.CREATE"]) {
+        applier.report().print_message(&format!("kept: the cluster's search index {}", format_key_name(index)));
     }
     None
 }

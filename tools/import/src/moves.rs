@@ -11,13 +11,13 @@
 use std::time::{Duration, Instant};
 
 use dstore_resp::{HASH_SLOTS, hash_slot};
-use dstore_transfer::command::{Command, is_any, number};
+use dstore_transfer::command::{Command, equals_any_ignore_case, parse_number};
 
 use crate::slots::Slots;
 
 /// Time from a move to the comparison of its keys. It doubles while nothing else moves, so that busy keys are not read all the time.
-const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(500);
-const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(600);
+const COMPARE_INTERVAL_MIN: Duration = Duration::from_millis(500);
+const COMPARE_INTERVAL_MAX: Duration = Duration::from_secs(600);
 
 pub(crate) struct SlotMigrations {
     /// For each slot, the primary that wrote to it last.
@@ -38,24 +38,24 @@ impl SlotMigrations {
             moved: Slots::new(),
             doubted: Slots::new(),
             check_at: None,
-            check_interval: CHECK_INTERVAL_MIN,
+            check_interval: COMPARE_INTERVAL_MIN,
         }
     }
 
-    pub(crate) fn moved(&self) -> &Slots {
+    pub(crate) fn moved_slots(&self) -> &Slots {
         &self.moved
     }
 
-    pub(crate) fn has_moved(&self, name: &[u8]) -> bool {
+    pub(crate) fn is_key_in_moved_slot(&self, name: &[u8]) -> bool {
         !self.moved.is_empty() && self.moved.contains(&hash_slot(name))
     }
 
     /// Notes that a primary has written a key.
-    pub(crate) fn note(&mut self, primary: usize, name: &[u8]) {
+    pub(crate) fn record_key_write(&mut self, primary: usize, name: &[u8]) {
         let slot = hash_slot(name);
         if self.writers[usize::from(slot)].replace(primary).is_some_and(|before| before != primary) {
             self.moved.insert(slot);
-            self.check_soon();
+            self.schedule_comparison_soon();
         }
     }
 
@@ -64,7 +64,7 @@ impl SlotMigrations {
         if !slots.is_empty() {
             self.moved.extend(&slots);
             self.doubted.extend(slots);
-            self.check_soon();
+            self.schedule_comparison_soon();
         }
     }
 
@@ -73,7 +73,7 @@ impl SlotMigrations {
     }
 
     /// Gives the primaries new numbers: `before` has the old number of each. The slots of primaries that have left are marked for a full comparison.
-    pub(crate) fn renumber(&mut self, before: &[usize]) {
+    pub(crate) fn renumber_primaries(&mut self, before: &[usize]) {
         let mut left = Slots::new();
         for (slot, writer) in (0..HASH_SLOTS).zip(&mut self.writers) {
             let Some(old) = *writer else { continue };
@@ -86,15 +86,15 @@ impl SlotMigrations {
     }
 
     /// The slots in which a primary's command deletes all of its keys. None for other commands.
-    pub(crate) fn emptied_by(&self, primary: usize, command: &Command) -> Option<Slots> {
-        let slot = |text: &[u8]| number::<u16>(text).filter(|slot| *slot < HASH_SLOTS);
+    pub(crate) fn slots_emptied_by(&self, primary: usize, command: &Command) -> Option<Slots> {
+        let slot = |text: &[u8]| parse_number::<u16>(text).filter(|slot| *slot < HASH_SLOTS);
         match &command.args[1..] {
-            _ if command.is(&["FLUSHALL", "FLUSHDB"]) => {
+            _ if command.has_name_in(&["FLUSHALL", "FLUSHDB"]) => {
                 let may_have =
                     |slot: &u16| self.writers[usize::from(*slot)] == Some(primary) || self.moved.contains(slot);
                 Some((0..HASH_SLOTS).filter(may_have).collect())
             }
-            [_, _, bounds @ ..] if command.is(&["TRIMSLOTS"]) => {
+            [_, _, bounds @ ..] if command.has_name_in(&["TRIMSLOTS"]) => {
                 let ranges: Option<Vec<_>> =
                     bounds.chunks(2).map(|pair| Some(slot(&pair[0])?..=slot(pair.get(1)?)?)).collect();
                 Some(ranges?.into_iter().flatten().collect())
@@ -105,24 +105,24 @@ impl SlotMigrations {
     }
 
     /// Whether it is time to compare the keys of moved slots. If so, schedules the next comparison.
-    pub(crate) fn take_due(&mut self) -> bool {
+    pub(crate) fn take_due_comparison(&mut self) -> bool {
         let is_due = self.check_at.is_some_and(|at| at <= Instant::now());
         if is_due {
             self.check_at = Some(Instant::now() + self.check_interval);
-            self.check_interval = (2 * self.check_interval).min(CHECK_INTERVAL_MAX);
+            self.check_interval = (2 * self.check_interval).min(COMPARE_INTERVAL_MAX);
         }
         is_due
     }
 
-    fn check_soon(&mut self) {
-        let soon = Instant::now() + CHECK_INTERVAL_MIN;
+    fn schedule_comparison_soon(&mut self) {
+        let soon = Instant::now() + COMPARE_INTERVAL_MIN;
         self.check_at = Some(self.check_at.map_or(soon, |at| at.min(soon)));
-        self.check_interval = CHECK_INTERVAL_MIN;
+        self.check_interval = COMPARE_INTERVAL_MIN;
     }
 }
 
 fn has_subcommand(command: &Command, name: &str, subcommand: &str) -> bool {
-    command.is(&[name]) && command.args.get(1).is_some_and(|word| is_any(word, &[subcommand]))
+    command.has_name_in(&[name]) && command.args.get(1).is_some_and(|word| equals_any_ignore_case(word, &[subcommand]))
 }
 
 fn is_flush_of_slot(command: &Command) -> bool {
@@ -130,8 +130,8 @@ fn is_flush_of_slot(command: &Command) -> bool {
 }
 
 /// Whether the command only tells replicas how slots move.
-pub(crate) fn is_about_layout(command: &Command) -> bool {
-    command.is(&["CLUSTER"]) && !is_flush_of_slot(command)
+pub(crate) fn is_slot_migration_notice(command: &Command) -> bool {
+    command.has_name_in(&["CLUSTER"]) && !is_flush_of_slot(command)
 }
 
 /// Whether the command fails if another primary has already replicated the same command.
@@ -140,9 +140,10 @@ pub(crate) fn fails_if_repeated(command: &Command) -> bool {
 }
 
 /// Adds REPLACE to a command whose object another primary may have sent already: a migrating key, or a function library.
-pub(crate) fn allow_replacing(command: &mut Command) {
-    let has_option = |from: usize, word: &str| command.args.iter().skip(from).any(|arg| is_any(arg, &[word]));
-    if command.is(&["RESTORE"]) && !has_option(4, "REPLACE") {
+pub(crate) fn add_replace_option(command: &mut Command) {
+    let has_option =
+        |from: usize, word: &str| command.args.iter().skip(from).any(|arg| equals_any_ignore_case(arg, &[word]));
+    if command.has_name_in(&["RESTORE"]) && !has_option(4, "REPLACE") {
         command.args.push("REPLACE".into());
     } else if has_subcommand(command, "FUNCTION", "LOAD") && command.args.len() == 3 {
         command.args.insert(2, "REPLACE".into());
@@ -155,22 +156,22 @@ pub(crate) fn allow_replacing(command: &mut Command) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::slots::text;
+    use crate::slots::format_ranges;
     use crate::tests::command;
 
     #[test]
     fn a_slot_has_moved_when_a_second_primary_writes_to_it() {
         let mut moves = SlotMigrations::new(|slot| Some(usize::from(slot >= 8192)));
         // These keys are in the slots 3300 and 15495.
-        moves.note(0, b"b");
-        moves.note(0, b"{a}1");
-        assert_eq!([b"a", b"b"].map(|name| moves.has_moved(name)), [true, false]);
-        let emptied = |line| moves.emptied_by(0, &command(line)).as_ref().map(text);
+        moves.record_key_write(0, b"b");
+        moves.record_key_write(0, b"{a}1");
+        assert_eq!([b"a", b"b"].map(|name| moves.is_key_in_moved_slot(name)), [true, false]);
+        let emptied = |line| moves.slots_emptied_by(0, &command(line)).as_ref().map(format_ranges);
         assert_eq!(emptied("flushall async").unwrap(), "0-8191,15495");
         assert_eq!(emptied("TRIMSLOTS RANGES 2 1 3 7 7").unwrap(), "1-3,7");
         assert_eq!(emptied("cluster flushslot 9 SYNC").unwrap(), "9");
         assert_eq!(["TRIMSLOTS RANGES 1 1", "CLUSTER FLUSHSLOT 16384", "DEL a"].map(emptied), [None, None, None]);
-        moves.renumber(&[1]);
-        assert_eq!(text(&moves.take_suspect_slots()), "0-8191,15495");
+        moves.renumber_primaries(&[1]);
+        assert_eq!(format_ranges(&moves.take_suspect_slots()), "0-8191,15495");
     }
 }

@@ -16,7 +16,7 @@ pub enum Source {
 
 /// What to do with keys and search indexes that the cluster has already.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Existing {
+pub enum ExistingDataPolicy {
     /// Fail before importing anything if the cluster has data.
     Refuse,
     /// Delete the existing data first.
@@ -35,7 +35,7 @@ pub struct Options {
     /// The cluster to import into.
     pub target: Target,
     /// The policy for keys that the cluster already has.
-    pub existing: Existing,
+    pub existing: ExistingDataPolicy,
     /// Number of connections that load keys.
     pub connections: usize,
     /// Directory for temporary files, such as the buffered replication stream.

@@ -1,4 +1,4 @@
-//! [`Overwrites`]: finds the keys of the cluster that an import with `--existing keep` overwrites, changes or deletes.
+//! [`OverwriteDetector`]: finds the keys of the cluster that an import with `--existing keep` overwrites, changes or deletes.
 //!
 //! Before the import writes a key for the first time, it asks whether the cluster has it. So each key counts once, also if commands are repeated.
 
@@ -13,25 +13,25 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use dstore_resp::Reply;
 use dstore_transfer::command::{Command, Key};
 use dstore_transfer::command_file::scratch_file;
-use dstore_transfer::reply::integer;
+use dstore_transfer::reply::parse_integer;
 
 use crate::connection::Connection;
-use crate::definitions::is_definition;
-use crate::target::is_final;
+use crate::definitions::is_search_definition;
+use crate::target::is_permanent_error_reply;
 
 /// Hashes in a bucket of [`WrittenKeys`], and buckets in its first table.
-const BUCKET_HASHES: usize = 64;
-const FIRST_BUCKETS: u64 = 1 << 10;
+const HASHES_PER_BUCKET: usize = 64;
+const FIRST_TABLE_BUCKETS: u64 = 1 << 10;
 /// Size of each overflow table, as a multiple of the previous table.
-const GROWTH: u64 = 4;
+const TABLE_GROWTH_FACTOR: u64 = 4;
 /// Maximum number of EXISTS commands in one pipeline.
 const EXISTS_PIPELINE_MAX: usize = 1000;
 
 /// For each key that the import is about to write for the first time: whether the cluster has it.
-pub(crate) type FirstWrites = BTreeMap<Key, bool>;
+pub(crate) type KeyPreexistence = BTreeMap<Key, bool>;
 
 /// Tracks the keys that the import has written, to detect first writes to existing keys. All threads of an import share it.
-pub(crate) struct Overwrites(Mutex<WrittenKeys>);
+pub(crate) struct OverwriteDetector(Mutex<WrittenKeys>);
 
 /// The hashes of the keys that the import has written, in a sparse file. A hash whose bucket is full goes to the next table.
 struct WrittenKeys {
@@ -43,9 +43,9 @@ impl WrittenKeys {
     /// The file offset of the free slot for a key's hash, and that hash. None if the hash is stored already.
     fn free_slot(&self, key: &Key) -> io::Result<Option<(u64, [u8; 8])>> {
         let hash = self.hasher.hash_one((key.database, &key.name)).max(1);
-        let (mut first, mut buckets) = (0, FIRST_BUCKETS);
+        let (mut first, mut buckets) = (0, FIRST_TABLE_BUCKETS);
         loop {
-            let mut bucket = [[0; 8]; BUCKET_HASHES];
+            let mut bucket = [[0; 8]; HASHES_PER_BUCKET];
             let offset = (first + hash % buckets) * size_of_val(&bucket) as u64;
             // A short read at the end of the file leaves zeros, which are empty slots.
             let _read = self.file.read_at(bucket.as_flattened_mut(), offset)?;
@@ -53,7 +53,7 @@ impl WrittenKeys {
                 return Ok((bucket[at] == [0; 8]).then_some((offset + 8 * at as u64, hash.to_le_bytes())));
             }
             first += buckets;
-            buckets *= GROWTH;
+            buckets *= TABLE_GROWTH_FACTOR;
         }
     }
 
@@ -64,16 +64,16 @@ impl WrittenKeys {
     }
 }
 
-fn keys_of(command: &Command) -> Vec<Key> {
-    command.written_keys().filter(|_| !is_definition(command)).unwrap_or_default()
+fn written_keys_of(command: &Command) -> Vec<Key> {
+    command.written_keys().filter(|_| !is_search_definition(command)).unwrap_or_default()
 }
 
-impl Overwrites {
-    pub(crate) fn new(directory: &Path) -> anyhow::Result<Overwrites> {
-        Ok(Overwrites(Mutex::new(WrittenKeys { file: scratch_file(directory)?, hasher: RandomState::new() })))
+impl OverwriteDetector {
+    pub(crate) fn new(directory: &Path) -> anyhow::Result<OverwriteDetector> {
+        Ok(OverwriteDetector(Mutex::new(WrittenKeys { file: scratch_file(directory)?, hasher: RandomState::new() })))
     }
 
-    fn written(&self) -> MutexGuard<'_, WrittenKeys> {
+    fn lock_written_hashes(&self) -> MutexGuard<'_, WrittenKeys> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -82,10 +82,10 @@ impl Overwrites {
         &self,
         commands: &[Command],
         cluster: &mut Connection,
-    ) -> anyhow::Result<FirstWrites> {
-        let (mut new, mut first_writes) = (Vec::new(), FirstWrites::new());
-        for key in commands.iter().flat_map(keys_of) {
-            if self.written().free_slot(&key)?.is_some() {
+    ) -> anyhow::Result<KeyPreexistence> {
+        let (mut new, mut first_writes) = (Vec::new(), KeyPreexistence::new());
+        for key in commands.iter().flat_map(written_keys_of) {
+            if self.lock_written_hashes().free_slot(&key)?.is_some() {
                 new.push(key);
             }
         }
@@ -94,14 +94,14 @@ impl Overwrites {
         for keys in
             new.chunk_by(|one, other| one.database == other.database).flat_map(|keys| keys.chunks(EXISTS_PIPELINE_MAX))
         {
-            first_writes.extend(cluster.run(keys[0].database, |client| {
+            first_writes.extend(cluster.run_with_retries(keys[0].database, |client| {
                 for key in keys {
-                    client.put(&[&b"EXISTS"[..], &key.name]);
+                    client.queue_command(&[&b"EXISTS"[..], &key.name]);
                 }
                 // A user without permission for the key cannot overwrite it either.
-                let mut exists = || match client.reply()? {
-                    Reply::Error(text) if is_final(&text) => Ok(false),
-                    reply => integer(&reply).map(|count| count > 0),
+                let mut exists = || match client.read_reply()? {
+                    Reply::Error(text) if is_permanent_error_reply(&text) => Ok(false),
+                    reply => parse_integer(&reply).map(|count| count > 0),
                 };
                 keys.iter().map(|key| Ok((key.clone(), exists()?))).collect::<anyhow::Result<Vec<_>>>()
             })?);
@@ -110,11 +110,15 @@ impl Overwrites {
     }
 
     /// Records the keys of an executed command. Returns the keys of the cluster that it has overwritten.
-    pub(crate) fn note(&self, command: &Command, first_writes: &FirstWrites) -> io::Result<Vec<Key>> {
+    pub(crate) fn record_written_keys(
+        &self,
+        command: &Command,
+        first_writes: &KeyPreexistence,
+    ) -> io::Result<Vec<Key>> {
         let mut overwritten = Vec::new();
-        for key in keys_of(command) {
+        for key in written_keys_of(command) {
             if let Some(existed) = first_writes.get(&key)
-                && self.written().insert(&key)?
+                && self.lock_written_hashes().insert(&key)?
                 && *existed
             {
                 overwritten.push(key);
@@ -130,11 +134,11 @@ mod tests {
 
     #[test]
     fn more_keys_than_the_first_table_holds_are_each_new_once() {
-        let overwrites = Overwrites::new(&std::env::temp_dir()).unwrap();
+        let overwrites = OverwriteDetector::new(&std::env::temp_dir()).unwrap();
         for is_new in [true, false] {
-            for at in 0..FIRST_BUCKETS * BUCKET_HASHES as u64 + 100 {
+            for at in 0..FIRST_TABLE_BUCKETS * HASHES_PER_BUCKET as u64 + 100 {
                 let key = Key { database: at % 2, name: (at / 2).to_string().into() };
-                assert_eq!(overwrites.written().insert(&key).unwrap(), is_new);
+                assert_eq!(overwrites.lock_written_hashes().insert(&key).unwrap(), is_new);
             }
         }
     }

@@ -3,12 +3,12 @@
 use std::time::SystemTime;
 
 use anyhow::Context;
-use dstore_transfer::command::{Command, number, shown};
-use dstore_transfer::reply::{array, integer, named, string, strings};
+use dstore_transfer::command::{Command, format_key_name, parse_number};
+use dstore_transfer::reply::{find_named_field, parse_array, parse_integer, parse_string, parse_strings};
 
-use crate::applier::MARK;
+use crate::applier::CHECKPOINT_KEY;
 use crate::client::Client;
-use crate::connection::{Connection, field};
+use crate::connection::{Connection, info_field};
 use crate::report::Report;
 
 /// The channel on which Sentinels find each other, at every server that they watch.
@@ -23,23 +23,25 @@ const USERS_SHOWN_MAX: usize = 20;
 
 /// The source's current replication offset.
 pub(crate) fn offset(source: &mut Connection) -> anyhow::Result<u64> {
-    let offset = field(&source.info("replication")?, "master_repl_offset").and_then(|offset| offset.parse().ok());
+    let offset = info_field(&source.info("replication")?, "master_repl_offset").and_then(|offset| offset.parse().ok());
     offset.context("the source does not say how much it has sent")
 }
 
 /// A message if pausing this source would not stop all writes: it is a replica, or Sentinel would promote one.
 pub(crate) fn other_primary(source: &mut Connection) -> anyhow::Result<Option<String>> {
     let info = source.info("replication")?;
-    if let (Some(host), Some(port)) = (field(&info, "master_host"), field(&info, "master_port")) {
+    if let (Some(host), Some(port)) = (info_field(&info, "master_host"), info_field(&info, "master_port")) {
         return Ok(Some(format!(
             "the source is a replica, and cannot hold back the writes of its primary. For the switch, end this import and start it with \
              the primary, {host}:{port}: it continues where it was"
         )));
     }
-    let is_watched = match source.ask(&["PUBSUB", "NUMSUB", SENTINEL_CHANNEL])? {
-        Some(reply) => integer(named(&reply, SENTINEL_CHANNEL)?)? > 0,
+    let is_watched = match source.call_if_supported(&["PUBSUB", "NUMSUB", SENTINEL_CHANNEL])? {
+        Some(reply) => parse_integer(find_named_field(&reply, SENTINEL_CHANNEL)?)? > 0,
         None => {
-            let clients = source.ask(&["CLIENT", "LIST", "TYPE", "pubsub"])?.and_then(|reply| string(&reply).ok());
+            let clients = source
+                .call_if_supported(&["CLIENT", "LIST", "TYPE", "pubsub"])?
+                .and_then(|reply| parse_string(&reply).ok());
             String::from_utf8_lossy(&clients.unwrap_or_default()).contains(" name=sentinel-")
         }
     };
@@ -49,7 +51,8 @@ pub(crate) fn other_primary(source: &mut Connection) -> anyhow::Result<Option<St
 /// A message if the cluster's clock is so far ahead that it would expire keys that the source still has.
 pub(crate) fn clock_lead(source: &mut Connection, cluster: &mut Connection) -> anyhow::Result<Option<String>> {
     // The cluster's clock is read first, so a delay only makes the lead seem smaller.
-    let lead_ms = cluster.run(0, cluster_time_ms)?.saturating_sub(source.run(0, source_time_ms)?);
+    let lead_ms =
+        cluster.run_with_retries(0, cluster_time_ms)?.saturating_sub(source.run_with_retries(0, source_time_ms)?);
     let message = || {
         format!(
             "the cluster's clock is {} s ahead of the source's, so keys would expire early. Set the clocks",
@@ -65,27 +68,28 @@ pub(crate) fn local_time_ms() -> i64 {
 
 /// The source's clock, from INFO, which unlike TIME needs no extra permission. Before Redis 6.2, INFO lacks it, and the local clock is used.
 pub(crate) fn source_time_ms(client: &mut Client) -> anyhow::Result<i64> {
-    let micros =
-        field(&client.call_text(&["INFO", "server"])?, "server_time_usec").and_then(|time| time.parse::<i64>().ok());
+    let micros = info_field(&client.call_text(&["INFO", "server"])?, "server_time_usec")
+        .and_then(|time| time.parse::<i64>().ok());
     Ok(micros.map_or_else(local_time_ms, |micros| micros / 1000))
 }
 
 pub(crate) fn cluster_time_ms(client: &mut Client) -> anyhow::Result<i64> {
-    let time = strings(&client.call(&["TIME"])?)?;
+    let time = parse_strings(&client.call(&["TIME"])?)?;
     let part = |at: usize| {
-        time.get(at).and_then(|text| number::<i64>(text)).context("ERR TIME was answered in an unknown form")
+        time.get(at).and_then(|text| parse_number::<i64>(text)).context("ERR TIME was answered in an unknown form")
     };
     Ok(part(0)? * 1000 + part(1)? / 1000)
 }
 
 /// The name of a command that the comparison needs, but that the source denies. None if all are allowed.
 pub(crate) fn denied_command(source: &mut Connection) -> anyhow::Result<Option<&'static str>> {
-    let mut needed = vec![["SCAN", "0"], ["DUMP", MARK], ["PTTL", MARK], ["EXISTS", MARK]];
-    if source.databases()?.iter().any(|(database, _)| *database != 0) {
+    let mut needed =
+        vec![["SCAN", "0"], ["DUMP", CHECKPOINT_KEY], ["PTTL", CHECKPOINT_KEY], ["EXISTS", CHECKPOINT_KEY]];
+    if source.key_counts_by_database()?.iter().any(|(database, _)| *database != 0) {
         needed.push(["SELECT", "0"]);
     }
     for command in needed {
-        if source.ask(&command)?.is_none() {
+        if source.call_if_supported(&command)?.is_none() {
             return Ok(Some(command[0]));
         }
     }
@@ -94,13 +98,14 @@ pub(crate) fn denied_command(source: &mut Connection) -> anyhow::Result<Option<&
 
 /// A message if the source has, or may have, users that the cluster lacks.
 pub(crate) fn missing_users(source: &mut Connection, cluster: &mut Connection) -> anyhow::Result<Option<String>> {
-    let Some(theirs) = source.ask(&["ACL", "USERS"])? else {
+    let Some(theirs) = source.call_if_supported(&["ACL", "USERS"])? else {
         return Ok(Some("not copied: any ACL users of the source, which refuses to list them".to_owned()));
     };
-    let ours = cluster.ask(&["ACL", "USERS"])?.as_ref().map(strings).transpose()?.unwrap_or_default();
-    let mut missing = strings(&theirs)?;
+    let ours =
+        cluster.call_if_supported(&["ACL", "USERS"])?.as_ref().map(parse_strings).transpose()?.unwrap_or_default();
+    let mut missing = parse_strings(&theirs)?;
     missing.retain(|name| name != "default" && !ours.contains(name));
-    let names = missing.iter().take(USERS_SHOWN_MAX).map(|name| shown(name)).collect::<Vec<_>>().join(", ");
+    let names = missing.iter().take(USERS_SHOWN_MAX).map(|name| format_key_name(name)).collect::<Vec<_>>().join(", ");
     let count = missing.len();
     Ok((count > 0).then(|| {
         format!("not copied: {count} ACL users of the source ({names}). Create them with ACL SETUSER or KV.LOADUSERS")
@@ -109,8 +114,11 @@ pub(crate) fn missing_users(source: &mut Connection, cluster: &mut Connection) -
 
 /// Commands that load the libraries of functions which the cluster lacks.
 pub(crate) fn missing_functions(source: &mut Connection, cluster: &mut Connection) -> anyhow::Result<Vec<Command>> {
-    let libraries = |side: &mut Connection| match side.ask(&["FUNCTION", "LIST", "WITHCODE"])? {
-        Some(reply) => array(&reply)?.iter().map(|library| string(named(library, "library_code")?)).collect(),
+    let libraries = |side: &mut Connection| match side.call_if_supported(&["FUNCTION", "LIST", "WITHCODE"])? {
+        Some(reply) => parse_array(&reply)?
+            .iter()
+            .map(|library| parse_string(find_named_field(library, "library_code")?))
+            .collect(),
         None => anyhow::Ok(Vec::new()),
     };
     let (theirs, ours) = (libraries(source)?, libraries(cluster)?);
@@ -125,34 +133,39 @@ pub(crate) fn tell_not_copied(
     report: &Report,
 ) -> anyhow::Result<()> {
     let info = source.info("default")?;
-    if field(&info, "number_of_cached_scripts").is_some_and(|count| count != "0") {
-        report.tell("not copied: the cache of scripts. Clients get NOSCRIPT and load them again, as after a restart");
+    if info_field(&info, "number_of_cached_scripts").is_some_and(|count| count != "0") {
+        report.print_message(
+            "not copied: the cache of scripts. Clients get NOSCRIPT and load them again, as after a restart",
+        );
     }
     if info.contains("module:name=search") {
         let dialect = |side: &mut Connection| {
-            let reply = side.ask(&["FT.CONFIG", "GET", "DEFAULT_DIALECT"])?;
-            anyhow::Ok(reply.and_then(|reply| strings(array(&reply).ok()?.first()?).ok()?.pop()))
+            let reply = side.call_if_supported(&["FT.CONFIG", "GET", "DEFAULT_DIALECT"])?;
+            anyhow::Ok(reply.and_then(|reply| parse_strings(parse_array(&reply).ok()?.first()?).ok()?.pop()))
         };
         if let Some((theirs, _)) = dialect(source)?.zip(dialect(cluster)?).filter(|(theirs, ours)| theirs != ours) {
-            report.tell(&format!(
+            report.print_message(&format!(
                 "not copied: the setting search-default-dialect, which is {} at the source",
-                shown(&theirs)
+                format_key_name(&theirs)
             ));
         }
     }
     for name in ["notify-keyspace-events", "maxmemory-policy"] {
-        if let Some(value) = source.setting(name)?
-            && cluster.setting(name)?.is_some_and(|ours| ours != value)
+        if let Some(value) = source.config_get(name)?
+            && cluster.config_get(name)?.is_some_and(|ours| ours != value)
         {
-            report.tell(&format!("not copied: the setting {name}, which is \"{}\" at the source", shown(&value)));
+            report.print_message(&format!(
+                "not copied: the setting {name}, which is \"{}\" at the source",
+                format_key_name(&value)
+            ));
         }
     }
     Ok(())
 }
 
 pub(crate) fn warn_of_eviction(cluster: &mut Connection, report: &Report) -> anyhow::Result<()> {
-    if cluster.evicts()? {
-        report.tell("warning: the cluster evicts keys at its maxmemory, also imported ones. Set maxmemory to 0, and the sizes in maxmemory-db, until the import is over");
+    if cluster.has_eviction_enabled()? {
+        report.print_message("warning: the cluster evicts keys at its maxmemory, also imported ones. Set maxmemory to 0, and the sizes in maxmemory-db, until the import is over");
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! [`Presence`]: keeps a second import from beginning while one runs.
+//! [`ImportPresence`]: keeps a second import from beginning while one runs.
 //!
 //! The checkpoint key cannot tell a running import from one that was killed. A connection can, because it ends with its process. So each import
 //! subscribes to a channel, and counts the subscribers at all nodes. This only refuses the second import early. Without Pub/Sub permissions, or after
@@ -7,7 +7,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
-use dstore_transfer::reply::{integer, named};
+use dstore_transfer::reply::{find_named_field, parse_integer};
 
 use crate::client::Client;
 use crate::target::{RETRY_INTERVAL, Target};
@@ -17,25 +17,27 @@ const CHANNEL: &str = "dstore:import";
 const UNSUBSCRIBE_DELAY: Duration = Duration::from_secs(3);
 
 /// A subscription that shows this import to other imports until it is dropped.
-pub(crate) struct Presence {
+pub(crate) struct ImportPresence {
     subscriber: Option<Client>,
 }
 
-impl Presence {
-    pub(crate) fn announce(target: &Target) -> Presence {
+impl ImportPresence {
+    pub(crate) fn announce(target: &Target) -> ImportPresence {
         let subscriber = target.connect_within(Duration::ZERO).ok().and_then(|mut client| {
             // The name only helps an operator to find the connection.
             let _ = client.call(&["CLIENT", "SETNAME", CHANNEL]);
             client.call(&["SUBSCRIBE", CHANNEL]).ok().map(|_| client)
         });
-        Presence { subscriber }
+        ImportPresence { subscriber }
     }
 
     /// Fails if another import runs.
-    pub(crate) fn check_alone(&self, client: &mut Client) -> anyhow::Result<()> {
+    pub(crate) fn check_no_other_import(&self, client: &mut Client) -> anyhow::Result<()> {
         let until = Instant::now() + UNSUBSCRIBE_DELAY;
         loop {
-            let count = client.call(&["PUBSUB", "NUMSUB", CHANNEL]).and_then(|reply| integer(named(&reply, CHANNEL)?));
+            let count = client
+                .call(&["PUBSUB", "NUMSUB", CHANNEL])
+                .and_then(|reply| parse_integer(find_named_field(&reply, CHANNEL)?));
             if count.unwrap_or(0) <= i64::from(self.subscriber.is_some()) {
                 return Ok(());
             }

@@ -6,19 +6,19 @@ use std::time::Duration;
 use anyhow::{Context, anyhow, ensure};
 use bytes::Bytes;
 use dstore_resp::{HASH_SLOTS, hash_slot};
-use dstore_transfer::command::shown;
-use dstore_transfer::reply::string;
+use dstore_transfer::command::format_key_name;
+use dstore_transfer::reply::parse_string;
 
 use crate::client::Client;
-use crate::connection::{Connection, Side, field};
-use crate::layout::{Layout, NodesView};
+use crate::connection::{Connection, FailedSide, info_field};
+use crate::layout::{NodesView, SlotMap};
 use crate::preflight::offset;
 use crate::slots::Slots;
 use crate::source::Server;
-use crate::target::{PATIENCE, RETRY_INTERVAL};
+use crate::target::{RETRY_INTERVAL, RETRY_TIMEOUT};
 
 /// Retry time for a failing primary of a Redis Cluster. Then the import looks for its replacement.
-const PRIMARY_PATIENCE: Duration = Duration::from_secs(2);
+const PRIMARY_RETRY_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum attempts to read a redirected key. The first two retries need no pause: they follow a MOVED and an ASK.
 const REDIRECTS_MAX: usize = 50;
 
@@ -28,7 +28,7 @@ pub(crate) struct Primaries {
     named: Server,
     members: Vec<Primary>,
     /// The slot map of a Redis Cluster; none for a single server.
-    layout: Option<Layout>,
+    layout: Option<SlotMap>,
 }
 
 pub(crate) struct Primary {
@@ -40,7 +40,7 @@ pub(crate) struct Primary {
 
 /// A batch of keys to read from one source server.
 #[derive(Clone, Copy)]
-pub(crate) struct Lookup<'a> {
+pub(crate) struct KeyReadBatch<'a> {
     pub(crate) names: &'a [Bytes],
     /// Whether the keys' slots are still migrating to this server. It then serves only a command that follows ASKING.
     pub(crate) is_asking: bool,
@@ -53,21 +53,21 @@ struct Route {
     is_asking: bool,
 }
 
-impl Lookup<'_> {
+impl KeyReadBatch<'_> {
     /// Queues a command for each key.
-    pub(crate) fn put(&self, client: &mut Client, command: &str) {
+    pub(crate) fn queue_for_each_key(&self, client: &mut Client, command: &str) {
         for name in self.names {
             if self.is_asking {
-                client.put(&["ASKING"]);
+                client.queue_command(&["ASKING"]);
             }
-            client.put(&[command.as_bytes(), name]);
+            client.queue_command(&[command.as_bytes(), name]);
         }
     }
 
     /// Consumes the reply to ASKING, if one precedes the reply for the next key.
-    pub(crate) fn skip_to_reply(&self, client: &mut Client) -> anyhow::Result<()> {
+    pub(crate) fn skip_asking_reply(&self, client: &mut Client) -> anyhow::Result<()> {
         if self.is_asking {
-            string(&client.reply()?)?;
+            parse_string(&client.read_reply()?)?;
         }
         Ok(())
     }
@@ -78,30 +78,30 @@ impl Primary {
         Primary { id: id.to_owned(), server: server.clone(), connection: Connection::to_source(server, patience) }
     }
 
-    pub(crate) fn view(&mut self) -> anyhow::Result<NodesView> {
-        self.connection.run(0, ask_view)
+    pub(crate) fn fetch_cluster_nodes(&mut self) -> anyhow::Result<NodesView> {
+        self.connection.run_with_retries(0, query_cluster_nodes)
     }
 }
 
 impl Primaries {
     /// Finds all primaries if `named` is any node of a Redis Cluster.
-    pub(crate) fn find(named: &Server) -> anyhow::Result<Primaries> {
+    pub(crate) fn from_seed_server(named: &Server) -> anyhow::Result<Primaries> {
         // Fail at once on a wrong address or password, without retries.
         named.connect()?.call(&["PING"]).with_context(|| format!("the source {}", named.address))?;
-        let mut single = Primary::new("", named, PATIENCE);
-        if field(&single.connection.info("default")?, "cluster_enabled") != Some("1") {
+        let mut single = Primary::new("", named, RETRY_TIMEOUT);
+        if info_field(&single.connection.info("default")?, "cluster_enabled") != Some("1") {
             return Ok(Primaries { named: named.clone(), members: vec![single], layout: None });
         }
         for command in [&["CLUSTER", "NODES"][..], &["ASKING"]] {
-            let is_allowed = single.connection.ask(command)?.is_some();
+            let is_allowed = single.connection.call_if_supported(command)?.is_some();
             ensure!(is_allowed, "the source refuses {}, which the import of a Redis Cluster needs", command.join(" "));
         }
         Primaries { named: named.clone(), members: Vec::new(), layout: None }.discover_from(named)
     }
 
     /// The primaries that the same Redis Cluster has now, according to the first of its nodes that answers.
-    pub(crate) fn discover(&self) -> anyhow::Result<Primaries> {
-        let nodes = self.layout.as_ref().map(Layout::nodes).unwrap_or_default();
+    pub(crate) fn rediscover(&self) -> anyhow::Result<Primaries> {
+        let nodes = self.layout.as_ref().map(SlotMap::nodes).unwrap_or_default();
         let mut starts: Vec<Server> = self.members.iter().map(|member| member.server.clone()).collect();
         if let Some(layout) = &self.layout {
             starts.extend(nodes.iter().flat_map(|id| layout.addresses(id)).map(|address| self.server_at(address)));
@@ -120,10 +120,11 @@ impl Primaries {
 
     /// Sends CLUSTER NODES to `start`, and then to each primary that a reply names.
     fn discover_from(&self, start: &Server) -> anyhow::Result<Primaries> {
-        let view = ask_view(&mut start.connect()?).with_context(|| format!("the source {}", start.address))?;
+        let view =
+            query_cluster_nodes(&mut start.connect()?).with_context(|| format!("the source {}", start.address))?;
         let (mut servers, mut views) = (BTreeMap::from([(view.id.clone(), start.clone())]), vec![view]);
         loop {
-            let layout = Layout::merge(&views);
+            let layout = SlotMap::merge(&views);
             let ids = layout.primaries();
             if let Some(id) = ids.iter().find(|id| !servers.contains_key(**id)) {
                 let (server, view) = self.query_node(id, layout.addresses(id))?;
@@ -132,7 +133,7 @@ impl Primaries {
                 continue;
             }
             ensure!(!ids.is_empty(), "the source {} is a node of a Redis Cluster without slots", start.address);
-            let members = ids.into_iter().map(|id| Primary::new(id, &servers[id], PRIMARY_PATIENCE)).collect();
+            let members = ids.into_iter().map(|id| Primary::new(id, &servers[id], PRIMARY_RETRY_TIMEOUT)).collect();
             return Ok(Primaries { named: self.named.clone(), members, layout: Some(layout) });
         }
     }
@@ -142,7 +143,7 @@ impl Primaries {
         let known = self.members.iter().find(|member| member.id == id).map(|member| &member.server.address);
         let mut last = anyhow!("it has no address");
         for server in known.into_iter().chain(addresses).map(|address| self.server_at(address)) {
-            match server.connect().and_then(|mut client| ask_view(&mut client)) {
+            match server.connect().and_then(|mut client| query_cluster_nodes(&mut client)) {
                 Ok(view) if view.id == id => return Ok((server, view)),
                 Ok(_) => last = anyhow!("another node answers at {}", server.address),
                 Err(error) => last = error,
@@ -156,7 +157,7 @@ impl Primaries {
     }
 
     /// A copy whose connections fail fast, instead of waiting for a server that is down.
-    pub(crate) fn fail_fast(&self) -> Primaries {
+    pub(crate) fn clone_fail_fast(&self) -> Primaries {
         let members = self.members.iter().map(|member| Primary::new(&member.id, &member.server, Duration::ZERO));
         Primaries { named: self.named.clone(), members: members.collect(), layout: self.layout.clone() }
     }
@@ -186,19 +187,21 @@ impl Primaries {
     }
 
     /// The primaries' addresses, for a message.
-    pub(crate) fn addresses(&self) -> String {
+    pub(crate) fn format_addresses(&self) -> String {
         self.members.iter().map(|member| &member.server.address[..]).collect::<Vec<_>>().join(", ")
     }
 
     /// The index of the primary that serves a hash slot.
-    pub(crate) fn owner(&self, slot: u16) -> Option<usize> {
+    pub(crate) fn slot_owner_index(&self, slot: u16) -> Option<usize> {
         self.position(self.layout.as_ref()?.owner(slot)?)
     }
 
     /// The hash slots that the primary `id` owns or is importing.
     pub(crate) fn slots_of(&self, id: &str) -> Slots {
         let Some(layout) = &self.layout else { return Slots::new() };
-        (0..HASH_SLOTS).filter(|slot| [layout.owner(*slot), layout.target(*slot)].contains(&Some(id))).collect()
+        (0..HASH_SLOTS)
+            .filter(|slot| [layout.owner(*slot), layout.migration_target(*slot)].contains(&Some(id)))
+            .collect()
     }
 
     /// Calls `ask` for each primary, and returns the first result that is not none.
@@ -210,30 +213,30 @@ impl Primaries {
     }
 
     /// The current replication offset of each primary.
-    pub(crate) fn offsets(&mut self) -> anyhow::Result<Vec<u64>> {
+    pub(crate) fn replication_offsets(&mut self) -> anyhow::Result<Vec<u64>> {
         self.members.iter_mut().map(|member| offset(&mut member.connection)).collect()
     }
 
-    /// Reloads the slot map. Fails with [`Side::Source`] if the members are no longer the primaries.
-    pub(crate) fn refresh(&mut self) -> anyhow::Result<()> {
+    /// Reloads the slot map. Fails with [`FailedSide::Source`] if the members are no longer the primaries.
+    pub(crate) fn refresh_slot_map(&mut self) -> anyhow::Result<()> {
         if !self.is_cluster() {
             return Ok(());
         }
-        let views: anyhow::Result<Vec<NodesView>> = self.members.iter_mut().map(Primary::view).collect();
-        let layout = Layout::merge(&views?);
+        let views: anyhow::Result<Vec<NodesView>> = self.members.iter_mut().map(Primary::fetch_cluster_nodes).collect();
+        let layout = SlotMap::merge(&views?);
         if layout.primaries() != self.members.iter().map(|member| &member.id[..]).collect::<BTreeSet<_>>() {
-            return Err(anyhow!("its primaries have changed").context(Side::Source));
+            return Err(anyhow!("its primaries have changed").context(FailedSide::Source));
         }
         self.layout = Some(layout);
         Ok(())
     }
 
     /// Runs `dialogue` for each key at the primary that has it, and follows redirections. `dialogue` returns none for a redirected key.
-    pub(crate) fn read<T>(
+    pub(crate) fn read_keys_with_redirects<T>(
         &mut self,
         database: u64,
         names: &[Bytes],
-        mut dialogue: impl FnMut(&mut Client, Lookup<'_>) -> anyhow::Result<Vec<Option<T>>>,
+        mut dialogue: impl FnMut(&mut Client, KeyReadBatch<'_>) -> anyhow::Result<Vec<Option<T>>>,
     ) -> anyhow::Result<Vec<T>> {
         let mut found: Vec<Option<T>> = names.iter().map(|_| None).collect();
         let (mut routes, mut attempts) = (vec![None; names.len()], 0);
@@ -247,8 +250,9 @@ impl Primaries {
             }
             for (Route { member, is_asking }, places) in groups {
                 let names: Vec<Bytes> = places.iter().map(|at| names[*at].clone()).collect();
-                let lookup = Lookup { names: &names, is_asking };
-                let answers = self.members[member].connection.run(database, |client| dialogue(client, lookup))?;
+                let lookup = KeyReadBatch { names: &names, is_asking };
+                let answers =
+                    self.members[member].connection.run_with_retries(database, |client| dialogue(client, lookup))?;
                 for (at, answer) in places.into_iter().zip(answers) {
                     found[at] = answer;
                 }
@@ -258,11 +262,12 @@ impl Primaries {
             };
             attempts += 1;
             if attempts == REDIRECTS_MAX {
-                return Err(anyhow!("no primary serves the key {}", shown(&names[missing])).context(Side::Source));
+                return Err(anyhow!("no primary serves the key {}", format_key_name(&names[missing]))
+                    .context(FailedSide::Source));
             } else if attempts > 2 {
                 std::thread::sleep(RETRY_INTERVAL);
             }
-            self.refresh()?;
+            self.refresh_slot_map()?;
         }
     }
 
@@ -270,8 +275,8 @@ impl Primaries {
     fn route(&self, name: &[u8], redirected_by: Option<Route>) -> Option<Route> {
         let Some(layout) = &self.layout else { return Some(Route { member: 0, is_asking: false }) };
         let slot = hash_slot(name);
-        let owner = Route { member: self.owner(slot)?, is_asking: false };
-        match layout.target(slot) {
+        let owner = Route { member: self.slot_owner_index(slot)?, is_asking: false };
+        match layout.migration_target(slot) {
             Some(target) if redirected_by == Some(owner) => {
                 Some(Route { member: self.position(target)?, is_asking: true })
             }
@@ -280,6 +285,6 @@ impl Primaries {
     }
 }
 
-fn ask_view(client: &mut Client) -> anyhow::Result<NodesView> {
+fn query_cluster_nodes(client: &mut Client) -> anyhow::Result<NodesView> {
     NodesView::parse(&client.call_text(&["CLUSTER", "NODES"])?)
 }

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-/// Maximum number of lines that a [`Listing`] keeps.
-const LISTED_MAX: usize = 20;
+/// Maximum number of lines that a [`CappedListing`] keeps.
+const LISTED_LINES_MAX: usize = 20;
 
 /// Receives the events of an import as they happen, from any of its threads.
 pub trait Observer: Send + Sync {
@@ -34,7 +34,7 @@ pub enum Progress {
     /// An interrupted import goes on where it ended. No keys are deleted or loaded.
     Continuing,
     /// The keys of the RDB are being loaded into the cluster.
-    Loading(Snapshot),
+    Loading(RdbLoadProgress),
     /// Both sides are compared, key by key.
     Comparing {
         /// Keys compared so far.
@@ -43,7 +43,7 @@ pub enum Progress {
         keys_total: u64,
     },
     /// The source's replication stream is being applied to the cluster.
-    Following(Following),
+    Following(ReplicationProgress),
     /// The expiry times that were postponed during the import are being reset to their original values.
     RestoringDeadlines {
         /// Keys scanned so far.
@@ -69,7 +69,7 @@ pub enum Progress {
 
 /// How much of an RDB is loaded.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Snapshot {
+pub struct RdbLoadProgress {
     /// Bytes read so far.
     pub bytes: u64,
     /// Bytes in all; 0 if that is unknown.
@@ -80,7 +80,7 @@ pub struct Snapshot {
 
 /// The progress and lag of replication from the source.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Following {
+pub struct ReplicationProgress {
     /// Changes that were applied so far.
     pub changes: u64,
     /// Bytes that have come from the source and are not applied yet.
@@ -99,13 +99,13 @@ pub struct Summary {
     /// Changes after the RDB that were applied without any refused command.
     pub changes: u64,
     /// Commands that the cluster refused, unless their keys were repaired.
-    pub refused: Listing,
+    pub refused: CappedListing,
     /// Keys that differ between source and cluster.
-    pub different: Listing,
+    pub different: CappedListing,
     /// Keys of the cluster that the source has overwritten, changed or deleted.
-    pub overwritten: Listing,
+    pub overwritten: CappedListing,
     /// Keys of the source that were left out, because the cluster has them.
-    pub kept: Listing,
+    pub kept: CappedListing,
     /// Keys that already existed when their RESTORE was retried. Either the first attempt created them, or the cluster had them before.
     pub loaded_or_kept: u64,
     /// Whether every key of the source was compared.
@@ -120,21 +120,21 @@ pub struct Summary {
 
 /// A count of faults, with a line for each of the first ones.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Listing {
+pub struct CappedListing {
     /// The total number of faults.
     pub count: u64,
     /// Descriptions of the first faults.
     pub lines: Vec<String>,
 }
 
-impl Listing {
+impl CappedListing {
     pub(crate) fn push(&mut self, line: String) {
-        self.append(Listing { count: 1, lines: vec![line] });
+        self.append(CappedListing { count: 1, lines: vec![line] });
     }
 
-    pub(crate) fn append(&mut self, other: Listing) {
+    pub(crate) fn append(&mut self, other: CappedListing) {
         self.count += other.count;
         self.lines.extend(other.lines);
-        self.lines.truncate(LISTED_MAX);
+        self.lines.truncate(LISTED_LINES_MAX);
     }
 }

@@ -6,16 +6,16 @@ use std::path::Path;
 use anyhow::{Context, ensure};
 
 use crate::applier::Applier;
-use crate::changes::Changes;
-use crate::checkpoint::check_not_switched;
+use crate::changes::ChangeDecoder;
+use crate::checkpoint::check_not_cut_over;
 use crate::connection::Connection;
-use crate::deadlines::{Deadlines, Postponed};
-use crate::expiry::restore_all;
-use crate::files::{Part, missing_manifest, open};
-use crate::missing::NO_COMMANDS;
-use crate::options::{Existing, Options};
+use crate::deadlines::{DeadlinePostponer, PostponedScope};
+use crate::expiry::restore_postponed_expiries;
+use crate::files::{InputFile, missing_manifest, open_input_files};
+use crate::missing::AOF_UNSUPPORTED_ERROR;
+use crate::options::{ExistingDataPolicy, Options};
 use crate::preflight::warn_of_eviction;
-use crate::progress::{Operator, Progress, Snapshot, Summary};
+use crate::progress::{Operator, Progress, RdbLoadProgress, Summary};
 use crate::snapshot::{READ_BYTES, load};
 use crate::translate::translate;
 
@@ -24,60 +24,64 @@ pub(crate) fn import(
     options: &Options,
     path: &Path,
     applier: &mut Applier,
-    deadlines: &Deadlines,
+    deadlines: &DeadlinePostponer,
     operator: &mut dyn Operator,
 ) -> anyhow::Result<Summary> {
-    let (mut parts, report) = (open(path)?, applier.report().clone());
-    for part in parts.iter_mut().filter(|_| options.existing == Existing::Prefer) {
-        ensure!(!part.expects_commands()?, NO_COMMANDS);
+    let (mut parts, report) = (open_input_files(path)?, applier.report().clone());
+    for part in parts.iter_mut().filter(|_| options.existing == ExistingDataPolicy::Prefer) {
+        ensure!(!part.expects_commands()?, AOF_UNSUPPORTED_ERROR);
     }
     let has_commands = parts.iter().any(|part| part.may_have_commands);
     for newer in ["appendonlydir", "appendonly.aof"].map(|name| path.with_file_name(name)) {
         if path.extension().is_some_and(|extension| extension == "rdb") && newer.exists() {
-            report.tell(&format!("not copied: {}, which may have later writes than this file", newer.display()));
+            report
+                .print_message(&format!("not copied: {}, which may have later writes than this file", newer.display()));
         }
     }
     if let Some(manifest) = missing_manifest(path) {
         let lack = if parts.len() == 1 { "no increment is beside this base" } else { "there may be more increments" };
-        report.tell(&format!("warning: {} is missing, and {lack}: later writes are not copied", manifest.display()));
+        report.print_message(&format!(
+            "warning: {} is missing, and {lack}: later writes are not copied",
+            manifest.display()
+        ));
     }
     warn_of_eviction(&mut Connection::to_cluster(&options.target), &report)?;
-    let was_interrupted = applier.state().is_some();
-    check_not_switched(applier.state())?;
-    applier.begin(options)?;
-    if was_interrupted && applier.keeps_keys() {
-        deadlines.set_postponed(Postponed::KeysAndFields);
+    let was_interrupted = applier.checkpoint_state().is_some();
+    check_not_cut_over(applier.checkpoint_state())?;
+    applier.begin_import(options)?;
+    if was_interrupted && applier.keeps_existing_keys() {
+        deadlines.set_postponed_scope(PostponedScope::KeysAndFields);
     }
     // Postpone expiry times if AOF commands follow: one of them may extend a TTL that has run out by now.
-    deadlines.set_postpones(has_commands && !applier.only_adds());
+    deadlines.set_postponing(has_commands && !applier.adds_only_missing_keys());
     let bytes_total = parts.iter().map(|part| part.bytes).sum::<Option<u64>>().unwrap_or(0);
-    let mut progress = Snapshot { bytes_total, ..Snapshot::default() };
+    let mut progress = RdbLoadProgress { bytes_total, ..RdbLoadProgress::default() };
     for mut part in parts {
         if part.path != path {
-            report.tell(&format!("reading {}", part.path.display()));
+            report.print_message(&format!("reading {}", part.path.display()));
         }
-        let replayed = replay(&mut part, &mut progress, options, applier, deadlines, operator);
+        let replayed = import_file(&mut part, &mut progress, options, applier, deadlines, operator);
         applier.flush()?;
         replayed.with_context(|| part.path.display().to_string())?;
     }
-    restore_all(&options.target, deadlines.postponed(), applier, operator)?;
-    Ok(Summary { keys: progress.keys, refused: report.refused(), ..Summary::default() })
+    restore_postponed_expiries(&options.target, deadlines.postponed_scope(), applier, operator)?;
+    Ok(Summary { keys: progress.keys, refused: report.refused_commands(), ..Summary::default() })
 }
 
 /// Imports one file.
-fn replay(
-    part: &mut Part,
-    progress: &mut Snapshot,
+fn import_file(
+    part: &mut InputFile,
+    progress: &mut RdbLoadProgress,
     options: &Options,
     applier: &mut Applier,
-    deadlines: &Deadlines,
+    deadlines: &DeadlinePostponer,
     operator: &mut dyn Operator,
 ) -> anyhow::Result<()> {
     let (start, mut rest) = (progress.bytes, Vec::new());
     if part.has_rdb {
         let loaded = load(&mut part.content, progress, options, applier, deadlines, operator, &mut |_| Ok(()))?;
         if let Some(indexes) = loaded.unread_indexes {
-            indexes.refuse(applier);
+            indexes.report_not_copied(applier);
         }
         rest = loaded.rest;
         if rest.is_empty() {
@@ -88,15 +92,20 @@ fn replay(
             return skip_padding(rest.as_slice().chain(&mut part.content), applier);
         }
     }
-    let mut changes = Changes::new(progress.bytes - start - rest.len() as u64, 0, applier.string_bytes_max());
+    let mut changes = ChangeDecoder::new(progress.bytes - start - rest.len() as u64, 0, applier.string_bytes_max());
     changes.feed(&rest);
     let (mut chunk, lost_replies) = (vec![0; READ_BYTES], applier.report().lost_replies());
     loop {
         while let Some(mut change) = changes.next()? {
-            ensure!(!applier.only_adds(), "the keys before its first command are loaded, but {NO_COMMANDS}");
-            applier.report().count_change(&mut change.commands);
+            ensure!(
+                !applier.adds_only_missing_keys(),
+                "the keys before its first command are loaded, but {AOF_UNSUPPORTED_ERROR}"
+            );
+            applier.report().assign_change_number(&mut change.commands);
             for command in change.commands {
-                translate(command, deadlines, applier).into_iter().try_for_each(|command| applier.put(command))?;
+                translate(command, deadlines, applier)
+                    .into_iter()
+                    .try_for_each(|command| applier.queue_command(command))?;
             }
         }
         applier.report().check_interrupt()?;
@@ -110,7 +119,7 @@ fn replay(
     }
     applier.flush()?;
     ensure!(
-        !changes.is_cut(),
+        !changes.has_partial_change(),
         "it is cut off within a command or a transaction. The {} changes before that are applied; redis-check-aof --fix removes the rest",
         applier.report().applied_changes()
     );

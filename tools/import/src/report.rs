@@ -5,16 +5,16 @@ use std::time::{Duration, Instant};
 
 use anyhow::ensure;
 use bytes::Bytes;
-use dstore_transfer::command::{Command, Key, shown};
+use dstore_transfer::command::{Command, Key, format_key_name};
 
 use crate::connection::Connection;
 use crate::counts::{Counts, SkipReason};
-use crate::overwrites::{FirstWrites, Overwrites};
-use crate::progress::{Listing, Observer, Summary};
+use crate::overwrites::{KeyPreexistence, OverwriteDetector};
+use crate::progress::{CappedListing, Observer, Summary};
 
-/// After this many lines of one kind, one is printed in each [`LINE_INTERVAL`].
-const LINES_MAX: u64 = 1000;
-const LINE_INTERVAL: Duration = Duration::from_secs(10);
+/// After this many lines of one kind, one is printed in each [`THROTTLED_LINE_INTERVAL`].
+const UNTHROTTLED_LINES_MAX: u64 = 1000;
+const THROTTLED_LINE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The messages and counters of an import. All its threads share them through clones of this handle.
 #[derive(Clone)]
@@ -22,15 +22,15 @@ pub(crate) struct Report {
     observer: Arc<dyn Observer>,
     state: Arc<Mutex<State>>,
     /// Set if the import may overwrite keys of the cluster.
-    overwrites: Arc<OnceLock<Overwrites>>,
+    overwrites: Arc<OnceLock<OverwriteDetector>>,
 }
 
 #[derive(Default)]
 struct State {
     /// Refused commands that change only keys. A comparison finds their effect.
-    repairable: Listing,
+    repairable: CappedListing,
     /// Refused commands and skipped data that a comparison of keys cannot repair.
-    lost: Listing,
+    lost: CappedListing,
     /// How many entries of `lost` are FUNCTION LOAD commands. A resumed import retries them.
     lost_libraries: u64,
     lost_replies: u64,
@@ -38,11 +38,11 @@ struct State {
     /// The search indexes that the cluster has had since the start.
     earlier_indexes: Vec<Bytes>,
     has_vector_sets: bool,
-    overwritten: Listing,
-    kept: Listing,
+    overwritten: CappedListing,
+    kept: CappedListing,
     loaded_or_kept: u64,
     counts: Counts,
-    /// Number of calls of [`Report::refuse`].
+    /// Number of calls of [`Report::record_refused_command`].
     refusals: u64,
     overwrite_lines: MessageQuota,
     refusal_lines: MessageQuota,
@@ -58,11 +58,11 @@ struct MessageQuota {
 }
 
 impl MessageQuota {
-    fn tell(&mut self, lines_max: u64, observer: &dyn Observer, line: &str) {
+    fn print_throttled(&mut self, lines_max: u64, observer: &dyn Observer, line: &str) {
         self.count += 1;
         if self.count <= lines_max {
             observer.tell(line);
-        } else if self.printed_at.is_none_or(|at| at.elapsed() >= LINE_INTERVAL) {
+        } else if self.printed_at.is_none_or(|at| at.elapsed() >= THROTTLED_LINE_INTERVAL) {
             self.printed_at = Some(Instant::now());
             observer.tell(&format!("{line} ({} so far; not all are printed)", self.count));
         }
@@ -78,11 +78,11 @@ impl Report {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) fn tell(&self, line: &str) {
+    pub(crate) fn print_message(&self, line: &str) {
         self.observer.tell(line);
     }
 
-    pub(crate) fn tell_once(&self, line: &'static str) {
+    pub(crate) fn print_message_once(&self, line: &'static str) {
         let mut state = self.state();
         if !state.told.contains(&line) {
             state.told.push(line);
@@ -90,7 +90,7 @@ impl Report {
         }
     }
 
-    pub(crate) fn set_postponing(&self, is_postponing: bool) {
+    pub(crate) fn set_postponing_deadlines(&self, is_postponing: bool) {
         self.observer.set_postponing(is_postponing);
     }
 
@@ -101,34 +101,34 @@ impl Report {
     }
 
     /// Notes a command that was not executed.
-    pub(crate) fn refuse(&self, command: &Command, why: &str) {
+    pub(crate) fn record_refused_command(&self, command: &Command, why: &str) {
         self.state().refusals += 1;
-        self.list_refusal(command, why);
+        self.print_and_list_refusal(command, why);
     }
 
-    /// The number of refused commands, without those of [`Report::refuse_key`], which other threads add at any time.
-    pub(crate) fn refusals(&self) -> u64 {
+    /// The number of refused commands, without those of [`Report::record_refused_key`], which other threads add at any time.
+    pub(crate) fn refused_command_count(&self) -> u64 {
         self.state().refusals
     }
 
     /// Notes that the only command for a key of an RDB was not executed.
-    pub(crate) fn refuse_key(&self, command: &Command, why: &str) {
-        self.leave_out(SkipReason::Refused);
-        self.list_refusal(command, why);
+    pub(crate) fn record_refused_key(&self, command: &Command, why: &str) {
+        self.record_skipped_key(SkipReason::Refused);
+        self.print_and_list_refusal(command, why);
     }
 
     /// Notes a key of an RDB that is not loaded.
-    pub(crate) fn leave_out(&self, why: SkipReason) {
-        self.state().counts.leave_out(why);
+    pub(crate) fn record_skipped_key(&self, why: SkipReason) {
+        self.state().counts.count_skipped_key(why);
     }
 
-    pub(crate) fn empty_keys(&self) -> u64 {
+    pub(crate) fn empty_key_count(&self) -> u64 {
         self.state().counts.empty_keys
     }
 
     /// Counts a change of the source, and tags its commands with its number, so that a refusal can subtract it again.
-    pub(crate) fn count_change(&self, commands: &mut [Command]) {
-        let number = self.state().counts.next_change();
+    pub(crate) fn assign_change_number(&self, commands: &mut [Command]) {
+        let number = self.state().counts.next_change_number();
         for command in commands {
             command.change = Some(number);
         }
@@ -139,11 +139,11 @@ impl Report {
         self.state().counts.applied_changes()
     }
 
-    fn list_refusal(&self, command: &Command, why: &str) {
+    fn print_and_list_refusal(&self, command: &Command, why: &str) {
         let (line, mut state) = (format!("{command}: {why}"), self.state());
-        state.refusal_lines.tell(LINES_MAX, &*self.observer, &format!("refused: {line}"));
+        state.refusal_lines.print_throttled(UNTHROTTLED_LINES_MAX, &*self.observer, &format!("refused: {line}"));
         if let Some(number) = command.change {
-            state.counts.refuse_change(number);
+            state.counts.count_refused_change(number);
         }
         // Commands of modules have a dot in their names, and may create more than keys, such as an index.
         let name = command.args[0].to_ascii_uppercase();
@@ -156,7 +156,7 @@ impl Report {
             state.repairable.push(line);
         } else {
             let loads = command.args.get(1).is_some_and(|word| word.eq_ignore_ascii_case(b"LOAD"));
-            state.lost_libraries += u64::from(command.is(&["FUNCTION"]) && loads);
+            state.lost_libraries += u64::from(command.has_name_in(&["FUNCTION"]) && loads);
             state.lost.push(line);
         }
     }
@@ -164,7 +164,7 @@ impl Report {
     /// Reports data other than keys and commands, such as a search index, that was not copied.
     pub(crate) fn note_not_copied(&self, line: &str) {
         let mut state = self.state();
-        state.refusal_lines.tell(LINES_MAX, &*self.observer, &format!("refused: {line}"));
+        state.refusal_lines.print_throttled(UNTHROTTLED_LINES_MAX, &*self.observer, &format!("refused: {line}"));
         state.lost.push(line.to_owned());
     }
 
@@ -177,13 +177,15 @@ impl Report {
     /// Restores the count of unrepairable commands from the checkpoint of an interrupted import.
     pub(crate) fn restore_unrepairable_count(&self, count: u64) {
         if count > 0 {
-            self.tell(&format!("refused: {count} commands before the interruption, which no repair makes up for"));
+            self.print_message(&format!(
+                "refused: {count} commands before the interruption, which no repair makes up for"
+            ));
             let lines = vec!["a command that was named before the interruption".to_owned()];
-            self.state().lost.append(Listing { count, lines });
+            self.state().lost.append(CappedListing { count, lines });
         }
     }
 
-    pub(crate) fn note_vector_set(&self) {
+    pub(crate) fn record_vector_set_seen(&self) {
         self.state().has_vector_sets = true;
     }
 
@@ -192,41 +194,58 @@ impl Report {
         self.state().has_vector_sets
     }
 
-    pub(crate) fn set_earlier_indexes(&self, names: Vec<Bytes>) {
+    pub(crate) fn set_preexisting_indexes(&self, names: Vec<Bytes>) {
         self.state().earlier_indexes = names;
     }
 
     /// Notes the commands for one search definition of the source. Reports if they replace an index that the cluster had before the import.
-    pub(crate) fn define(&self, commands: &[Command]) {
-        let Some(last) = commands.last().filter(|last| last.is(&["FT.CREATE", "FT.DROPINDEX"])) else { return };
+    pub(crate) fn record_search_definition(&self, commands: &[Command]) {
+        let Some(last) = commands.last().filter(|last| last.has_name_in(&["FT.CREATE", "FT.DROPINDEX"])) else {
+            return;
+        };
         let earlier = self.state().earlier_indexes.extract_if(.., |name| *name == last.args[1]).next();
-        if let Some(name) = earlier.filter(|_| last.is(&["FT.CREATE"])) {
-            self.tell(&format!("replaced: the search index {}: the source has one of this name", shown(&name)));
+        if let Some(name) = earlier.filter(|_| last.has_name_in(&["FT.CREATE"])) {
+            self.print_message(&format!(
+                "replaced: the search index {}: the source has one of this name",
+                format_key_name(&name)
+            ));
         }
     }
 
-    pub(crate) fn is_earlier_index(&self, name: &Bytes) -> bool {
+    pub(crate) fn is_preexisting_index(&self, name: &Bytes) -> bool {
         self.state().earlier_indexes.contains(name)
     }
 
     /// Turns on the reporting of existing keys that the import overwrites.
-    pub(crate) fn watch_overwrites(&self, overwrites: Overwrites) {
+    pub(crate) fn enable_overwrite_detection(&self, overwrites: OverwriteDetector) {
         self.overwrites.get_or_init(|| overwrites);
     }
 
-    /// Checks which keys of `commands` exist before the import first writes them, for [`Report::note_executed`].
-    pub(crate) fn first_writes(&self, commands: &[Command], cluster: &mut Connection) -> anyhow::Result<FirstWrites> {
+    /// Checks which keys of `commands` exist before the import first writes them, for [`Report::record_overwritten_keys`].
+    pub(crate) fn probe_preexisting_keys(
+        &self,
+        commands: &[Command],
+        cluster: &mut Connection,
+    ) -> anyhow::Result<KeyPreexistence> {
         self.overwrites
             .get()
-            .map_or(Ok(FirstWrites::new()), |overwrites| overwrites.check_first_writes(commands, cluster))
+            .map_or(Ok(KeyPreexistence::new()), |overwrites| overwrites.check_first_writes(commands, cluster))
     }
 
     /// Notes the keys of the cluster that a command has overwritten.
-    pub(crate) fn note_executed(&self, command: &Command, first_writes: &FirstWrites) -> anyhow::Result<()> {
+    pub(crate) fn record_overwritten_keys(
+        &self,
+        command: &Command,
+        first_writes: &KeyPreexistence,
+    ) -> anyhow::Result<()> {
         let Some(overwrites) = self.overwrites.get() else { return Ok(()) };
-        for key in overwrites.note(command, first_writes)? {
+        for key in overwrites.record_written_keys(command, first_writes)? {
             let mut state = self.state();
-            state.overwrite_lines.tell(LINES_MAX, &*self.observer, &format!("overwritten: {key}"));
+            state.overwrite_lines.print_throttled(
+                UNTHROTTLED_LINES_MAX,
+                &*self.observer,
+                &format!("overwritten: {key}"),
+            );
             state.overwritten.push(key.to_string());
         }
         Ok(())
@@ -242,9 +261,9 @@ impl Report {
     }
 
     /// Adds the report's counters to a summary, and subtracts the skipped and kept keys from its count of keys read.
-    pub(crate) fn complete(&self, summary: Summary) -> Summary {
+    pub(crate) fn complete_summary(&self, summary: Summary) -> Summary {
         let State { overwritten, kept, loaded_or_kept, counts, .. } = &*self.state();
-        let summary = counts.correct(summary);
+        let summary = counts.adjust_summary(summary);
         let keys = summary.keys.saturating_sub(kept.count + loaded_or_kept);
         Summary {
             keys,
@@ -256,22 +275,30 @@ impl Report {
     }
 
     /// Notes a key that was copied again.
-    pub(crate) fn repair(&self, difference: &str) {
-        self.state().repair_lines.tell(LINES_MAX, &*self.observer, &format!("repaired: {difference}"));
+    pub(crate) fn record_repaired_key(&self, difference: &str) {
+        self.state().repair_lines.print_throttled(
+            UNTHROTTLED_LINES_MAX,
+            &*self.observer,
+            &format!("repaired: {difference}"),
+        );
     }
 
     /// Reports that the cluster is temporarily unavailable.
-    pub(crate) fn retry(&self, error: &anyhow::Error) {
-        self.state().retry_lines.tell(1, &*self.observer, &format!("waiting for the cluster: {error:#}"));
+    pub(crate) fn report_cluster_unavailable(&self, error: &anyhow::Error) {
+        self.state().retry_lines.print_throttled(1, &*self.observer, &format!("waiting for the cluster: {error:#}"));
     }
 
     /// Notes that a primary of the source does not serve at the moment.
-    pub(crate) fn wait_for_source(&self, error: &anyhow::Error) {
-        self.state().source_lines.tell(1, &*self.observer, &format!("waiting for the source's primaries: {error:#}"));
+    pub(crate) fn report_source_unavailable(&self, error: &anyhow::Error) {
+        self.state().source_lines.print_throttled(
+            1,
+            &*self.observer,
+            &format!("waiting for the source's primaries: {error:#}"),
+        );
     }
 
     /// Notes an executed transaction whose reply was lost. Some of its commands may have failed.
-    pub(crate) fn lose_reply(&self) {
+    pub(crate) fn record_lost_reply(&self) {
         self.state().lost_replies += 1;
     }
 
@@ -280,14 +307,14 @@ impl Report {
     }
 
     /// All refused commands.
-    pub(crate) fn refused(&self) -> Listing {
-        let mut refused = self.lost();
+    pub(crate) fn refused_commands(&self) -> CappedListing {
+        let mut refused = self.unrepairable_commands();
         refused.append(self.state().repairable.clone());
         refused
     }
 
     /// The refused commands whose effects cannot be repaired by copying keys again.
-    pub(crate) fn lost(&self) -> Listing {
+    pub(crate) fn unrepairable_commands(&self) -> CappedListing {
         self.state().lost.clone()
     }
 }

@@ -24,7 +24,7 @@ pub(crate) fn parse(text: &str) -> Option<Slots> {
     Some(ranges?.into_iter().flatten().collect())
 }
 
-pub(crate) fn text(slots: &Slots) -> String {
+pub(crate) fn format_ranges(slots: &Slots) -> String {
     let slots: Vec<u16> = slots.iter().copied().collect();
     let range = |run: &[u16]| match run {
         [first, .., last] => format!("{first}-{last}"),
@@ -40,7 +40,7 @@ mod tests {
     #[test]
     fn slots_are_written_as_ranges() {
         for written in ["", "7", "0-2,4,16382-16383"] {
-            assert_eq!(text(&parse(written).unwrap()), written);
+            assert_eq!(format_ranges(&parse(written).unwrap()), written);
         }
         for wrong in ["16384", "3-2", "a", "1,,2"] {
             assert_eq!(parse(wrong), None, "{wrong}");

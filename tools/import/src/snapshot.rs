@@ -11,20 +11,20 @@ use dstore_transfer::command::{Command, Key};
 
 use crate::applier::Applier;
 use crate::counts::SkipReason;
-use crate::deadlines::Deadlines;
+use crate::deadlines::DeadlinePostponer;
 use crate::indexes::{self, UndecodedIndexes};
 use crate::load::{COMMAND_BYTES_MAX, Loader};
 use crate::missing;
 use crate::options::{Options, Source};
-use crate::progress::{Operator, Progress, Snapshot};
-use crate::value::{Feed, Value};
+use crate::progress::{Operator, Progress, RdbLoadProgress};
+use crate::value::{PendingRdbValue, RdbFeeder};
 
 pub(crate) const READ_BYTES: usize = 256 << 10;
 /// Time between two checks that no other import has taken over.
-const MARK_INTERVAL: Duration = Duration::from_secs(1);
+const CHECKPOINT_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The result of loading an RDB.
-pub(crate) struct Loaded {
+pub(crate) struct LoadedRdb {
     /// Bytes that were read after the RDB's end.
     pub(crate) rest: Vec<u8>,
     /// The database that a replication link continues with.
@@ -35,13 +35,13 @@ pub(crate) struct Loaded {
 /// Loads the RDB at the start of `source`, and adds its keys and bytes to `progress`. Passes each key to `note`.
 pub(crate) fn load(
     source: &mut dyn Read,
-    progress: &mut Snapshot,
+    progress: &mut RdbLoadProgress,
     options: &Options,
     applier: &mut Applier,
-    deadlines: &Deadlines,
+    deadlines: &DeadlinePostponer,
     operator: &mut dyn Operator,
     note: &mut dyn FnMut(&Key) -> anyhow::Result<()>,
-) -> anyhow::Result<Loaded> {
+) -> anyhow::Result<LoadedRdb> {
     let report = applier.report().clone();
     let mut loader = Loader::new(&options.target, options.connections, &report)?;
     let mut reader = FileReader::new(applier.string_bytes_max());
@@ -71,11 +71,16 @@ pub(crate) fn load(
             Some(Event::About { name, value }) => handle_aux_field(name, value, options, applier)?,
             Some(Event::Functions(code)) => load_library(&code.text(), applier)?,
             Some(Event::ModuleData(name)) => {
-                unread_indexes = unread_indexes.or(indexes::copy(name, reader.take_module_data().as_deref(), applier)?);
+                unread_indexes = unread_indexes.or(indexes::copy_module_aux_data(
+                    name,
+                    reader.take_module_data().as_deref(),
+                    applier,
+                )?);
             }
             Some(Event::Key { key, kind, deadline_ms }) => {
                 let key = &Key { database, name: Bytes::copy_from_slice(&key.text()) };
-                let value = Value { key, deadline_ms, version, kind, deadlines, directory: &options.directory };
+                let value =
+                    PendingRdbValue { key, deadline_ms, version, kind, deadlines, directory: &options.directory };
                 load_key(&value, &mut reader, &mut feed, (applier, &mut loader), options)?;
                 note(key)?;
                 keys.set(keys.get() + 1);
@@ -83,7 +88,7 @@ pub(crate) fn load(
             Some(Event::Element(_) | Event::ValueEnd | Event::Sizes { .. }) => {}
         }
         applier.flush()?;
-        if checked_at.elapsed() >= MARK_INTERVAL {
+        if checked_at.elapsed() >= CHECKPOINT_CHECK_INTERVAL {
             applier.check_checkpoint_key()?;
             checked_at = Instant::now();
         }
@@ -91,42 +96,47 @@ pub(crate) fn load(
     progress.keys = keys.get();
     operator.show(&Progress::Loading(*progress));
     loader.finish()?;
-    Ok(Loaded { rest: reader.rest().to_vec(), database: stream_database, unread_indexes })
+    Ok(LoadedRdb { rest: reader.rest().to_vec(), database: stream_database, unread_indexes })
 }
 
 /// Copies one key, and notes if the cluster does not get it. Small values go to the loader, which reports them itself.
 fn load_key(
-    value @ Value { key, deadline_ms, deadlines, .. }: &Value<'_>,
+    value @ PendingRdbValue { key, deadline_ms, deadlines, .. }: &PendingRdbValue<'_>,
     reader: &mut FileReader,
-    feed: &mut Feed<'_>,
+    feed: &mut RdbFeeder<'_>,
     (applier, loader): (&mut Applier, &mut Loader),
     options: &Options,
 ) -> anyhow::Result<()> {
-    let (refusals, empty_keys) = (applier.report().refusals(), applier.report().empty_keys());
-    let copied = match applier.only_adds() {
-        true => missing::copy(value, reader, feed, applier, &options.target),
-        false => applier.write_whole(key, |applier| value.copy(reader, feed, applier)),
+    let (refusals, empty_keys) = (applier.report().refused_command_count(), applier.report().empty_key_count());
+    let copied = match applier.adds_only_missing_keys() {
+        true => missing::copy_value_if_absent(value, reader, feed, applier, &options.target),
+        false => applier.write_key_or_clean_up(key, |applier| value.copy(reader, feed, applier)),
     };
     match copied.with_context(|| format!("the key {key}"))? {
-        Some(command) if command.bytes() <= COMMAND_BYTES_MAX.min(applier.value_bytes_max()) => {
-            return loader.put(command);
+        Some(command) if command.memory_bytes() <= COMMAND_BYTES_MAX.min(applier.value_bytes_max()) => {
+            return loader.queue_restore(command);
         }
         Some(command) => applier.apply(vec![command], None)?,
-        None if applier.report().empty_keys() > empty_keys => return Ok(()),
+        None if applier.report().empty_key_count() > empty_keys => return Ok(()),
         None => {}
     }
-    if applier.report().refusals() > refusals {
-        applier.report().leave_out(SkipReason::Refused);
-    } else if !applier.only_adds() && deadline_ms.is_some_and(|ms| loader.has_passed(deadlines.of_key(ms))) {
-        applier.report().leave_out(SkipReason::Expired);
+    if applier.report().refused_command_count() > refusals {
+        applier.report().record_skipped_key(SkipReason::Refused);
+    } else if !applier.adds_only_missing_keys()
+        && deadline_ms.is_some_and(|ms| loader.is_deadline_past(deadlines.map_key_deadline(ms)))
+    {
+        applier.report().record_skipped_key(SkipReason::Expired);
     }
     Ok(())
 }
 
 fn load_library(code: &[u8], applier: &mut Applier) -> anyhow::Result<()> {
-    let args: &[&[u8]] =
-        if applier.only_adds() { &[b"FUNCTION", b"LOAD", code] } else { &[b"FUNCTION", b"LOAD", b"REPLACE", code] };
-    applier.put(Command::new(0, args))
+    let args: &[&[u8]] = if applier.adds_only_missing_keys() {
+        &[b"FUNCTION", b"LOAD", code]
+    } else {
+        &[b"FUNCTION", b"LOAD", b"REPLACE", code]
+    };
+    applier.queue_command(Command::new(0, args))
 }
 
 /// Handles an AUX field of an RDB: loads a script, or warns of a slot migration.
@@ -137,9 +147,9 @@ fn handle_aux_field(name: Entry<'_>, value: Entry<'_>, options: &Options, applie
         || name.is(b"cluster-asm-task") && is_importing(&String::from_utf8_lossy(&value.text()));
     if name.is(b"lua") {
         // Before Redis 7, the commands that follow may call these scripts by their hashes.
-        applier.put(Command::new(0, &[b"SCRIPT", b"LOAD", &value.text()]))?;
+        applier.queue_command(Command::new(0, &[b"SCRIPT", b"LOAD", &value.text()]))?;
     } else if has_foreign_keys && matches!(options.source, Source::File(_)) {
-        applier.report().tell(
+        applier.report().print_message(
             "warning: slots were moving to this node when it saved the file. Their keys may be outdated or incomplete",
         );
     }

@@ -28,7 +28,7 @@ use dstore_resp::encode_request;
 
 use crate::client::{Client, Dial, Login, Stream};
 use crate::endpoint::Endpoint;
-use crate::spool::{Reader, Writer, spool};
+use crate::spool::{Reader, Writer, create_spool};
 
 /// Maximum time for connecting and for a reply.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -39,12 +39,12 @@ const PROGRESS_ACK_INTERVAL: Duration = Duration::from_millis(100);
 /// Read timeout of the link, so that acknowledgements are also sent while the source is idle.
 const READ_TIMEOUT: Duration = Duration::from_millis(200);
 /// How long reconnecting is tried after a link is lost.
-const RECONNECT_MAX: Duration = Duration::from_secs(300);
+const RECONNECT_TIMEOUT: Duration = Duration::from_secs(300);
 const READ_BYTES: usize = 256 << 10;
 /// Maximum size of a reply: a SCAN of the longest keys. Values are read in pieces, and have no limit.
 const REPLY_BYTES_MAX: usize = 64 << 20;
 /// Length of the delimiter after an RDB of unknown length.
-pub(crate) const DELIMITER_BYTES: usize = 40;
+pub(crate) const RDB_EOF_MARK_BYTES: usize = 40;
 
 /// The REPLCONF options of the first attempt to synchronize.
 const REPLCONF_DEFAULT: &[[&str; 2]] = &[["capa", "psync2"]];
@@ -72,16 +72,16 @@ impl Server {
     ///
     /// The URL is malformed, or has a password or a database. The message names the accepted form.
     pub fn parse(url: &str) -> anyhow::Result<Server> {
-        const FORM: &str = "a source is written redis://host:port";
-        let Endpoint { address, login, has_tls, database } = url.parse().context(FORM)?;
-        let has_tls = has_tls.context(FORM)?;
+        const URL_SYNTAX_ERROR: &str = "a source is written redis://host:port";
+        let Endpoint { address, login, has_tls, database } = url.parse().context(URL_SYNTAX_ERROR)?;
+        let has_tls = has_tls.context(URL_SYNTAX_ERROR)?;
         if login.password.is_some() {
             bail!(
                 "nothing was imported: other users of this machine can read a password on the command line: use --source-password-file"
             );
         }
         if database.is_some() {
-            bail!("{FORM}; all its databases are copied");
+            bail!("{URL_SYNTAX_ERROR}; all its databases are copied");
         }
         Ok(Server { address, login, has_tls, dial: Arc::new(Client::connect) })
     }
@@ -94,7 +94,7 @@ impl Server {
     pub fn connect(&self) -> anyhow::Result<Client> {
         let context = || format!("the source {}", self.address);
         let mut client = (self.dial)(&self.address, REPLY_TIMEOUT).with_context(context)?;
-        client.limit_replies(REPLY_BYTES_MAX);
+        client.set_reply_bytes_max(REPLY_BYTES_MAX);
         client.log_in(&self.login).with_context(context)?;
         Ok(client)
     }
@@ -102,7 +102,7 @@ impl Server {
 
 /// A position in a source's replication stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Position {
+pub(crate) struct ReplicationPosition {
     /// The replication id (`master_replid`), which this crate calls a *history*.
     pub(crate) history: String,
     /// The replication offset, in bytes.
@@ -112,36 +112,36 @@ pub(crate) struct Position {
 /// What a source sends after a PSYNC.
 pub(crate) enum PsyncReply {
     /// A full resynchronization: an RDB, then the commands from `position` on.
-    Snapshot { end: End, position: Position },
+    Snapshot { end: RdbEnd, position: ReplicationPosition },
     /// A partial resynchronization: the commands from the requested position. After a failover, `history` is the new replication id.
     Commands { history: Option<String> },
 }
 
 /// Where an RDB ends.
 #[derive(Clone, PartialEq)]
-pub(crate) enum End {
+pub(crate) enum RdbEnd {
     /// The RDB ends after this many more bytes.
     After(u64),
     /// The RDB ends with a delimiter, as in diskless replication. The source sends nothing after it until it gets an acknowledgement.
     Delimiter { delimiter: Vec<u8>, last_bytes: Vec<u8> },
 }
 
-impl End {
-    const REACHED: End = End::After(0);
+impl RdbEnd {
+    const REACHED: RdbEnd = RdbEnd::After(0);
 
     /// Advances over received bytes. Returns how many of them follow the RDB.
-    fn pass(&mut self, bytes: &[u8]) -> u64 {
+    fn advance_over(&mut self, bytes: &[u8]) -> u64 {
         match self {
-            End::After(left) => {
+            RdbEnd::After(left) => {
                 let of_snapshot = (*left).min(bytes.len() as u64);
                 *left -= of_snapshot;
                 bytes.len() as u64 - of_snapshot
             }
-            End::Delimiter { delimiter, last_bytes } => {
-                last_bytes.extend_from_slice(&bytes[bytes.len().saturating_sub(DELIMITER_BYTES)..]);
-                last_bytes.drain(..last_bytes.len().saturating_sub(DELIMITER_BYTES));
+            RdbEnd::Delimiter { delimiter, last_bytes } => {
+                last_bytes.extend_from_slice(&bytes[bytes.len().saturating_sub(RDB_EOF_MARK_BYTES)..]);
+                last_bytes.drain(..last_bytes.len().saturating_sub(RDB_EOF_MARK_BYTES));
                 if last_bytes == delimiter {
-                    *self = End::REACHED;
+                    *self = RdbEnd::REACHED;
                 }
                 0
             }
@@ -153,11 +153,11 @@ impl End {
 pub(crate) struct ReplicationLink {
     /// The replication stream: the RDB without its length header, then commands.
     pub(crate) stream: Reader,
-    shared: Arc<Shared>,
+    shared: Arc<SharedLinkState>,
     thread: Option<JoinHandle<()>>,
 }
 
-struct Shared {
+struct SharedLinkState {
     /// The offset up to which the cluster has everything.
     applied: AtomicU64,
     history: Mutex<String>,
@@ -172,27 +172,27 @@ impl ReplicationLink {
     /// The server is unreachable, or does not allow replicas; or the directory cannot be written to.
     pub(crate) fn open(
         server: &Server,
-        from: Option<&Position>,
+        from: Option<&ReplicationPosition>,
         directory: &Path,
     ) -> anyhow::Result<(ReplicationLink, PsyncReply)> {
-        let queue = spool(directory).with_context(|| format!("cannot write to {}", directory.display()));
+        let queue = create_spool(directory).with_context(|| format!("cannot write to {}", directory.display()));
         let (writer, stream) = queue?;
-        let (connection, begin) =
-            synchronize(server, from, REPLCONF_DEFAULT).or_else(|_| synchronize(server, from, REPLCONF_DISKLESS))?;
+        let (connection, begin) = psync_handshake(server, from, REPLCONF_DEFAULT)
+            .or_else(|_| psync_handshake(server, from, REPLCONF_DISKLESS))?;
         let (position, snapshot_end) = match (&begin, from) {
             (PsyncReply::Snapshot { end, position }, _) => (position.clone(), end.clone()),
             (PsyncReply::Commands { history }, Some(from)) => {
                 let history = history.as_ref().unwrap_or(&from.history).clone();
-                (Position { history, offset: from.offset }, End::REACHED)
+                (ReplicationPosition { history, offset: from.offset }, RdbEnd::REACHED)
             }
             (PsyncReply::Commands { .. }, None) => bail!("the source continues a replication that was not begun"),
         };
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(SharedLinkState {
             applied: position.offset.into(),
             history: position.history.clone().into(),
             is_over: false.into(),
         });
-        let receiver = Receiver {
+        let receiver = ReplicationReceiver {
             server: server.clone(),
             connection,
             snapshot_end,
@@ -206,7 +206,7 @@ impl ReplicationLink {
     }
 
     /// Tells the source that the cluster has everything up to this offset.
-    pub(crate) fn applied(&self, offset: u64) {
+    pub(crate) fn acknowledge_offset(&self, offset: u64) {
         self.shared.applied.store(offset, Ordering::Relaxed);
     }
 
@@ -227,28 +227,28 @@ impl Drop for ReplicationLink {
 }
 
 /// The link's thread: copies the replication stream to the disk queue, sends acknowledgements, and reconnects.
-struct Receiver {
+struct ReplicationReceiver {
     server: Server,
     connection: BufReader<Box<dyn Stream>>,
-    snapshot_end: End,
-    received: Position,
+    snapshot_end: RdbEnd,
+    received: ReplicationPosition,
     acknowledged: u64,
     acknowledged_at: Instant,
-    shared: Arc<Shared>,
+    shared: Arc<SharedLinkState>,
 }
 
-impl Receiver {
+impl ReplicationReceiver {
     fn run(mut self, mut writer: Writer) {
         let why = loop {
             let Err(lost) = self.receive(&mut writer) else { break "stopped".to_owned() };
-            if self.snapshot_end != End::REACHED || lost.is::<Full>() {
+            if self.snapshot_end != RdbEnd::REACHED || lost.is::<SpoolWriteError>() {
                 break format!("{lost:#}");
             }
             if let Err(error) = self.reconnect() {
                 break format!("{error:#}, after the link was lost ({lost:#})");
             }
         };
-        writer.end(why);
+        writer.close_with_error(why);
     }
 
     /// Receives until the link is dropped. Fails if the connection is lost, or the queue cannot be written.
@@ -258,7 +258,7 @@ impl Receiver {
         while !self.shared.is_over.load(Ordering::Relaxed) {
             let applied = self.shared.applied.load(Ordering::Relaxed);
             let interval = if applied > self.acknowledged { PROGRESS_ACK_INTERVAL } else { ACK_INTERVAL };
-            if self.acknowledged_at.elapsed() >= interval && matches!(self.snapshot_end, End::After(_)) {
+            if self.acknowledged_at.elapsed() >= interval && matches!(self.snapshot_end, RdbEnd::After(_)) {
                 (self.acknowledged, self.acknowledged_at) = (applied, Instant::now());
                 let mut ack = Vec::new();
                 encode_request(&["REPLCONF", "ACK", &applied.to_string()], &mut ack);
@@ -267,8 +267,8 @@ impl Receiver {
             match self.connection.read(&mut chunk) {
                 Ok(0) => bail!("the source has closed the link"),
                 Ok(count) => {
-                    writer.write(&chunk[..count]).map_err(Full)?;
-                    self.received.offset += self.snapshot_end.pass(&chunk[..count]);
+                    writer.write(&chunk[..count]).map_err(SpoolWriteError)?;
+                    self.received.offset += self.snapshot_end.advance_over(&chunk[..count]);
                 }
                 Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => {}
                 Err(error) => return Err(error).context("the link to the source was lost"),
@@ -278,9 +278,9 @@ impl Receiver {
     }
 
     fn reconnect(&mut self) -> anyhow::Result<()> {
-        let until = Instant::now() + RECONNECT_MAX;
+        let until = Instant::now() + RECONNECT_TIMEOUT;
         loop {
-            match synchronize(&self.server, Some(&self.received), REPLCONF_DEFAULT) {
+            match psync_handshake(&self.server, Some(&self.received), REPLCONF_DEFAULT) {
                 Ok((connection, PsyncReply::Commands { history })) => {
                     self.connection = connection;
                     if let Some(history) = history {
@@ -305,20 +305,20 @@ impl Receiver {
 
 /// The disk queue for the replication stream cannot be written.
 #[derive(Debug)]
-struct Full(std::io::Error);
+struct SpoolWriteError(std::io::Error);
 
-impl std::error::Error for Full {}
+impl std::error::Error for SpoolWriteError {}
 
-impl std::fmt::Display for Full {
+impl std::fmt::Display for SpoolWriteError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "what the source sends cannot be kept on disk until the cluster has it: {}", self.0)
     }
 }
 
 /// Becomes a replica. Afterwards the connection is at the first byte of the RDB or of the commands.
-fn synchronize(
+fn psync_handshake(
     server: &Server,
-    from: Option<&Position>,
+    from: Option<&ReplicationPosition>,
     options: &[[&str; 2]],
 ) -> anyhow::Result<(BufReader<Box<dyn Stream>>, PsyncReply)> {
     let context = || format!("the source {}", server.address);
@@ -326,12 +326,14 @@ fn synchronize(
     let mut connection = BufReader::with_capacity(READ_BYTES, stream);
     // Error replies are ignored: a source rejects the options that it does not know.
     for [name, value] in options {
-        ask(&mut connection, &["REPLCONF", name, value]).with_context(context)?;
+        call_handshake_command(&mut connection, &["REPLCONF", name, value]).with_context(context)?;
     }
     let answer = match from {
         // PSYNC wants the first byte that is missing.
-        Some(from) => ask(&mut connection, &["PSYNC", &from.history, &(from.offset + 1).to_string()]),
-        None => ask(&mut connection, &["PSYNC", "?", "-1"]),
+        Some(from) => {
+            call_handshake_command(&mut connection, &["PSYNC", &from.history, &(from.offset + 1).to_string()])
+        }
+        None => call_handshake_command(&mut connection, &["PSYNC", "?", "-1"]),
     };
     let answer = answer.with_context(context)?;
     let words: Vec<&str> = answer.split_ascii_whitespace().collect();
@@ -341,28 +343,28 @@ fn synchronize(
             return Ok((connection, PsyncReply::Commands { history }));
         }
         ["+FULLRESYNC", history, offset] => {
-            Position { history: history.to_owned(), offset: offset.parse::<i64>()?.try_into()? }
+            ReplicationPosition { history: history.to_owned(), offset: offset.parse::<i64>()?.try_into()? }
         }
         _ => bail!("the source {} does not allow replicas: {answer}", server.address),
     };
-    let announced = line(&mut connection).with_context(context)?;
-    let end = match announced.strip_prefix("$EOF:").filter(|delimiter| delimiter.len() == DELIMITER_BYTES) {
-        Some(delimiter) => Some(End::Delimiter { delimiter: delimiter.into(), last_bytes: Vec::new() }),
-        None => announced.strip_prefix('$').and_then(|bytes| bytes.parse().ok()).map(End::After),
+    let announced = read_nonempty_line(&mut connection).with_context(context)?;
+    let end = match announced.strip_prefix("$EOF:").filter(|delimiter| delimiter.len() == RDB_EOF_MARK_BYTES) {
+        Some(delimiter) => Some(RdbEnd::Delimiter { delimiter: delimiter.into(), last_bytes: Vec::new() }),
+        None => announced.strip_prefix('$').and_then(|bytes| bytes.parse().ok()).map(RdbEnd::After),
     };
     let end = end.with_context(|| format!("the source announced `{announced}` instead of an RDB"))?;
     Ok((connection, PsyncReply::Snapshot { end, position }))
 }
 
-fn ask(connection: &mut BufReader<Box<dyn Stream>>, args: &[&str]) -> anyhow::Result<String> {
+fn call_handshake_command(connection: &mut BufReader<Box<dyn Stream>>, args: &[&str]) -> anyhow::Result<String> {
     let mut request = Vec::new();
     encode_request(args, &mut request);
     connection.get_mut().write_all(&request)?;
-    line(connection)
+    read_nonempty_line(connection)
 }
 
 /// The next line that is not empty. A source sends newlines while it works on its answer.
-fn line(connection: &mut BufReader<Box<dyn Stream>>) -> anyhow::Result<String> {
+fn read_nonempty_line(connection: &mut BufReader<Box<dyn Stream>>) -> anyhow::Result<String> {
     loop {
         let mut line = Vec::new();
         if connection.by_ref().take(1024).read_until(b'\n', &mut line)? == 0 {

@@ -15,7 +15,7 @@ use std::time::Duration;
 const FILE_BYTES: u64 = 64 << 20;
 
 #[derive(Debug)]
-struct Shared {
+struct SharedSpool {
     state: Mutex<State>,
     changed: Condvar,
 }
@@ -33,7 +33,7 @@ struct State {
 /// The writing end of the disk queue.
 #[derive(Debug)]
 pub(crate) struct Writer {
-    shared: Arc<Shared>,
+    shared: Arc<SharedSpool>,
     directory: PathBuf,
     file: Arc<File>,
     at: u64,
@@ -42,7 +42,7 @@ pub(crate) struct Writer {
 /// The reading end of the disk queue. A read blocks until data is available.
 #[derive(Debug)]
 pub(crate) struct Reader {
-    shared: Arc<Shared>,
+    shared: Arc<SharedSpool>,
     file: Option<Arc<File>>,
     at: u64,
 }
@@ -52,14 +52,14 @@ pub(crate) struct Reader {
 /// # Errors
 ///
 /// The directory cannot be written to.
-pub(crate) fn spool(directory: &Path) -> io::Result<(Writer, Reader)> {
-    let shared = Arc::new(Shared { state: Mutex::default(), changed: Condvar::new() });
+pub(crate) fn create_spool(directory: &Path) -> io::Result<(Writer, Reader)> {
+    let shared = Arc::new(SharedSpool { state: Mutex::default(), changed: Condvar::new() });
     let file = shared.add_file(directory)?;
     let writer = Writer { shared: shared.clone(), directory: directory.to_owned(), file, at: 0 };
     Ok((writer, Reader { shared, file: None, at: 0 }))
 }
 
-impl Shared {
+impl SharedSpool {
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -91,7 +91,7 @@ impl Writer {
     }
 
     /// Ends the queue. The reader gets `why` as an error after the last byte.
-    pub(crate) fn end(self, why: String) {
+    pub(crate) fn close_with_error(self, why: String) {
         self.shared.state().end = Some(why);
         self.shared.changed.notify_all();
     }
@@ -99,7 +99,7 @@ impl Writer {
 
 impl Reader {
     /// Bytes that wait to be read.
-    pub(crate) fn waiting(&self) -> u64 {
+    pub(crate) fn unread_bytes(&self) -> u64 {
         self.shared.state().written - self.at
     }
 
@@ -108,7 +108,7 @@ impl Reader {
     /// # Errors
     ///
     /// The queue has ended, and everything was read.
-    pub(crate) fn wait(&self, patience: Duration) -> io::Result<bool> {
+    pub(crate) fn wait_for_data(&self, patience: Duration) -> io::Result<bool> {
         let idle = |state: &mut State| state.written == self.at && state.end.is_none();
         let (state, _) = self
             .shared
@@ -124,8 +124,8 @@ impl Reader {
 
 impl Read for Reader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        while !self.wait(Duration::from_secs(3600))? {}
-        let left = (FILE_BYTES - self.at % FILE_BYTES).min(self.waiting());
+        while !self.wait_for_data(Duration::from_secs(3600))? {}
+        let left = (FILE_BYTES - self.at % FILE_BYTES).min(self.unread_bytes());
         let wanted = buffer.len().min(usize::try_from(left).unwrap_or(usize::MAX));
         if self.file.is_none() {
             self.file = self.shared.state().files.pop_front();
@@ -150,14 +150,14 @@ mod tests {
     #[test]
     fn bytes_come_in_order_across_files_that_have_no_names() {
         let directory = tempfile::tempdir().unwrap();
-        let (mut writer, mut reader) = spool(directory.path()).unwrap();
+        let (mut writer, mut reader) = create_spool(directory.path()).unwrap();
         let piece: Vec<u8> = (0..1_000_003_u32).map(|at| at as u8).collect();
         let pieces = (2 * FILE_BYTES / piece.len() as u64 + 1) as usize;
         let written = std::thread::spawn({
             let piece = piece.clone();
             move || {
                 (0..pieces).for_each(|_| writer.write(&piece).unwrap());
-                writer.end("the source has left".to_owned());
+                writer.close_with_error("the source has left".to_owned());
             }
         });
         assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 0);
@@ -174,10 +174,10 @@ mod tests {
     #[test]
     fn waiting_for_nothing_ends() {
         let directory = tempfile::tempdir().unwrap();
-        let (mut writer, reader) = spool(directory.path()).unwrap();
-        assert!(!reader.wait(Duration::from_millis(1)).unwrap());
+        let (mut writer, reader) = create_spool(directory.path()).unwrap();
+        assert!(!reader.wait_for_data(Duration::from_millis(1)).unwrap());
         writer.write(b"a").unwrap();
-        assert!(reader.wait(Duration::ZERO).unwrap());
-        assert_eq!(reader.waiting(), 1);
+        assert!(reader.wait_for_data(Duration::ZERO).unwrap());
+        assert_eq!(reader.unread_bytes(), 1);
     }
 }

@@ -1,4 +1,4 @@
-//! [`Staging`]: builds a large value under a temporary name, and then renames it in one step.
+//! [`StagedWrite`]: builds a large value under a temporary name, and then renames it in one step.
 //!
 //! The temporary key has a deadline, so it does not outlive a killed program for long. If it vanishes between two pieces, or the reply to a piece is
 //! lost, the attempt is given up. The next attempt uses another name, so no late command can reach it.
@@ -8,17 +8,17 @@ use std::hash::{BuildHasher, RandomState};
 use anyhow::bail;
 use dstore_resp::Reply;
 use dstore_transfer::command::{Command, Key};
-use dstore_transfer::pieces::Sink;
+use dstore_transfer::pieces::CommandSink;
 
 use crate::conditional::{Attempt, transaction};
 use crate::connection::Connection;
 
 /// A temporary key expires this many seconds after its last piece.
-const LIFETIME_S: &[u8] = b"3600";
+const TEMPORARY_KEY_TTL_S: &[u8] = b"3600";
 /// Maximum attempts at the rename while its replies are lost.
-const RENAME_ATTEMPTS: usize = 10;
+const RENAME_ATTEMPTS_MAX: usize = 10;
 /// The size of one transaction, unless a single command is larger.
-const PORTION_BYTES: usize = 256 << 10;
+const TRANSACTION_BYTES_MAX: usize = 256 << 10;
 
 /// The final key of a staged value, with its expiry time and the condition of the rename.
 #[derive(Clone, Copy)]
@@ -30,7 +30,7 @@ pub(crate) struct Destination<'a> {
 }
 
 /// One attempt to build a large value under a temporary key, and to rename it atomically.
-pub(crate) struct Staging<'a> {
+pub(crate) struct StagedWrite<'a> {
     cluster: &'a mut Connection,
     to: Destination<'a>,
     check_interrupt: &'a dyn Fn() -> anyhow::Result<()>,
@@ -44,21 +44,21 @@ pub(crate) struct Staging<'a> {
 }
 
 /// The refusal of a command that is too long to be sent: a node would close the connection.
-pub(crate) fn oversized(command: &Command, value_bytes_max: usize) -> Option<Attempt> {
+pub(crate) fn refuse_if_oversized(command: &Command, value_bytes_max: usize) -> Option<Attempt> {
     let is_too_long = command.args.iter().any(|arg| arg.len() > value_bytes_max);
     is_too_long.then(|| Attempt::Refused("a part of it needs nodes with a larger --value-bytes-max".to_owned()))
 }
 
-impl<'a> Staging<'a> {
+impl<'a> StagedWrite<'a> {
     pub(crate) fn new(
         cluster: &'a mut Connection,
         prefix: &str,
         to: Destination<'a>,
         check_interrupt: &'a dyn Fn() -> anyhow::Result<()>,
-    ) -> Staging<'a> {
+    ) -> StagedWrite<'a> {
         let name = format!("{prefix}{:016x}", RandomState::new().hash_one(std::process::id()));
         let temporary = Key { database: to.key.database, name: name.into() };
-        Staging {
+        StagedWrite {
             cluster,
             to,
             check_interrupt,
@@ -73,23 +73,25 @@ impl<'a> Staging<'a> {
     /// Writes the value that `pieces` creates under a given name. None if the value ends up empty, as when all its fields have expired.
     pub(crate) fn write(
         mut self,
-        pieces: impl FnOnce(&Key, &mut Sink<'_>) -> anyhow::Result<()>,
+        pieces: impl FnOnce(&Key, &mut CommandSink<'_>) -> anyhow::Result<()>,
         value_bytes_max: usize,
     ) -> anyhow::Result<Option<Attempt>> {
         let temporary = self.temporary.clone();
-        let built = pieces(&temporary, &mut |command| match oversized(&command, value_bytes_max) {
+        let built = pieces(&temporary, &mut |command| match refuse_if_oversized(&command, value_bytes_max) {
             Some(refusal) => self.give_up(refusal),
-            None => self.put(command),
+            None => self.queue_command(command),
         });
         let written = match (built.and_then(|()| self.flush()), self.failure.take()) {
             (_, Some(refusal @ Attempt::Refused(_))) => Ok(Some(refusal)),
             (_, Some(_)) => Ok(Some(Attempt::NotExecuted)),
-            (Ok(()), None) if self.exists => self.rename().map(Some),
+            (Ok(()), None) if self.exists => self.rename_to_destination().map(Some),
             (built, None) => built.map(|()| None),
         };
         if !matches!(written, Ok(Some(Attempt::Executed))) {
             // Best effort: the user may lack permission for the temporary key. If the key stays, it expires.
-            let _ = self.cluster.run(temporary.database, |client| client.call(&temporary.command("DEL", &[]).args));
+            let _ = self
+                .cluster
+                .run_with_retries(temporary.database, |client| client.call(&temporary.build_command("DEL", &[]).args));
         }
         written
     }
@@ -99,20 +101,20 @@ impl<'a> Staging<'a> {
         bail!("the attempt is given up")
     }
 
-    fn put(&mut self, command: Command) -> anyhow::Result<()> {
-        if self.queued_bytes + command.bytes() > PORTION_BYTES {
+    fn queue_command(&mut self, command: Command) -> anyhow::Result<()> {
+        if self.queued_bytes + command.memory_bytes() > TRANSACTION_BYTES_MAX {
             self.flush()?;
         }
-        self.queued_bytes += command.bytes();
+        self.queued_bytes += command.memory_bytes();
         self.queued.push(command);
         Ok(())
     }
 
     fn flush(&mut self) -> anyhow::Result<()> {
         (self.check_interrupt)()?;
-        let mut commands = vec![self.temporary.command("EXISTS", &[])];
+        let mut commands = vec![self.temporary.build_command("EXISTS", &[])];
         commands.append(&mut self.queued);
-        commands.push(self.temporary.command("EXPIRE", &[LIFETIME_S]));
+        commands.push(self.temporary.build_command("EXPIRE", &[TEMPORARY_KEY_TTL_S]));
         self.queued_bytes = 0;
         let replies = match transaction(self.cluster, (&[], &[]), &commands)? {
             Ok(replies) => replies,
@@ -127,16 +129,16 @@ impl<'a> Staging<'a> {
         Ok(())
     }
 
-    fn rename(&mut self) -> anyhow::Result<Attempt> {
+    fn rename_to_destination(&mut self) -> anyhow::Result<Attempt> {
         let (temporary, name, seen) = (&self.temporary, &self.to.key.name, self.to.seen);
         let deadline = match self.to.deadline_ms {
-            Some(ms) => temporary.command("PEXPIREAT", &[ms.to_string().as_bytes()]),
-            None => temporary.command("PERSIST", &[]),
+            Some(ms) => temporary.build_command("PEXPIREAT", &[ms.to_string().as_bytes()]),
+            None => temporary.build_command("PERSIST", &[]),
         };
         let (rename, watched) = if seen == 0 { ("RENAMENX", 0) } else { ("RENAME", 1) };
-        let commands = [deadline, temporary.command(rename, &[name]), temporary.command("DEL", &[])];
+        let commands = [deadline, temporary.build_command(rename, &[name]), temporary.build_command("DEL", &[])];
         // The rename is safe to retry, because it removes the temporary key. Building the value again would take much longer.
-        for attempt in 0..RENAME_ATTEMPTS {
+        for attempt in 0..RENAME_ATTEMPTS_MAX {
             let replies = transaction(self.cluster, (&[name][..watched], &[seen][..watched]), &commands)?;
             match replies.map_or_else(Ok, |replies| Attempt::of(replies.get(1)))? {
                 Attempt::Unknown => {}

@@ -12,9 +12,9 @@ use crate::client::{Client, Dial, Login};
 /// Maximum time for connecting and for a reply: longer than any node takes to give up on a command.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time for which a cluster may refuse commands, for example without a quorum, before the import gives up.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(300);
+pub(crate) const RETRY_TIMEOUT: Duration = Duration::from_secs(300);
 /// Retry time for the first connection. It is short, because an address may be wrong.
-pub(crate) const FIRST_PATIENCE: Duration = Duration::from_secs(10);
+pub(crate) const FIRST_CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Pause between attempts.
 pub(crate) const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -36,7 +36,7 @@ impl Target {
     ///
     /// No node answers, or the password is wrong.
     pub fn connect(&self) -> anyhow::Result<Client> {
-        self.connect_within(PATIENCE)
+        self.connect_within(RETRY_TIMEOUT)
     }
 
     pub(crate) fn connect_within(&self, patience: Duration) -> anyhow::Result<Client> {
@@ -55,7 +55,7 @@ impl Target {
                 }
             }
             let Some(error) = last else { bail!("no address of a node is given") };
-            if Instant::now() >= until || is_refusal(&error) {
+            if Instant::now() >= until || is_auth_error(&error) {
                 return Err(error);
             }
             std::thread::sleep(RETRY_INTERVAL);
@@ -65,18 +65,18 @@ impl Target {
 
 /// Databases that the cluster is known to have.
 #[derive(Default)]
-pub(crate) struct Databases(BTreeSet<u64>);
+pub(crate) struct KnownDatabases(BTreeSet<u64>);
 
-impl Databases {
+impl KnownDatabases {
     /// Refuses a command for a database that the cluster does not have. Otherwise it would be executed in another one.
-    pub(crate) fn check(&mut self, target: &Target, command: &Command) -> anyhow::Result<()> {
-        let (database, until) = (command.database, Instant::now() + PATIENCE);
+    pub(crate) fn check_database_exists(&mut self, target: &Target, command: &Command) -> anyhow::Result<()> {
+        let (database, until) = (command.database, Instant::now() + RETRY_TIMEOUT);
         // Database 0 always exists.
         while database != 0 && !self.0.contains(&database) {
             let mut client = target.connect()?;
-            client.put(&["SELECT", &database.to_string()]);
-            match client.reply() {
-                Ok(Reply::Error(text)) if is_final(&text) => {
+            client.queue_command(&["SELECT", &database.to_string()]);
+            match client.read_reply() {
+                Ok(Reply::Error(text)) if is_permanent_error_reply(&text) => {
                     bail!("the source uses database {database}, which the cluster does not have")
                 }
                 Err(error) if Instant::now() >= until => return Err(error),
@@ -93,12 +93,12 @@ impl Databases {
 }
 
 /// Whether trying again will not help: the password or the rights are wrong.
-fn is_refusal(error: &anyhow::Error) -> bool {
+fn is_auth_error(error: &anyhow::Error) -> bool {
     let text = format!("{error:#}");
     ["WRONGPASS", "NOAUTH", "NOPERM", "ERR AUTH"].iter().any(|code| text.contains(code))
 }
 
 /// Whether an error reply is about the command itself, and not about the cluster's state at the moment: trying again will not help.
-pub(crate) fn is_final(error: &[u8]) -> bool {
+pub(crate) fn is_permanent_error_reply(error: &[u8]) -> bool {
     [&b"ERR "[..], b"WRONGTYPE ", b"NOPERM "].iter().any(|code| error.starts_with(code))
 }

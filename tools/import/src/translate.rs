@@ -4,26 +4,28 @@
 use bytes::Bytes;
 use dstore_rdb::{VectorSetReader, seal_payload};
 use dstore_resp::{CommandFlags, Group, resolve};
-use dstore_transfer::command::{Command, is_any, number};
+use dstore_transfer::command::{Command, equals_any_ignore_case, parse_number};
 
 use crate::applier::Applier;
-use crate::deadlines::Deadlines;
+use crate::deadlines::DeadlinePostponer;
 use crate::definitions;
 
-pub(crate) const DELETES_KEPT_KEYS: &str = "it would delete the keys that --existing keep keeps";
+pub(crate) const DELETES_KEPT_KEYS_ERROR: &str = "it would delete the keys that --existing keep keeps";
 
 /// Rewrites a replicated command into commands for the cluster. A command that cannot be copied is reported as refused, and yields none.
-pub(crate) fn translate(mut command: Command, deadlines: &Deadlines, applier: &Applier) -> Vec<Command> {
+pub(crate) fn translate(mut command: Command, deadlines: &DeadlinePostponer, applier: &Applier) -> Vec<Command> {
     if let Some(mut commands) = definitions::translate(&command) {
-        for drop in commands.extract_if(.., |command| applier.keeps_keys() && definitions::deletes_documents(command)) {
-            applier.report().refuse(&drop, DELETES_KEPT_KEYS);
+        for drop in
+            commands.extract_if(.., |command| applier.keeps_existing_keys() && definitions::deletes_documents(command))
+        {
+            applier.report().record_refused_command(&drop, DELETES_KEPT_KEYS_ERROR);
         }
-        applier.report().define(&commands);
+        applier.report().record_search_definition(&commands);
         return commands;
     }
     let restores_vectors = command.args.get(3).is_some_and(|payload| VectorSetReader::recognizes(payload));
-    if restores_vectors || command.is(&["VADD"]) {
-        applier.report().note_vector_set();
+    if restores_vectors || command.has_name_in(&["VADD"]) {
+        applier.report().record_vector_set_seen();
     }
     // A source must not change the cluster's users or settings, or the state of the import's connection.
     let is_about_server = resolve(&command.args).is_ok_and(|spec| {
@@ -31,20 +33,26 @@ pub(crate) fn translate(mut command: Command, deadlines: &Deadlines, applier: &A
     });
     let result = if is_about_server {
         Err("it is about the server, and not copied".to_owned())
-    } else if applier.keeps_keys() && command.is(&["FLUSHALL", "FLUSHDB"]) {
-        Err(DELETES_KEPT_KEYS.to_owned())
-    } else if applier.keeps_keys() && command.is(&["SWAPDB"]) {
+    } else if applier.keeps_existing_keys() && command.has_name_in(&["FLUSHALL", "FLUSHDB"]) {
+        Err(DELETES_KEPT_KEYS_ERROR.to_owned())
+    } else if applier.keeps_existing_keys() && command.has_name_in(&["SWAPDB"]) {
         Err("it would move the keys that --existing keep keeps".to_owned())
     } else {
         // A malformed command stays as it is, and the cluster refuses it.
-        rewrite(&mut command.args, deadlines);
-        rewrite_payload(&mut command, deadlines, applier.value_bytes_max())
+        rewrite_command_args(&mut command.args, deadlines);
+        rewrite_restore_payload(&mut command, deadlines, applier.value_bytes_max())
     };
-    result.inspect_err(|why| applier.report().refuse(&command, why)).map_or(Vec::new(), |()| vec![command])
+    result
+        .inspect_err(|why| applier.report().record_refused_command(&command, why))
+        .map_or(Vec::new(), |()| vec![command])
 }
 
-fn rewrite_payload(command: &mut Command, deadlines: &Deadlines, bytes_max: usize) -> Result<(), String> {
-    if command.is(&["RESTORE"])
+fn rewrite_restore_payload(
+    command: &mut Command,
+    deadlines: &DeadlinePostponer,
+    bytes_max: usize,
+) -> Result<(), String> {
+    if command.has_name_in(&["RESTORE"])
         && let Some(payload) = command.args.get_mut(3)
     {
         // An atomic slot migration leaves the checksum out, which only a replica accepts.
@@ -53,46 +61,48 @@ fn rewrite_payload(command: &mut Command, deadlines: &Deadlines, bytes_max: usiz
             seal_payload(&mut sealed, u16::from_le_bytes([*low, *high]));
             *payload = sealed.into();
         }
-        if let Some(postponed) = deadlines.of_payload(payload, bytes_max).map_err(|error| error.to_string())? {
+        if let Some(postponed) = deadlines.postpone_in_payload(payload, bytes_max).map_err(|error| error.to_string())? {
             *payload = postponed.into();
         }
     }
     Ok(())
 }
 
-fn rewrite(args: &mut Vec<Bytes>, deadlines: &Deadlines) -> Option<()> {
-    let (of_key, of_field) = (&|ms| deadlines.of_key(ms), &|ms| deadlines.of_field(ms));
+fn rewrite_command_args(args: &mut Vec<Bytes>, deadlines: &DeadlinePostponer) -> Option<()> {
+    let (of_key, of_field) = (&|ms| deadlines.map_key_deadline(ms), &|ms| deadlines.map_field_deadline(ms));
     match &args[0].to_ascii_uppercase()[..] {
         b"EXPIRE" | b"PEXPIRE" | b"EXPIREAT" | b"PEXPIREAT" => {
             // Drop NX, XX, GT and LT: the source replicates the command only if its condition has held.
             args.truncate(3);
-            rewrite_time(args, 0, 2, of_key)
+            rewrite_expiry_time(args, 0, 2, of_key)
         }
-        b"SETEX" | b"PSETEX" => rewrite_time(args, 0, 2, of_key),
+        b"SETEX" | b"PSETEX" => rewrite_expiry_time(args, 0, 2, of_key),
         b"SET" => {
             // Drop the comparison: the source replicates the SET only if it has held.
-            if let Some(at) = (3..args.len() - 1).find(|at| is_any(&args[*at], &["IFEQ", "IFNE", "IFDEQ", "IFDNE"])) {
+            if let Some(at) =
+                (3..args.len() - 1).find(|at| equals_any_ignore_case(&args[*at], &["IFEQ", "IFNE", "IFDEQ", "IFDNE"]))
+            {
                 args.drain(at..at + 2);
             }
-            rewrite_option(args.get_mut(3..)?, of_key)
+            rewrite_expiry_option(args.get_mut(3..)?, of_key)
         }
-        b"GETEX" => rewrite_option(args.get_mut(2..)?, of_key),
+        b"GETEX" => rewrite_expiry_option(args.get_mut(2..)?, of_key),
         b"MSETEX" => {
-            let pairs = number::<u32>(args.get(1)?)? as usize;
-            rewrite_option(args.get_mut(2 + 2 * pairs..)?, of_key)
+            let pairs = parse_number::<u32>(args.get(1)?)? as usize;
+            rewrite_expiry_option(args.get_mut(2 + 2 * pairs..)?, of_key)
         }
         b"RESTORE" | b"RESTORE-ASKING" => {
             args[0] = "RESTORE".into();
-            args[2] = of_key(number(args.get(2)?).filter(|ms| *ms > 0)?).to_string().into();
+            args[2] = of_key(parse_number(args.get(2)?).filter(|ms| *ms > 0)?).to_string().into();
             Some(())
         }
         b"HEXPIRE" | b"HPEXPIRE" | b"HEXPIREAT" | b"HPEXPIREAT" => {
             move_fields_last(args, 1)?;
-            rewrite_time(args, 0, 2, of_field)
+            rewrite_expiry_time(args, 0, 2, of_field)
         }
         name @ (b"HSETEX" | b"HGETEX") => {
             let fields_at = move_fields_last(args, if name == b"HSETEX" { 2 } else { 1 })?;
-            rewrite_option(&mut args[2..fields_at], of_field)
+            rewrite_expiry_option(&mut args[2..fields_at], of_field)
         }
         b"XADD" | b"XTRIM" => rewrite_stream_options(args),
         _ => None,
@@ -100,14 +110,14 @@ fn rewrite(args: &mut Vec<Bytes>, deadlines: &Deadlines) -> Option<()> {
 }
 
 /// Finds the expiry option, such as PXAT, among `options`, and maps its time through `choose`.
-fn rewrite_option(options: &mut [Bytes], choose: &dyn Fn(i64) -> i64) -> Option<()> {
-    let at = options.iter().position(|option| is_any(option, &["EX", "PX", "EXAT", "PXAT"]))?;
-    rewrite_time(options, at, at + 1, choose)
+fn rewrite_expiry_option(options: &mut [Bytes], choose: &dyn Fn(i64) -> i64) -> Option<()> {
+    let at = options.iter().position(|option| equals_any_ignore_case(option, &["EX", "PX", "EXAT", "PXAT"]))?;
+    rewrite_expiry_time(options, at, at + 1, choose)
 }
 
 /// Maps the expiry time at `args[time_at]` through `choose`, in milliseconds. `args[unit_at]` is the command or option that gives its unit.
-fn rewrite_time(args: &mut [Bytes], unit_at: usize, time_at: usize, choose: &dyn Fn(i64) -> i64) -> Option<()> {
-    const IN_MS: [(&str, &str); 7] = [
+fn rewrite_expiry_time(args: &mut [Bytes], unit_at: usize, time_at: usize, choose: &dyn Fn(i64) -> i64) -> Option<()> {
+    const MILLISECOND_VARIANTS: [(&str, &str); 7] = [
         ("EX", "PX"),
         ("EXAT", "PXAT"),
         ("SETEX", "PSETEX"),
@@ -116,8 +126,10 @@ fn rewrite_time(args: &mut [Bytes], unit_at: usize, time_at: usize, choose: &dyn
         ("HEXPIRE", "HPEXPIRE"),
         ("HEXPIREAT", "HPEXPIREAT"),
     ];
-    let mut time: i64 = number(args.get(time_at)?)?;
-    if let Some((_, in_ms)) = IN_MS.into_iter().find(|(in_seconds, _)| is_any(&args[unit_at], &[in_seconds])) {
+    let mut time: i64 = parse_number(args.get(time_at)?)?;
+    if let Some((_, in_ms)) =
+        MILLISECOND_VARIANTS.into_iter().find(|(in_seconds, _)| equals_any_ignore_case(&args[unit_at], &[in_seconds]))
+    {
         time = time.checked_mul(1000)?;
         args[unit_at] = in_ms.into();
     }
@@ -127,8 +139,8 @@ fn rewrite_time(args: &mut [Bytes], unit_at: usize, time_at: usize, choose: &dyn
 
 /// Moves `FIELDS n ...` to the end, since Redis also accepts options after it. A field has `each` arguments. Returns the new position of `FIELDS`.
 fn move_fields_last(args: &mut [Bytes], each: usize) -> Option<usize> {
-    let at = (2..args.len()).find(|at| is_any(&args[*at], &["FIELDS"]))?;
-    let length = 2 + each * number::<u32>(args.get(at + 1)?)? as usize;
+    let at = (2..args.len()).find(|at| equals_any_ignore_case(&args[*at], &["FIELDS"]))?;
+    let length = 2 + each * parse_number::<u32>(args.get(at + 1)?)? as usize;
     let options = args.len().checked_sub(at + length)?;
     args[at..].rotate_left(length);
     Some(at + options)
@@ -139,7 +151,7 @@ fn rewrite_stream_options(args: &mut Vec<Bytes>) -> Option<()> {
     let mut at = 2;
     loop {
         at += match &args.get(at)?.to_ascii_uppercase()[..] {
-            b"MAXLEN" | b"MINID" => 2 + usize::from(is_any(args.get(at + 1)?, &["=", "~"])),
+            b"MAXLEN" | b"MINID" => 2 + usize::from(equals_any_ignore_case(args.get(at + 1)?, &["=", "~"])),
             b"NOMKSTREAM" | b"KEEPREF" | b"DELREF" | b"ACKED" => 1,
             b"LIMIT" if at + 1 < args.len() => {
                 args.drain(at..at + 2);
@@ -159,11 +171,11 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::deadlines::real;
+    use crate::deadlines::original_deadline_ms;
     use crate::progress::Observer;
     use crate::report::Report;
     use crate::tests::command;
-    use dstore_transfer::command::shown;
+    use dstore_transfer::command::format_key_name;
 
     struct Nobody;
 
@@ -179,8 +191,8 @@ mod tests {
 
     #[test]
     fn every_form_of_a_deadline_is_postponed_and_nothing_else() {
-        let deadlines = Deadlines::new(&Report::new(Arc::new(Nobody)));
-        deadlines.set_postpones(true);
+        let deadlines = DeadlinePostponer::new(&Report::new(Arc::new(Nobody)));
+        deadlines.set_postponing(true);
         // A postponed time is shown with a plus.
         for (line, expected) in [
             ("set ex 5", "set ex 5"),
@@ -206,12 +218,16 @@ mod tests {
         ] {
             let mut args = command(line).args;
             // A truncated command must not cause a panic.
-            (1..args.len()).for_each(|length| _ = rewrite(&mut args[..length].to_vec(), &deadlines));
-            rewrite(&mut args, &deadlines);
-            let word = |arg: &Bytes| number(arg).and_then(real).map_or_else(|| shown(arg), |ms| format!("+{ms}"));
+            (1..args.len()).for_each(|length| _ = rewrite_command_args(&mut args[..length].to_vec(), &deadlines));
+            rewrite_command_args(&mut args, &deadlines);
+            let word = |arg: &Bytes| {
+                parse_number(arg)
+                    .and_then(original_deadline_ms)
+                    .map_or_else(|| format_key_name(arg), |ms| format!("+{ms}"))
+            };
             assert_eq!(args.iter().map(word).collect::<Vec<_>>().join(" "), expected);
         }
-        let lookalike = deadlines.of_key(5);
-        assert_eq!(real(deadlines.of_key(lookalike)), None);
+        let lookalike = deadlines.map_key_deadline(5);
+        assert_eq!(original_deadline_ms(deadlines.map_key_deadline(lookalike)), None);
     }
 }

@@ -1,4 +1,4 @@
-//! [`Unverified`]: the keys that have to be compared. They were written, or they differed, after their last comparison.
+//! [`UnverifiedKeys`]: the keys that have to be compared. They were written, or they differed, after their last comparison.
 
 use std::io;
 use std::path::Path;
@@ -9,7 +9,7 @@ use crate::key_set::KeySet;
 use crate::moves::SlotMigrations;
 
 /// The keys that the next round compares. Until the cutover begins, only the keys of moved slots are collected.
-pub(crate) struct Unverified {
+pub(crate) struct UnverifiedKeys {
     pub(crate) keys: KeySet,
     /// Whether all keys must be compared.
     pub(crate) is_all: bool,
@@ -18,51 +18,51 @@ pub(crate) struct Unverified {
     is_switching: bool,
 }
 
-impl Unverified {
-    pub(crate) fn new(directory: &Path, moves: Option<SlotMigrations>) -> anyhow::Result<Unverified> {
-        Ok(Unverified { keys: KeySet::new(directory)?, is_all: false, moves, is_switching: false })
+impl UnverifiedKeys {
+    pub(crate) fn new(directory: &Path, moves: Option<SlotMigrations>) -> anyhow::Result<UnverifiedKeys> {
+        Ok(UnverifiedKeys { keys: KeySet::new(directory)?, is_all: false, moves, is_switching: false })
     }
 
     /// From now on, collects every written key.
-    pub(crate) fn begin_switch(&mut self) {
+    pub(crate) fn begin_cutover(&mut self) {
         self.is_switching = true;
     }
 
-    pub(crate) fn is_switching(&self) -> bool {
+    pub(crate) fn has_cutover_begun(&self) -> bool {
         self.is_switching
     }
 
-    pub(crate) fn has_moved(&self, key: &Key) -> bool {
-        self.moves.as_ref().is_some_and(|moves| moves.has_moved(&key.name))
+    pub(crate) fn is_key_in_moved_slot(&self, key: &Key) -> bool {
+        self.moves.as_ref().is_some_and(|moves| moves.is_key_in_moved_slot(&key.name))
     }
 
-    pub(crate) fn has_any_moved(&self) -> bool {
-        self.moves.as_ref().is_some_and(|moves| !moves.moved().is_empty())
+    pub(crate) fn has_moved_slots(&self) -> bool {
+        self.moves.as_ref().is_some_and(|moves| !moves.moved_slots().is_empty())
     }
 
     /// Notes a key that a primary has sent or written.
-    pub(crate) fn note_written(&mut self, primary: usize, key: &Key) -> io::Result<()> {
+    pub(crate) fn record_key_write(&mut self, primary: usize, key: &Key) -> io::Result<()> {
         if let Some(moves) = &mut self.moves {
-            moves.note(primary, &key.name);
+            moves.record_key_write(primary, &key.name);
         }
         self.add(key)
     }
 
     /// Notes a key that may differ.
     pub(crate) fn add(&mut self, key: &Key) -> io::Result<()> {
-        if self.is_switching || self.has_moved(key) { self.keys.insert(key.clone()) } else { Ok(()) }
+        if self.is_switching || self.is_key_in_moved_slot(key) { self.keys.insert(key.clone()) } else { Ok(()) }
     }
 
     /// Marks all keys as unverified, after a round has failed and lost the keys that it had taken.
-    pub(crate) fn forget(&mut self) {
+    pub(crate) fn mark_all_unverified(&mut self) {
         self.is_all = true;
         if let Some(moves) = &mut self.moves {
-            moves.mark_suspect(moves.moved().clone());
+            moves.mark_suspect(moves.moved_slots().clone());
         }
     }
 
     /// Whether a round of comparisons is due before the cutover.
-    pub(crate) fn take_due(&mut self) -> bool {
-        self.moves.as_mut().is_some_and(SlotMigrations::take_due) || self.is_all
+    pub(crate) fn take_due_comparison(&mut self) -> bool {
+        self.moves.as_mut().is_some_and(SlotMigrations::take_due_comparison) || self.is_all
     }
 }

@@ -3,24 +3,24 @@
 use std::io::Read;
 use std::time::{Duration, Instant};
 
-use crate::changes::{Change, Changes};
-use crate::checkpoint::Cursor;
-use crate::moves::is_about_layout;
+use crate::changes::{Change, ChangeDecoder};
+use crate::checkpoint::ReplicationCursor;
+use crate::moves::is_slot_migration_notice;
 use crate::preflight::SENTINEL_CHANNEL;
 use crate::snapshot::READ_BYTES;
 use crate::source::ReplicationLink;
 
 /// A Sentinel counts as gone after this time without a hello message. It publishes one every two seconds.
-const SENTINEL_SILENCE: Duration = Duration::from_secs(5);
+const SENTINEL_HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The replication stream of one source server, after its RDB is loaded.
 pub(crate) struct Upstream {
     /// The id of the server, as in `Primary`.
     pub(crate) id: String,
     link: ReplicationLink,
-    changes: Changes,
+    changes: ChangeDecoder,
     /// The position after the last change that `next` has consumed. Never within a command.
-    cursor: Cursor,
+    cursor: ReplicationCursor,
     heard_at: Instant,
     sentinel_heard_at: Option<Instant>,
 }
@@ -30,16 +30,16 @@ impl Upstream {
     pub(crate) fn new(
         id: String,
         link: ReplicationLink,
-        cursor: Cursor,
+        cursor: ReplicationCursor,
         received: &[u8],
         string_bytes_max: usize,
     ) -> Upstream {
-        let mut changes = Changes::new(cursor.position.offset, cursor.database, string_bytes_max);
+        let mut changes = ChangeDecoder::new(cursor.position.offset, cursor.database, string_bytes_max);
         changes.feed(received);
         Upstream { id, link, changes, cursor, heard_at: Instant::now(), sentinel_heard_at: None }
     }
 
-    pub(crate) fn cursor(&self) -> Cursor {
+    pub(crate) fn cursor(&self) -> ReplicationCursor {
         let mut cursor = self.cursor.clone();
         cursor.position.history = self.link.replication_id();
         cursor
@@ -51,35 +51,35 @@ impl Upstream {
     }
 
     /// Received bytes that still wait in the disk queue.
-    pub(crate) fn waiting(&self) -> u64 {
-        self.link.stream.waiting()
+    pub(crate) fn unread_bytes(&self) -> u64 {
+        self.link.stream.unread_bytes()
     }
 
     /// Fails if everything is read and the link is lost for good.
     pub(crate) fn check_link(&self) -> anyhow::Result<()> {
-        self.link.stream.wait(Duration::ZERO)?;
+        self.link.stream.wait_for_data(Duration::ZERO)?;
         Ok(())
     }
 
     pub(crate) fn is_silent_for(&self, time: Duration) -> bool {
-        self.waiting() == 0 && self.heard_at.elapsed() >= time
+        self.unread_bytes() == 0 && self.heard_at.elapsed() >= time
     }
 
-    pub(crate) fn hears_sentinel(&self) -> bool {
-        self.sentinel_heard_at.is_some_and(|at| at.elapsed() < SENTINEL_SILENCE)
+    pub(crate) fn has_recent_sentinel_hello(&self) -> bool {
+        self.sentinel_heard_at.is_some_and(|at| at.elapsed() < SENTINEL_HELLO_TIMEOUT)
     }
 
     /// Tells the server that the cluster has all changes up to the cursor.
     pub(crate) fn acknowledge(&self) {
-        self.link.applied(self.cursor.position.offset);
+        self.link.acknowledge_offset(self.cursor.position.offset);
     }
 
     /// Feeds one chunk from the disk queue to the decoder, and returns its size. Waits up to `patience` if the queue is empty.
-    pub(crate) fn receive(&mut self, patience: Duration) -> anyhow::Result<u64> {
-        if !self.link.stream.wait(patience)? {
+    pub(crate) fn feed_next_chunk(&mut self, patience: Duration) -> anyhow::Result<u64> {
+        if !self.link.stream.wait_for_data(patience)? {
             return Ok(0);
         }
-        let mut chunk = vec![0; self.waiting().min(READ_BYTES as u64) as usize];
+        let mut chunk = vec![0; self.unread_bytes().min(READ_BYTES as u64) as usize];
         let count = self.link.stream.read(&mut chunk)?;
         self.changes.feed(&chunk[..count]);
         self.heard_at = Instant::now();
@@ -90,11 +90,12 @@ impl Upstream {
     pub(crate) fn next(&mut self) -> anyhow::Result<Option<Change>> {
         while let Some(mut change) = self.changes.next()? {
             (self.cursor.position.offset, self.cursor.database) = (change.end, change.database);
-            change.commands.retain(|command| !is_about_layout(command));
+            change.commands.retain(|command| !is_slot_migration_notice(command));
             match &change.commands[..] {
                 [] => {}
                 [command]
-                    if command.is(&["PUBLISH"]) && command.args.get(1).is_some_and(|name| name == SENTINEL_CHANNEL) =>
+                    if command.has_name_in(&["PUBLISH"])
+                        && command.args.get(1).is_some_and(|name| name == SENTINEL_CHANNEL) =>
                 {
                     self.sentinel_heard_at = Some(Instant::now());
                 }
@@ -102,7 +103,7 @@ impl Upstream {
             }
         }
         // Advance over an idle server's PINGs too: after a failover, the new primary's backlog may not reach back to the last change.
-        if !self.changes.is_cut() {
+        if !self.changes.has_partial_change() {
             (self.cursor.position.offset, self.cursor.database) = (self.changes.offset(), self.changes.database());
         }
         Ok(None)

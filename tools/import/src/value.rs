@@ -1,4 +1,4 @@
-//! [`Value`]: copies one value of any size from its encoded form into the cluster.
+//! [`PendingRdbValue`]: copies one value of any size from its encoded form into the cluster.
 
 use std::path::Path;
 
@@ -9,20 +9,20 @@ use dstore_transfer::module_value;
 use dstore_transfer::pieces::CommandBuilder;
 use dstore_transfer::types::vector_set::{Batch, VectorSetDecoder};
 
-use crate::applier::{Applier, MARK};
+use crate::applier::{Applier, CHECKPOINT_KEY};
 use crate::counts::SkipReason;
-use crate::deadlines::Deadlines;
+use crate::deadlines::DeadlinePostponer;
 
 /// A value whose encoded or decoded size reaches this limit is created piece by piece.
-const LARGE_BYTES: usize = 4 << 20;
+const LARGE_VALUE_BYTES_MIN: usize = 4 << 20;
 /// An upper bound on an element's size in a payload, without its strings.
 const ELEMENT_OVERHEAD_BYTES: usize = 20;
 
 /// A callback that feeds more input to an RDB reader.
-pub(crate) type Feed<'a> = dyn FnMut(&mut FileReader) -> anyhow::Result<()> + 'a;
+pub(crate) type RdbFeeder<'a> = dyn FnMut(&mut FileReader) -> anyhow::Result<()> + 'a;
 
 /// A sink for the commands that build a large value.
-pub(crate) trait Output {
+pub(crate) trait LargeValueSink {
     /// The applier, for the cluster's limits and the report.
     fn applier(&self) -> &Applier;
 
@@ -33,53 +33,53 @@ pub(crate) trait Output {
     fn refuse(&mut self, key: &Key, why: &str);
 }
 
-impl Output for Applier {
+impl LargeValueSink for Applier {
     fn applier(&self) -> &Applier {
         self
     }
 
     fn put(&mut self, command: Command) -> anyhow::Result<()> {
-        Applier::put(self, command)
+        Applier::queue_command(self, command)
     }
 
     fn refuse(&mut self, key: &Key, why: &str) {
-        self.report().refuse(&key.command("RESTORE", &[]), why);
+        self.report().record_refused_command(&key.build_command("RESTORE", &[]), why);
     }
 }
 
 /// The key and metadata of the next value in an RDB, before its content is read.
-pub(crate) struct Value<'a> {
+pub(crate) struct PendingRdbValue<'a> {
     pub(crate) key: &'a Key,
     pub(crate) deadline_ms: Option<i64>,
     /// The RDB version of the value's encoding.
     pub(crate) version: u16,
     pub(crate) kind: Kind,
-    pub(crate) deadlines: &'a Deadlines,
+    pub(crate) deadlines: &'a DeadlinePostponer,
     pub(crate) directory: &'a Path,
 }
 
-impl Value<'_> {
+impl PendingRdbValue<'_> {
     /// Reads the value to its end; `reader` must keep its bytes. Returns the RESTORE for a small value. A large one goes to `output`.
     pub(crate) fn copy(
         &self,
         reader: &mut FileReader,
-        feed: &mut Feed<'_>,
-        output: &mut dyn Output,
+        feed: &mut RdbFeeder<'_>,
+        output: &mut dyn LargeValueSink,
     ) -> anyhow::Result<Option<Command>> {
-        let is_mark = self.key.database == 0 && self.key.name == MARK;
+        let is_mark = self.key.database == 0 && self.key.name == CHECKPOINT_KEY;
         if !is_mark && module_value::matches_prefix(reader.value_bytes(), output.applier().string_bytes_max()) {
-            return self.copy_of_module(reader, feed, output);
+            return self.copy_module_value(reader, feed, output);
         }
         if is_mark || self.kind == Kind::Module {
             return self.skip("the import uses this key itself".to_owned(), reader, feed, output);
         }
-        let large_bytes = LARGE_BYTES.min(output.applier().value_bytes_max() / 2);
+        let large_bytes = LARGE_VALUE_BYTES_MIN.min(output.applier().value_bytes_max() / 2);
         let (mut bytes, mut large, mut is_set) = (0, None, false);
         loop {
-            match next(reader)? {
+            match next_rdb_event(reader)? {
                 None => feed(reader)?,
                 Some(Event::Element(Element::String(text))) if text.text().len() >= large_bytes => {
-                    let command = self.key.command("SET", &[&text.text()]);
+                    let command = self.key.build_command("SET", &[&text.text()]);
                     *reader.value_bytes() = Vec::new();
                     output.put(command)?;
                     is_set = true;
@@ -88,40 +88,42 @@ impl Value<'_> {
                 Some(_) => break,
             }
             if self.kind != Kind::String && bytes.max(reader.value_bytes().len()) >= large_bytes {
-                large = Some(self.take_pieces(large, reader, output)?);
+                large = Some(self.emit_buffered_elements(large, reader, output)?);
                 bytes = 0;
             }
         }
 
         if large.is_some() {
-            let (mut elements, pieces) = self.take_pieces(large, reader, output)?;
+            let (mut elements, pieces) = self.emit_buffered_elements(large, reader, output)?;
             pieces.finish(elements.take_stream_extras(), &mut |command| output.put(command))?;
         } else if !is_set {
-            let command = self.restore(std::mem::take(reader.value_bytes()), output)?;
+            let command = self.restore_command_for_value(std::mem::take(reader.value_bytes()), output)?;
             // Redis also leaves out a collection without elements.
             if bytes == 0 {
-                output.applier().report().leave_out(SkipReason::Empty);
+                output.applier().report().record_skipped_key(SkipReason::Empty);
             }
             return Ok((bytes > 0).then_some(command));
         }
         self.set_deadline(output).map(|()| None)
     }
 
-    fn set_deadline(&self, output: &mut dyn Output) -> anyhow::Result<()> {
+    fn set_deadline(&self, output: &mut dyn LargeValueSink) -> anyhow::Result<()> {
         let Some(deadline_ms) = self.deadline_ms else { return Ok(()) };
-        output.put(self.key.command("PEXPIREAT", &[self.deadlines.of_key(deadline_ms).to_string().as_bytes()]))
+        output.put(
+            self.key.build_command("PEXPIREAT", &[self.deadlines.map_key_deadline(deadline_ms).to_string().as_bytes()]),
+        )
     }
 
     /// Reads the value of a module, which is copied only if it is a [`module_value::ModuleValue`] or a vector set.
-    fn copy_of_module(
+    fn copy_module_value(
         &self,
         reader: &mut FileReader,
-        feed: &mut Feed<'_>,
-        output: &mut dyn Output,
+        feed: &mut RdbFeeder<'_>,
+        output: &mut dyn LargeValueSink,
     ) -> anyhow::Result<Option<Command>> {
         let mut why = String::new();
         loop {
-            match next(reader)? {
+            match next_rdb_event(reader)? {
                 None => {
                     if VectorSetReader::recognizes(reader.value_bytes()) {
                         return self.copy_vector_set(reader, feed, output);
@@ -139,8 +141,8 @@ impl Value<'_> {
             }
         }
         let payload = std::mem::take(reader.value_bytes());
-        if module_value::read(&payload, output.applier().string_bytes_max())?.is_some() {
-            return self.restore(payload, output).map(Some);
+        if module_value::decode(&payload, output.applier().string_bytes_max())?.is_some() {
+            return self.restore_command_for_value(payload, output).map(Some);
         }
         output.refuse(self.key, &why);
         Ok(None)
@@ -150,18 +152,18 @@ impl Value<'_> {
     fn copy_vector_set(
         &self,
         reader: &mut FileReader,
-        feed: &mut Feed<'_>,
-        output: &mut dyn Output,
+        feed: &mut RdbFeeder<'_>,
+        output: &mut dyn LargeValueSink,
     ) -> anyhow::Result<Option<Command>> {
         let mut elements = VectorSetDecoder::new(output.applier().string_bytes_max());
         let (mut batch, mut is_created) = (None, false);
-        output.applier().report().note_vector_set();
+        output.applier().report().record_vector_set_seen();
         elements.feed(reader.value_bytes());
         loop {
             let (header, element) = match elements.next_element() {
                 Ok(Some(found)) => found,
                 Ok(None) => {
-                    match next(reader)? {
+                    match next_rdb_event(reader)? {
                         None => feed(reader)?,
                         Some(Event::Element(_)) => {}
                         Some(_) => break,
@@ -172,34 +174,35 @@ impl Value<'_> {
                 Err(_) => return self.skip(unsupported_module_message(ModuleName::VECTOR_SET), reader, feed, output),
             };
             match batch.get_or_insert_with(|| Batch::new(header, output.applier().value_bytes_max())).add(element) {
-                Some(payload) if is_created => output.put(self.key.command("KV.VRESTORE", &[&payload]))?,
+                Some(payload) if is_created => output.put(self.key.build_command("KV.VRESTORE", &[&payload]))?,
                 Some(payload) => {
                     // If RESTORE fails, the other elements must not go into an older set.
-                    output.put(self.key.command("DEL", &[]))?;
-                    output.put(self.key.command("RESTORE", &[b"0", &payload]))?;
+                    output.put(self.key.build_command("DEL", &[]))?;
+                    output.put(self.key.build_command("RESTORE", &[b"0", &payload]))?;
                     is_created = true;
                 }
                 None => {}
             }
         }
-        let Some(payload) = batch.as_mut().map(Batch::take) else { return Ok(None) };
+        let Some(payload) = batch.as_mut().map(Batch::take_payload) else { return Ok(None) };
         if !is_created {
-            return Ok(Some(self.restore_payload(payload)));
+            return Ok(Some(self.restore_command_for_payload(payload)));
         }
-        output.put(self.key.command("KV.VRESTORE", &[&payload]))?;
+        output.put(self.key.build_command("KV.VRESTORE", &[&payload]))?;
         self.set_deadline(output).map(|()| None)
     }
 
     /// Builds the RESTORE command for an RDB-encoded value.
-    fn restore(&self, mut payload: Vec<u8>, output: &dyn Output) -> anyhow::Result<Command> {
+    fn restore_command_for_value(&self, mut payload: Vec<u8>, output: &dyn LargeValueSink) -> anyhow::Result<Command> {
         seal_payload(&mut payload, self.version);
-        let payload = self.deadlines.of_payload(&payload, output.applier().value_bytes_max())?.unwrap_or(payload);
-        Ok(self.restore_payload(payload))
+        let payload =
+            self.deadlines.postpone_in_payload(&payload, output.applier().value_bytes_max())?.unwrap_or(payload);
+        Ok(self.restore_command_for_payload(payload))
     }
 
-    fn restore_payload(&self, payload: Vec<u8>) -> Command {
-        let deadline = self.deadline_ms.map_or(0, |ms| self.deadlines.of_key(ms)).to_string();
-        let mut command = self.key.command("RESTORE", &[deadline.as_bytes()]);
+    fn restore_command_for_payload(&self, payload: Vec<u8>) -> Command {
+        let deadline = self.deadline_ms.map_or(0, |ms| self.deadlines.map_key_deadline(ms)).to_string();
+        let mut command = self.key.build_command("RESTORE", &[deadline.as_bytes()]);
         command.args.extend([payload.into(), "REPLACE".into(), "ABSTTL".into()]);
         command
     }
@@ -209,11 +212,11 @@ impl Value<'_> {
         &self,
         mut why: String,
         reader: &mut FileReader,
-        feed: &mut Feed<'_>,
-        output: &mut dyn Output,
+        feed: &mut RdbFeeder<'_>,
+        output: &mut dyn LargeValueSink,
     ) -> anyhow::Result<Option<Command>> {
         loop {
-            match next(reader)? {
+            match next_rdb_event(reader)? {
                 None => feed(reader)?,
                 Some(Event::Element(Element::Module(name))) => why = unsupported_module_message(name),
                 Some(Event::Element(_)) => {}
@@ -226,11 +229,11 @@ impl Value<'_> {
     }
 
     /// Turns the bytes that `reader` has buffered of a large collection into commands for `output`. A second reader decodes those bytes.
-    fn take_pieces(
+    fn emit_buffered_elements(
         &self,
         begun: Option<(FileReader, CommandBuilder)>,
         reader: &mut FileReader,
-        output: &mut dyn Output,
+        output: &mut dyn LargeValueSink,
     ) -> anyhow::Result<(FileReader, CommandBuilder)> {
         let limit = output.applier().string_bytes_max();
         let (mut elements, mut pieces) = match (begun, std::mem::take(reader.value_bytes())) {
@@ -244,9 +247,9 @@ impl Value<'_> {
                 (elements, CommandBuilder::new(self.key, self.kind, self.directory, limit)?)
             }
         };
-        while let Some(Event::Element(mut element)) = next(&mut elements)? {
+        while let Some(Event::Element(mut element)) = next_rdb_event(&mut elements)? {
             if let Element::Field { deadline_ms: Some(ms), .. } = &mut element {
-                *ms = self.deadlines.of_field(ms.cast_signed()).cast_unsigned();
+                *ms = self.deadlines.map_field_deadline(ms.cast_signed()).cast_unsigned();
             }
             pieces.add(element, &mut |command| output.put(command))?;
         }
@@ -263,7 +266,7 @@ fn unsupported_module_message(name: ModuleName) -> String {
     }
 }
 
-fn next(reader: &mut FileReader) -> anyhow::Result<Option<Event<'_>>> {
+fn next_rdb_event(reader: &mut FileReader) -> anyhow::Result<Option<Event<'_>>> {
     match reader.next() {
         Err(RdbError::TooLong(bytes)) => {
             bail!("it has a string of {bytes} bytes: start the cluster's nodes with a larger --value-bytes-max")

@@ -23,22 +23,22 @@ use dstore_resp::hash_slot;
 use dstore_transfer::command::Key;
 use dstore_transfer::command_file::scratch_file;
 
-use crate::applier::MARK;
-use crate::compare::{Comparer, Comparison, Difference, Fetched, version_for};
+use crate::applier::CHECKPOINT_KEY;
+use crate::compare::{Comparer, Comparison, Difference, FetchedValue, rdb_version_for_type};
 use crate::connection::Scan;
-use crate::deadlines::Deadlines;
+use crate::deadlines::DeadlinePostponer;
 use crate::follow::Follower;
 use crate::key_set::{BATCH_KEYS, KeySet};
 use crate::moves::SlotMigrations;
-use crate::progress::{Listing, Operator, Progress};
+use crate::progress::{CappedListing, Operator, Progress};
 use crate::snapshot::READ_BYTES;
-use crate::value::Value;
+use crate::value::PendingRdbValue;
 
 /// One pass that compares and repairs the unverified keys, or all keys.
 pub(crate) struct VerifyRound<'r, 'a> {
     pub(crate) sides: &'r mut Comparer,
     pub(crate) follower: &'r mut Follower<'a>,
-    pub(crate) deadlines: &'r Deadlines,
+    pub(crate) deadlines: &'r DeadlinePostponer,
     pub(crate) directory: &'r Path,
     pub(crate) operator: &'r mut dyn Operator,
     /// Keys that were found only in the cluster. Somebody else may have written them, so they are never deleted.
@@ -48,21 +48,21 @@ pub(crate) struct VerifyRound<'r, 'a> {
 
 impl VerifyRound<'_, '_> {
     /// Compares the unverified keys. Returns those that still differ.
-    pub(crate) fn run(mut self) -> anyhow::Result<Listing> {
-        self.sweep()?;
-        let mut different = Listing::default();
-        let is_all = std::mem::take(&mut self.follower.unverified().is_all);
-        for batch in self.follower.unverified().keys.take()? {
+    pub(crate) fn run(mut self) -> anyhow::Result<CappedListing> {
+        self.unverify_maybe_stale_slots()?;
+        let mut different = CappedListing::default();
+        let is_all = std::mem::take(&mut self.follower.unverified_keys().is_all);
+        for batch in self.follower.unverified_keys().keys.drain_batches()? {
             let (database, names) = batch?;
-            different.append(self.check(database, &names)?);
+            different.append(self.compare_and_repair_keys(database, &names)?);
         }
         if is_all {
-            different = self.check_all()?;
-            if self.follower.unverified().is_switching() && !self.follower.applier().keeps_keys() {
-                self.find_extra()?;
+            different = self.compare_all_keys()?;
+            if self.follower.unverified_keys().has_cutover_begun() && !self.follower.applier().keeps_existing_keys() {
+                self.find_keys_absent_from_source()?;
             }
         }
-        for batch in self.extra.take()? {
+        for batch in self.extra.drain_batches()? {
             let (database, names) = batch?;
             let differences = self.sides.compare(database, &names, false)?.differences;
             for difference in differences.into_iter().filter(|difference| difference.kind.is_none()) {
@@ -74,97 +74,99 @@ impl VerifyRound<'_, '_> {
     }
 
     /// Marks the cluster's keys as unverified in the suspect slots, where the source may have deleted keys without naming them.
-    fn sweep(&mut self) -> anyhow::Result<()> {
+    fn unverify_maybe_stale_slots(&mut self) -> anyhow::Result<()> {
         let slots =
-            self.follower.unverified().moves.as_mut().map(SlotMigrations::take_suspect_slots).unwrap_or_default();
+            self.follower.unverified_keys().moves.as_mut().map(SlotMigrations::take_suspect_slots).unwrap_or_default();
         if slots.is_empty() {
             return Ok(());
         }
-        if self.follower.applier().keeps_keys() {
+        if self.follower.applier().keeps_existing_keys() {
             // Keys that the source has deleted cannot be told from the cluster's own keys.
-            self.follower.applier().report().tell_once(
+            self.follower.applier().report().print_message_once(
                 "warning: with --existing keep, a key that the source has deleted while its slot moved may remain in the cluster",
             );
             return Ok(());
         }
         let mut scan = Scan::of_cluster();
         while let Some((database, names)) = scan.next(&mut self.sides.cluster)? {
-            for name in
-                names.into_iter().filter(|name| slots.contains(&hash_slot(name)) && (database != 0 || name != MARK))
+            for name in names
+                .into_iter()
+                .filter(|name| slots.contains(&hash_slot(name)) && (database != 0 || name != CHECKPOINT_KEY))
             {
-                self.follower.unverified().add(&Key { database, name })?;
+                self.follower.unverified_keys().add(&Key { database, name })?;
             }
-            self.follower.step(Duration::ZERO)?;
+            self.follower.apply_next_chunks(Duration::ZERO)?;
         }
         Ok(())
     }
 
-    fn check_all(&mut self) -> anyhow::Result<Listing> {
+    fn compare_all_keys(&mut self) -> anyhow::Result<CappedListing> {
         let members = self.sides.source.members().iter_mut();
-        let databases = members.map(|member| member.connection.databases()).collect::<anyhow::Result<Vec<_>>>()?;
+        let databases =
+            members.map(|member| member.connection.key_counts_by_database()).collect::<anyhow::Result<Vec<_>>>()?;
         let keys_total = databases.iter().flatten().fold(0, |sum: u64, (_, keys)| sum.saturating_add(*keys));
-        let (mut keys, mut different) = (0, Listing::default());
+        let (mut keys, mut different) = (0, CappedListing::default());
         for (at, databases) in databases.iter().enumerate() {
             let mut scan = Scan::new(databases.iter().map(|(database, _)| *database));
             while let Some((database, names)) = scan.next(&mut self.sides.source.members()[at].connection)? {
                 keys += names.len() as u64;
                 self.operator.show(&Progress::Comparing { keys, keys_total });
                 for names in names.chunks(BATCH_KEYS) {
-                    different.append(self.check(database, names)?);
+                    different.append(self.compare_and_repair_keys(database, names)?);
                 }
             }
         }
         Ok(different)
     }
 
-    fn find_extra(&mut self) -> anyhow::Result<()> {
+    fn find_keys_absent_from_source(&mut self) -> anyhow::Result<()> {
         let mut scan = Scan::of_cluster();
         while let Some((database, mut names)) = scan.next(&mut self.sides.cluster)? {
-            names.retain(|name| database != 0 || name != MARK);
+            names.retain(|name| database != 0 || name != CHECKPOINT_KEY);
             if names.is_empty() {
                 continue;
             }
-            let exist = self.sides.exist(database, &names)?;
+            let exist = self.sides.exist_in_source(database, &names)?;
             for (name, _) in names.into_iter().zip(exist).filter(|(_, exists)| !exists) {
                 self.extra.insert(Key { database, name })?;
             }
-            self.follower.step(Duration::ZERO)?;
+            self.follower.apply_next_chunks(Duration::ZERO)?;
         }
         Ok(())
     }
 
     /// Compares and repairs keys that the source has or has written. Those that still differ stay unverified.
-    fn check(&mut self, database: u64, names: &[Bytes]) -> anyhow::Result<Listing> {
-        self.follower.step(Duration::ZERO)?;
+    fn compare_and_repair_keys(&mut self, database: u64, names: &[Bytes]) -> anyhow::Result<CappedListing> {
+        self.follower.apply_next_chunks(Duration::ZERO)?;
         let Comparison { mut differences, vector_sets } =
-            self.sides.compare(database, names, self.deadlines.postpones())?;
-        if self.follower.unverified().is_switching() {
+            self.sides.compare(database, names, self.deadlines.is_postponing())?;
+        if self.follower.unverified_keys().has_cutover_begun() {
             for key in &vector_sets {
-                self.follower.unverified().add(key)?;
+                self.follower.unverified_keys().add(key)?;
             }
         }
         // A repair waits until the cluster has caught up.
-        if !differences.is_empty() && self.repairs && self.follower.is_close() {
+        if !differences.is_empty() && self.repairs && self.follower.is_nearly_caught_up() {
             let copied = self.repair(database, &differences)?;
-            let remaining = self.sides.compare(database, &copied, self.deadlines.postpones())?.differences;
+            let remaining = self.sides.compare(database, &copied, self.deadlines.is_postponing())?.differences;
             for was in differences.extract_if(.., |was| copied.contains(&was.key.name)) {
-                let has_moved = self.follower.unverified().has_moved(&was.key);
+                let has_moved = self.follower.unverified_keys().is_key_in_moved_slot(&was.key);
                 if has_moved {
                     // A primary answers reads until it hears that it has lost a slot. The next round reads the key once more.
-                    self.follower.unverified().add(&was.key)?;
+                    self.follower.unverified_keys().add(&was.key)?;
                 }
                 // Copying a migrated key again is expected, and not reported. A deletion is always reported.
                 let is_expected = has_moved && was.kind.is_some();
                 if !is_expected && remaining.iter().all(|difference| difference.key != was.key) {
-                    self.follower.applier().report().repair(&was.to_string());
+                    self.follower.applier().report().record_repaired_key(&was.to_string());
                 }
             }
             differences.extend(remaining);
         }
-        let mut different = Listing::default();
+        let mut different = CappedListing::default();
         for difference in differences {
             different.push(difference.to_string());
-            self.follower.unverified().add(&difference.key)?;
+            self.follower.unverified_keys().add(&difference.key)?;
         }
         Ok(different)
     }
@@ -175,26 +177,27 @@ impl VerifyRound<'_, '_> {
             differences.iter().filter(|found| found.kind != Some(Kind::Module)).collect();
         let keys: BTreeSet<Key> = wanted.iter().map(|difference| difference.key.clone()).collect();
         // Catch up first: most differences are only replication lag.
-        let keys = self.follower.catch_up(&self.sides.source.offsets()?, keys)?;
+        let keys = self.follower.catch_up(&self.sides.source.replication_offsets()?, keys)?;
         wanted.retain(|difference| keys.contains(&difference.key));
         if wanted.is_empty() {
             return Ok(Vec::new());
         }
         let names: Vec<Bytes> = wanted.iter().map(|difference| difference.key.name.clone()).collect();
         let file = scratch_file(self.directory)?;
-        let fetched = self.sides.fetch(database, &names, &file)?;
-        let keys = self.follower.catch_up(&self.sides.source.offsets()?, keys)?;
+        let fetched = self.sides.download_source_values(database, &names, &file)?;
+        let keys = self.follower.catch_up(&self.sides.source.replication_offsets()?, keys)?;
         for (difference, fetched) in wanted.into_iter().zip(fetched).filter(|(found, _)| keys.contains(&found.key)) {
-            self.copy(difference, fetched, &file).with_context(|| format!("the key {}", difference.key))?;
+            self.recopy_key(difference, fetched, &file).with_context(|| format!("the key {}", difference.key))?;
         }
         self.follower.applier().flush()?;
         Ok(keys.into_iter().map(|key| key.name).collect())
     }
 
-    fn copy(&mut self, difference: &Difference, fetched: Fetched, file: &File) -> anyhow::Result<()> {
-        let (key, applier, Fetched { mut span, deadline_ms }) = (&difference.key, self.follower.applier(), fetched);
+    fn recopy_key(&mut self, difference: &Difference, fetched: FetchedValue, file: &File) -> anyhow::Result<()> {
+        let (key, applier, FetchedValue { mut span, deadline_ms }) =
+            (&difference.key, self.follower.applier(), fetched);
         let Some(kind) = difference.kind.filter(|_| !span.is_empty()) else {
-            return applier.put(key.command("DEL", &[]));
+            return applier.queue_command(key.build_command("DEL", &[]));
         };
         let mut read = |bytes_max: usize| {
             ensure!(!span.is_empty(), "its value is cut off");
@@ -204,12 +207,13 @@ impl VerifyRound<'_, '_> {
             Ok(chunk)
         };
         let type_number = read(1)?;
-        let version = version_for(type_number[0]);
+        let version = rdb_version_for_type(type_number[0]);
         let mut reader = FileReader::of_value(version, &type_number, applier.string_bytes_max())?;
         *reader.value_bytes() = type_number;
-        let value = Value { key, deadline_ms, version, kind, deadlines: self.deadlines, directory: self.directory };
+        let value =
+            PendingRdbValue { key, deadline_ms, version, kind, deadlines: self.deadlines, directory: self.directory };
         let restore =
             value.copy(&mut reader, &mut |reader| read(READ_BYTES).map(|chunk| reader.feed(&chunk)), applier)?;
-        restore.map_or(Ok(()), |command| applier.put(command))
+        restore.map_or(Ok(()), |command| applier.queue_command(command))
     }
 }

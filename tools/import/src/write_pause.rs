@@ -89,11 +89,12 @@ fn pause_all(mut waiting: VecDeque<Connection>) -> anyhow::Result<Vec<Connection
 
 /// Pauses a server's writes for [`PAUSE_DURATION`] from now.
 pub(crate) fn pause(source: &mut Connection) -> anyhow::Result<()> {
-    source
-        .run(0, |client| client.call(&["CLIENT", "PAUSE", &PAUSE_DURATION.as_millis().to_string(), "WRITE"]).map(drop))
+    source.run_with_retries(0, |client| {
+        client.call(&["CLIENT", "PAUSE", &PAUSE_DURATION.as_millis().to_string(), "WRITE"]).map(drop)
+    })
 }
 
 fn unpause(source: &mut Connection) {
     // If UNPAUSE fails, the pause expires by itself.
-    let _ = source.ask(&["CLIENT", "UNPAUSE"]);
+    let _ = source.call_if_supported(&["CLIENT", "UNPAUSE"]);
 }

@@ -28,15 +28,15 @@ pub struct Target {
 }
 
 /// Opens connections, and remembers which servers did not answer.
-pub(crate) struct Opener {
+pub(crate) struct ConnectionOpener {
     target: Target,
     /// For each server, the time of its last failure to answer.
     silent: Vec<Option<Instant>>,
 }
 
-impl Opener {
-    pub(crate) fn new(target: Target) -> Opener {
-        Opener { silent: vec![None; target.addresses.len()], target }
+impl ConnectionOpener {
+    pub(crate) fn new(target: Target) -> ConnectionOpener {
+        ConnectionOpener { silent: vec![None; target.addresses.len()], target }
     }
 
     /// Opens connection number `at`, to its own server or to the next one that answers.
@@ -64,15 +64,15 @@ impl Opener {
 }
 
 /// The thread that opens connections again. It ends when this is dropped.
-pub(crate) struct Connector {
+pub(crate) struct Reconnector {
     lost: Sender<usize>,
     opened: Receiver<(usize, Stream)>,
     /// Dropping this field tells the thread to stop.
     _alive: Arc<()>,
 }
 
-impl Connector {
-    pub(crate) fn start(mut opener: Opener) -> std::io::Result<Connector> {
+impl Reconnector {
+    pub(crate) fn start(mut opener: ConnectionOpener) -> std::io::Result<Reconnector> {
         let (lost, wanted) = channel();
         let (done, opened) = channel();
         let alive = Arc::new(());
@@ -92,17 +92,17 @@ impl Connector {
             }
         };
         std::thread::Builder::new().name("connector".to_owned()).spawn(work)?;
-        Ok(Connector { lost, opened, _alive: alive })
+        Ok(Reconnector { lost, opened, _alive: alive })
     }
 
     /// Asks the thread to reopen connection `at`.
     pub(crate) fn request_reconnect(&self, at: usize) {
-        // The thread ends before the `Connector` only if it panics; then the run ends without the connection.
+        // The thread ends before the `Reconnector` only if it panics; then the run ends without the connection.
         let _ = self.lost.send(at);
     }
 
     /// The next connection that is open again.
-    pub(crate) fn next(&self) -> Option<(usize, Stream)> {
+    pub(crate) fn next_reconnected(&self) -> Option<(usize, Stream)> {
         self.opened.try_recv().ok()
     }
 }

@@ -1,4 +1,4 @@
-//! [`drive`]: keeps requests in flight on many connections, from one thread.
+//! [`run_load`]: keeps requests in flight on many connections, from one thread.
 
 use std::io::{self, Read, Write};
 use std::time::{Duration, Instant};
@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{bail, ensure};
 use mio::{Events, Interest, Poll, Token};
 
-use crate::connector::{Connector, Opener, Target};
+use crate::connector::{ConnectionOpener, Reconnector, Target};
 use crate::replies::ReplyCounter;
 use crate::stream::Stream;
 
@@ -49,13 +49,13 @@ pub trait LoadGenerator {
 /// # Errors
 ///
 /// The first connections cannot be opened, or the generator returns an error.
-pub fn drive(
+pub fn run_load(
     target: &Target,
     connections: usize,
     pipeline: usize,
     generator: &mut impl LoadGenerator,
 ) -> anyhow::Result<()> {
-    let mut run = Run::begin(target, connections, pipeline)?;
+    let mut run = LoadRun::begin(target, connections, pipeline)?;
     for at in 0..connections {
         run.send_next_batch(at, generator)?;
     }
@@ -66,9 +66,9 @@ pub fn drive(
             polled => polled?,
         }
         for event in &events {
-            run.serve(event.token().0, generator)?;
+            run.poll_connection(event.token().0, generator)?;
         }
-        while let Some((at, stream)) = run.connector.next() {
+        while let Some((at, stream)) = run.connector.next_reconnected() {
             run.busy -= 1;
             run.connections[at] = Some(run.register(at, stream)?);
             run.send_next_batch(at, generator)?;
@@ -91,24 +91,24 @@ struct Connection {
     begun: Instant,
 }
 
-struct Run {
+struct LoadRun {
     pipeline: usize,
     poll: Poll,
     /// None while a connection is opened again.
     connections: Vec<Option<Connection>>,
     /// Connections with requests under way, and those that are opened again.
     busy: usize,
-    connector: Connector,
+    connector: Reconnector,
     input: Vec<u8>,
 }
 
-impl Run {
-    fn begin(target: &Target, connections: usize, pipeline: usize) -> anyhow::Result<Run> {
-        let mut opener = Opener::new(target.clone());
+impl LoadRun {
+    fn begin(target: &Target, connections: usize, pipeline: usize) -> anyhow::Result<LoadRun> {
+        let mut opener = ConnectionOpener::new(target.clone());
         let opened = (0..connections).map(|at| opener.open(at)).collect::<Result<Vec<_>, _>>()?;
-        let connector = Connector::start(opener)?;
+        let connector = Reconnector::start(opener)?;
         let input = vec![0; READ_BYTES];
-        let mut run = Run { pipeline, poll: Poll::new()?, connections: Vec::new(), busy: 0, connector, input };
+        let mut run = LoadRun { pipeline, poll: Poll::new()?, connections: Vec::new(), busy: 0, connector, input };
         for (at, stream) in opened.into_iter().enumerate() {
             let connection = run.register(at, stream)?;
             run.connections.push(Some(connection));
@@ -139,7 +139,7 @@ impl Run {
         }
     }
 
-    fn serve(&mut self, at: usize, generator: &mut impl LoadGenerator) -> anyhow::Result<()> {
+    fn poll_connection(&mut self, at: usize, generator: &mut impl LoadGenerator) -> anyhow::Result<()> {
         let Some(connection) = &mut self.connections[at] else { return Ok(()) };
         let mut refusal = None;
         let mut on_error = |text: &str| {
@@ -148,7 +148,7 @@ impl Run {
                 anyhow::anyhow!("the player gives up")
             })
         };
-        match connection.serve(&mut self.input, &mut on_error) {
+        match connection.send_and_receive(&mut self.input, &mut on_error) {
             Ok(false) => Ok(()),
             Ok(true) => {
                 self.busy -= 1;
@@ -177,7 +177,7 @@ impl Run {
 
 impl Connection {
     /// Continues to send and to receive. Returns whether the last reply of the group has come.
-    fn serve(
+    fn send_and_receive(
         &mut self,
         input: &mut [u8],
         on_error: &mut dyn FnMut(&str) -> anyhow::Result<()>,
@@ -187,7 +187,7 @@ impl Connection {
             match self.stream.read(input) {
                 Ok(0) => bail!("the server closed the connection"),
                 Ok(length) => {
-                    let whole = self.replies.take(&input[..length], on_error)?;
+                    let whole = self.replies.feed(&input[..length], on_error)?;
                     ensure!(whole <= self.pending, "more replies than requests");
                     self.pending -= whole;
                     if whole > 0 && self.pending == 0 {
@@ -257,7 +257,7 @@ mod tests {
         let target =
             Target { addresses: vec![silent.local_addr().unwrap().to_string()], tls: None, greeting: Vec::new() };
         let mut generator = Impatient { lost: 0 };
-        drive(&target, 2, 3, &mut generator).unwrap();
+        run_load(&target, 2, 3, &mut generator).unwrap();
         assert_eq!(generator.lost, 6);
     }
 }

@@ -30,12 +30,12 @@ impl Histogram {
     }
 
     /// The number of durations.
-    pub fn total(&self) -> u64 {
+    pub fn sample_count(&self) -> u64 {
         self.nanos.len()
     }
 
     /// The duration at a quantile (0.5: the median), in milliseconds; 0 if the histogram is empty.
-    pub fn at(&self, quantile: f64) -> f64 {
+    pub fn quantile_ms(&self, quantile: f64) -> f64 {
         self.nanos.value_at_quantile(quantile) as f64 / 1e6
     }
 }
@@ -59,18 +59,22 @@ mod tests {
     fn a_quantile_is_the_end_of_its_bucket() {
         let mut histogram = Histogram::default();
         histogram.add(Duration::from_millis(1), 3);
-        assert_eq!(histogram.at(0.5), 1.003_519);
+        assert_eq!(histogram.quantile_ms(0.5), 1.003_519);
     }
 
     #[test]
     fn parts_are_found() {
         let mut histogram = Histogram::default();
         (1..=100).for_each(|ms| histogram.add(Duration::from_millis(ms), 1));
-        assert!((histogram.at(0.5) - 50.0).abs() < 0.5 && (histogram.at(0.99) - 99.0).abs() < 1.0);
-        assert_eq!((Histogram::default().at(0.5), histogram.total()), (0.0, 100));
+        assert!((histogram.quantile_ms(0.5) - 50.0).abs() < 0.5 && (histogram.quantile_ms(0.99) - 99.0).abs() < 1.0);
+        assert_eq!((Histogram::default().quantile_ms(0.5), histogram.sample_count()), (0.0, 100));
         let mut both = Histogram::default();
         both.add(Duration::from_millis(200), 100);
         both.merge(&histogram);
-        assert!((both.at(0.5) - 100.0).abs() < 1.0 && (both.at(1.0) - 200.0).abs() < 2.0 && both.total() == 200);
+        assert!(
+            (both.quantile_ms(0.5) - 100.0).abs() < 1.0
+                && (both.quantile_ms(1.0) - 200.0).abs() < 2.0
+                && both.sample_count() == 200
+        );
     }
 }

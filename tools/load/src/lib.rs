@@ -15,7 +15,7 @@ mod stream;
 mod zipf;
 
 pub use self::connector::Target;
-pub use self::drive::{LoadGenerator, drive};
+pub use self::drive::{LoadGenerator, run_load};
 pub use self::histogram::Histogram;
 pub use self::replies::{NULL_REPLY, ReplyCounter};
 pub use self::zipf::Zipf;

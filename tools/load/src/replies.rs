@@ -26,7 +26,7 @@ impl ReplyCounter {
     /// # Errors
     ///
     /// `on_error` returns one, or the input is not valid RESP.
-    pub fn take(
+    pub fn feed(
         &mut self,
         mut input: &[u8],
         on_error: &mut dyn FnMut(&str) -> anyhow::Result<()>,
@@ -37,7 +37,7 @@ impl ReplyCounter {
                 let skipped = self.skip.min(input.len());
                 (self.skip, input) = (self.skip - skipped, &input[skipped..]);
                 if self.skip == 0 {
-                    whole += self.end_part();
+                    whole += self.finish_element();
                 }
                 continue;
             }
@@ -55,7 +55,7 @@ impl ReplyCounter {
             };
             input = &input[end + 1..];
             if head {
-                whole += self.end_part();
+                whole += self.finish_element();
             }
         }
         Ok(whole)
@@ -88,7 +88,7 @@ impl ReplyCounter {
         }
     }
 
-    fn end_part(&mut self) -> usize {
+    fn finish_element(&mut self) -> usize {
         if self.parts == 0 {
             return 1;
         }
@@ -111,8 +111,8 @@ mod tests {
                 told.push(text.to_owned());
                 Ok(())
             };
-            let first = replies.take(&stream[..cut], &mut on_error).unwrap();
-            assert_eq!(first + replies.take(&stream[cut..], &mut on_error).unwrap(), 7, "cut at {cut}");
+            let first = replies.feed(&stream[..cut], &mut on_error).unwrap();
+            assert_eq!(first + replies.feed(&stream[cut..], &mut on_error).unwrap(), 7, "cut at {cut}");
             assert_eq!(told, ["ERR no", NULL_REPLY]);
         }
     }
@@ -120,13 +120,13 @@ mod tests {
     #[test]
     fn nested_arrays_are_one_reply() {
         let stream = b"*3\r\n*2\r\n:1\r\n*0\r\n:2\r\n*1\r\n:3\r\n+OK\r\n";
-        assert_eq!(ReplyCounter::default().take(stream, &mut |_| Ok(())).unwrap(), 2);
+        assert_eq!(ReplyCounter::default().feed(stream, &mut |_| Ok(())).unwrap(), 2);
     }
 
     #[test]
     fn other_protocols_are_refused() {
         for answer in ["what\r\n", "HTTP/1.1 400 Bad Request\r\n", "\r\n"] {
-            assert!(ReplyCounter::default().take(answer.as_bytes(), &mut |_| Ok(())).is_err(), "{answer}");
+            assert!(ReplyCounter::default().feed(answer.as_bytes(), &mut |_| Ok(())).is_err(), "{answer}");
         }
     }
 }

@@ -15,7 +15,7 @@ impl Zipf {
     }
 
     /// The number of a key, from 64 random bits.
-    pub fn draw(&self, random: u64) -> usize {
+    pub fn sample_key_index(&self, random: u64) -> usize {
         let uniform = (random >> 11) as f64 / (1u64 << 53) as f64;
         let rank = (uniform * self.log_keys).exp() as u64;
         (rank.wrapping_mul(0x9e37_79b9_7f4a_7c15) % self.keys as u64) as usize
@@ -30,7 +30,7 @@ mod tests {
     fn few_keys_are_drawn_often() {
         let zipf = Zipf::new(1000);
         let mut counts = vec![0; 1000];
-        (0..10_000u64).for_each(|at| counts[zipf.draw(at * (u64::MAX / 10_000))] += 1);
+        (0..10_000u64).for_each(|at| counts[zipf.sample_key_index(at * (u64::MAX / 10_000))] += 1);
         counts.sort_unstable();
         let most: usize = counts[990..].iter().sum();
         assert!((3_000..6_000).contains(&most), "the ten most frequent keys were drawn {most} times of 10000");

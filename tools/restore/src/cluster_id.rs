@@ -4,5 +4,5 @@ use dstore_rpc::ClusterId;
 
 /// Hashes `seed` into a nonzero cluster id. All nodes of the new cluster must pass the same seed, which includes a random part.
 pub(crate) fn derive_cluster_id(seed: &[u8]) -> ClusterId {
-    ClusterId(dstore_backup::hash(seed).iter().fold(0, |id, byte| id << 8 | u128::from(*byte)).max(1))
+    ClusterId(dstore_backup::sha256(seed).iter().fold(0, |id, byte| id << 8 | u128::from(*byte)).max(1))
 }

@@ -36,7 +36,7 @@ impl ProgressLine {
     }
 
     /// Prints a message that later progress updates do not overwrite.
-    pub(crate) fn note(&self, text: &str) {
+    pub(crate) fn print_message(&self, text: &str) {
         self.bar.suspend(|| say(&format!("{text}\n")));
     }
 }

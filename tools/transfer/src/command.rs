@@ -6,7 +6,7 @@ use bytes::Bytes;
 use dstore_resp::{ARG_OVERHEAD_BYTES, CommandSpec, KeyFlags};
 
 /// Bytes of a name that are shown in a message.
-const SHOWN_BYTES_MAX: usize = 100;
+const SHOWN_NAME_BYTES_MAX: usize = 100;
 
 /// A command for one of the databases.
 #[derive(Clone, Debug, PartialEq)]
@@ -35,26 +35,28 @@ impl Command {
     }
 
     /// Whether the command has one of these names, ignoring case.
-    pub fn is(&self, names: &[&str]) -> bool {
-        is_any(&self.args[0], names)
+    pub fn has_name_in(&self, names: &[&str]) -> bool {
+        equals_any_ignore_case(&self.args[0], names)
     }
 
     /// The approximate memory size of the command.
-    pub fn bytes(&self) -> usize {
+    pub fn memory_bytes(&self) -> usize {
         self.args.iter().map(|arg| arg.len() + ARG_OVERHEAD_BYTES).sum()
     }
 
     /// The keys that the command may change. None if it may change any key.
     pub fn written_keys(&self) -> Option<Vec<Key>> {
-        if self.is(&["SWAPDB", "FLUSHDB", "FLUSHALL", "EVAL", "EVALSHA", "TRIMSLOTS", "SFLUSH", "CLUSTER"]) {
+        if self.has_name_in(&["SWAPDB", "FLUSHDB", "FLUSHALL", "EVAL", "EVALSHA", "TRIMSLOTS", "SFLUSH", "CLUSTER"]) {
             return None;
         }
         let key = |database, name: &Bytes| Key { database, name: name.clone() };
         let spec = CommandSpec::find(&self.args).filter(|spec| spec.arity_allows(self.args.len()));
         Some(match (spec, &self.args[1..]) {
-            (_, [name, to]) if self.is(&["MOVE"]) => vec![key(self.database, name), key(number(to)?, name)],
-            (_, [_, name, options @ ..]) if self.is(&["COPY"]) => {
-                vec![key(options.iter().rev().find_map(|option| number(option)).unwrap_or(self.database), name)]
+            (_, [name, to]) if self.has_name_in(&["MOVE"]) => {
+                vec![key(self.database, name), key(parse_number(to)?, name)]
+            }
+            (_, [_, name, options @ ..]) if self.has_name_in(&["COPY"]) => {
+                vec![key(options.iter().rev().find_map(|option| parse_number(option)).unwrap_or(self.database), name)]
             }
             (Some(spec), _) => {
                 let written = spec.key_uses(&self.args).filter(|(_, flags)| !flags.has(KeyFlags::RO));
@@ -68,7 +70,7 @@ impl Command {
 
 impl Key {
     /// The command `name key args`.
-    pub fn command(&self, name: &str, args: &[&[u8]]) -> Command {
+    pub fn build_command(&self, name: &str, args: &[&[u8]]) -> Command {
         Command::new(self.database, &[&[name.as_bytes(), &self.name], args].concat())
     }
 }
@@ -76,28 +78,28 @@ impl Key {
 /// Shows the command's name and first argument.
 impl fmt::Display for Command {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.args.iter().take(2).map(|arg| shown(arg)).collect::<Vec<_>>().join(" "))
+        f.write_str(&self.args.iter().take(2).map(|arg| format_key_name(arg)).collect::<Vec<_>>().join(" "))
     }
 }
 
 impl fmt::Display for Key {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} in database {}", shown(&self.name), self.database)
+        write!(f, "{} in database {}", format_key_name(&self.name), self.database)
     }
 }
 
 /// Truncates and escapes a key name for an error message.
-pub fn shown(name: &[u8]) -> String {
-    name[..name.len().min(SHOWN_BYTES_MAX)].escape_ascii().to_string()
+pub fn format_key_name(name: &[u8]) -> String {
+    name[..name.len().min(SHOWN_NAME_BYTES_MAX)].escape_ascii().to_string()
 }
 
 /// Whether `arg` is one of the words, ignoring case.
-pub fn is_any(arg: &[u8], words: &[&str]) -> bool {
+pub fn equals_any_ignore_case(arg: &[u8], words: &[&str]) -> bool {
     words.iter().any(|word| arg.eq_ignore_ascii_case(word.as_bytes()))
 }
 
 /// Parses a number from an argument or a reply.
-pub fn number<T: std::str::FromStr>(text: &[u8]) -> Option<T> {
+pub fn parse_number<T: std::str::FromStr>(text: &[u8]) -> Option<T> {
     str::from_utf8(text).ok()?.parse().ok()
 }
 
@@ -128,7 +130,8 @@ mod tests {
             ("PUBLISH a b", ""),
         ] {
             let keys = command(line).written_keys().unwrap();
-            let keys: Vec<_> = keys.iter().map(|key| format!("{}{}", key.database, shown(&key.name))).collect();
+            let keys: Vec<_> =
+                keys.iter().map(|key| format!("{}{}", key.database, format_key_name(&key.name))).collect();
             assert_eq!(keys.join(" "), expected, "{line}");
         }
         assert_eq!(command("swapdb 0 1").written_keys(), None);

@@ -4,44 +4,48 @@ use anyhow::{Context, anyhow, bail};
 use bytes::Bytes;
 use dstore_resp::Reply;
 
-const UNKNOWN_FORM: &str = "ERR a reply has an unknown form";
+const MALFORMED_REPLY_ERROR: &str = "ERR a reply has an unknown form";
 
 /// The error for a reply of the wrong type.
-pub fn unexpected(reply: &Reply) -> anyhow::Error {
+pub fn unexpected_reply_error(reply: &Reply) -> anyhow::Error {
     match reply {
         Reply::Error(text) => anyhow!("{}", String::from_utf8_lossy(text)),
-        _ => anyhow!(UNKNOWN_FORM),
+        _ => anyhow!(MALFORMED_REPLY_ERROR),
     }
 }
 
 /// The value of an integer reply.
-pub fn integer(reply: &Reply) -> anyhow::Result<i64> {
-    if let Reply::Integer(value) = reply { Ok(*value) } else { Err(unexpected(reply)) }
+pub fn parse_integer(reply: &Reply) -> anyhow::Result<i64> {
+    if let Reply::Integer(value) = reply { Ok(*value) } else { Err(unexpected_reply_error(reply)) }
 }
 
 /// The bytes of a bulk string or simple string reply.
-pub fn string(reply: &Reply) -> anyhow::Result<Bytes> {
-    if let Reply::Bulk(text) | Reply::Status(text) = reply { Ok(text.clone()) } else { Err(unexpected(reply)) }
+pub fn parse_string(reply: &Reply) -> anyhow::Result<Bytes> {
+    if let Reply::Bulk(text) | Reply::Status(text) = reply {
+        Ok(text.clone())
+    } else {
+        Err(unexpected_reply_error(reply))
+    }
 }
 
 /// The items of an array reply.
-pub fn array(reply: &Reply) -> anyhow::Result<&[Reply]> {
-    if let Reply::Array(items) = reply { Ok(items) } else { Err(unexpected(reply)) }
+pub fn parse_array(reply: &Reply) -> anyhow::Result<&[Reply]> {
+    if let Reply::Array(items) = reply { Ok(items) } else { Err(unexpected_reply_error(reply)) }
 }
 
 /// The items of a reply that is an array of strings.
-pub fn strings(reply: &Reply) -> anyhow::Result<Vec<Bytes>> {
-    array(reply)?.iter().map(string).collect()
+pub fn parse_strings(reply: &Reply) -> anyhow::Result<Vec<Bytes>> {
+    parse_array(reply)?.iter().map(parse_string).collect()
 }
 
 /// The cursor and the items in a reply to SCAN or its relatives.
-pub fn page(reply: &Reply) -> anyhow::Result<(Bytes, Vec<Bytes>)> {
-    let [cursor, items] = array(reply)? else { bail!(UNKNOWN_FORM) };
-    Ok((string(cursor)?, strings(items)?))
+pub fn parse_scan_page(reply: &Reply) -> anyhow::Result<(Bytes, Vec<Bytes>)> {
+    let [cursor, items] = parse_array(reply)? else { bail!(MALFORMED_REPLY_ERROR) };
+    Ok((parse_string(cursor)?, parse_strings(items)?))
 }
 
 /// Finds the value of `name` in a reply that is a flat array of names and values, as from XINFO.
-pub fn named<'a>(reply: &'a Reply, name: &str) -> anyhow::Result<&'a Reply> {
-    let pair = array(reply)?.chunks_exact(2).find(|pair| matches!(&pair[0], Reply::Bulk(found) if found == name));
-    pair.map(|pair| &pair[1]).context(UNKNOWN_FORM)
+pub fn find_named_field<'a>(reply: &'a Reply, name: &str) -> anyhow::Result<&'a Reply> {
+    let pair = parse_array(reply)?.chunks_exact(2).find(|pair| matches!(&pair[0], Reply::Bulk(found) if found == name));
+    pair.map(|pair| &pair[1]).context(MALFORMED_REPLY_ERROR)
 }

@@ -47,7 +47,7 @@ impl Ages {
             gap_s: lowest(|it| it.gap_s),
             gaps: None,
         };
-        let gaps = nodes.iter().filter_map(|(_, overview)| ArchiveGaps::of(overview)).max();
+        let gaps = nodes.iter().filter_map(|(_, overview)| ArchiveGaps::from_overview(overview)).max();
         let mut owners: BTreeMap<&str, BTreeMap<u64, Vec<&str>>> = BTreeMap::new();
         for (name, overview) in nodes {
             for (label, at_s) in overview.certificates.unwrap_or_default().labelled() {
@@ -70,7 +70,7 @@ impl Ages {
             ages.map(|(what, age_s)| Row { what: what.to_owned(), state: age_s.map_or("none known".to_owned(), ago) });
         let certificates =
             self.certificates.iter().map(|(what, at_s)| Row { what: what.clone(), state: self.expiry(*at_s) });
-        let gaps = self.gaps.iter().flat_map(ArchiveGaps::lines);
+        let gaps = self.gaps.iter().flat_map(ArchiveGaps::format_lines);
         let gaps = gaps.map(|state| Row { what: "Gap in the archive".to_owned(), state });
         ages.into_iter().chain(gaps).chain(certificates).collect()
     }

@@ -5,9 +5,9 @@ use std::time::Instant;
 
 use dstore_client::debounce::ProblemDebouncer;
 use dstore_client::info::{Member, NodeInfo, NodeQueryResult, RangeInfo};
-use dstore_client::placement::Placement;
+use dstore_client::placement::PlacementSummary;
 use dstore_client::stalls::StallDetector;
-use dstore_client::status::{ClusterStatus, Verdict, evaluate_health, newest_placement};
+use dstore_client::status::{ClusterStatus, HealthVerdict, evaluate_health, newest_placement};
 use dstore_config::identity::node_text;
 use dstore_driver::ClusterOverview;
 use dstore_node::{
@@ -37,7 +37,7 @@ pub(super) struct Page {
     cluster: String,
     /// The node that serves the page.
     here: String,
-    verdict: Verdict,
+    verdict: HealthVerdict,
     /// False while the verdict may rest on a passing state.
     is_settled: bool,
     summary: String,
@@ -50,7 +50,7 @@ pub(super) struct Page {
     indexes: Vec<Index>,
     ages: Vec<ages::Row>,
     ranges: Vec<Range>,
-    placement: Option<Placement>,
+    placement: Option<PlacementSummary>,
     /// None if the key space is not cut.
     transactions: Option<Transactions>,
     points: Vec<Point>,
@@ -167,7 +167,7 @@ impl Page {
         let Visit { viewer, has_session, query } = visit;
         let asked = asked(cluster);
         let mut status = evaluate_health(&asked);
-        status.note_stalls(surveyed_at, stalls);
+        status.mark_stuck_replicas(surveyed_at, stalls);
         status.placement.iter_mut().for_each(|it| it.crossings.hide_keys(|db, name| viewer.may_see(db, name)));
         let placed = newest_placement(&asked).map_or(&[][..], |overview| &overview.ranges);
         let answers = || cluster.nodes.iter().filter_map(|(node, answer)| Some((*node, answer.as_ref().ok()?)));
@@ -195,7 +195,7 @@ impl Page {
             cluster: cluster.identity.cluster.to_string(),
             here: node_text(cluster.identity.node),
             verdict: status.verdict,
-            is_settled: status.is_settled(lasting),
+            is_settled: status.is_verdict_stable(lasting),
             summary: status.summary.clone(),
             warnings: warnings.into_iter().filter_map(|warning| warning.shown(lasting)).collect(),
             commands_per_second: sum(|overview| overview.commands_per_second),
@@ -300,7 +300,7 @@ fn nodes(
             node: node.node.clone(),
             address: node.address.clone(),
             state: node.state.clone(),
-            is_settled: node.is_settled(lasting),
+            is_settled: node.is_state_stable(lasting),
             part: node.part.clone(),
             overall_part: node.overall_part.clone(),
             leads: overview.map_or(0, leads),

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use dstore_client::debounce::{PERSISTENT_AFTER, ProblemDebouncer};
 use dstore_client::info::VOTER;
-use dstore_client::placement::Placement;
-use dstore_client::stalls::STUCK;
-use dstore_client::status::{ClusterStatus, NodeStatus, Verdict};
+use dstore_client::placement::PlacementSummary;
+use dstore_client::stalls::STUCK_STATE_PREFIX;
+use dstore_client::status::{ClusterStatus, HealthVerdict, NodeStatus};
 use dstore_config::identity::node_text;
 use dstore_node::{DatabaseOverview, Overview, QuotaOverview};
 use serde::Serialize;
@@ -95,13 +95,13 @@ pub(super) fn warnings(
     slow_disks: &[SlowDisk<'_>],
 ) -> Vec<Warning> {
     let mut all = Vec::new();
-    if status.verdict == Verdict::NoQuorum {
+    if status.verdict == HealthVerdict::NoQuorum {
         let is_cut = status.placement.as_ref().is_some_and(|placement| placement.ranges > 1);
         let served = if is_cut { "all keys" } else { "clients" };
         let what = format!("The cluster does not serve {served}. {}.", sentence(&status.summary));
         all.push(
             urgent(what, "Start the nodes that do not answer, or repair the network between them. Nothing is lost.")
-                .about(status.outages()),
+                .about(status.quorum_loss_problems()),
         );
     }
     all.extend(of_replicas(nodes));
@@ -145,7 +145,7 @@ fn silent(status: &ClusterStatus) -> impl Iterator<Item = Warning> {
 fn stuck(status: &ClusterStatus) -> impl Iterator<Item = Warning> {
     let advice =
         "It is behind and does not catch up. Look at its log, and at the network between it and the range's leader.";
-    let stuck = status.nodes.iter().filter(|node| node.state.starts_with(STUCK));
+    let stuck = status.nodes.iter().filter(|node| node.state.starts_with(STUCK_STATE_PREFIX));
     stuck.map(move |node| urgent(format!("Node {} {}.", name_of(node), node.state), advice).at_once())
 }
 
@@ -259,10 +259,11 @@ fn of_node(name: &str, overview: &Overview) -> Vec<Warning> {
     all
 }
 
-fn of_placement(placement: &Placement, status: &ClusterStatus) -> Vec<Warning> {
-    let shortage = placement
-        .under_replication_warning()
-        .map(|what| urgent(what + ".", sentence(&placement.repair()) + ".").about(status.shortages()));
+fn of_placement(placement: &PlacementSummary, status: &ClusterStatus) -> Vec<Warning> {
+    let shortage = placement.under_replication_warning().map(|what| {
+        urgent(what + ".", sentence(&placement.describe_replica_repair()) + ".")
+            .about(status.under_replication_problems())
+    });
     let advice = "It repairs and balances nothing until `dstore cluster placement --resume`.";
     let crossings = Some(&placement.crossings).filter(|it| it.needs_warning()).map(|it| Warning {
         patience: CROSSINGS_LAST_AFTER,

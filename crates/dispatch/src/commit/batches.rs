@@ -28,23 +28,23 @@ use super::conflicts::ConflictStats;
 use super::locking::BatchLocks;
 use super::outbox::{Outbox, Output};
 use super::queue::{BatchQueue, QueueId};
-use super::scatter::Scatter;
+use super::scatter::ScatterGatherRound;
 use crate::evaluation::Regroup;
 
 /// The maximum number of requests, and of argument bytes, that are batched into one transaction.
 const BATCH_REQUESTS_MAX: usize = 256;
-const BYTES_MAX: usize = 256 << 10;
+const BATCH_ARGUMENT_BYTES_MAX: usize = 256 << 10;
 
 /// Conflicts do not shrink the batch size limit below this. Smaller batches cost more than they save; heavily contended
 /// requests are forwarded to the contended key's leader instead.
 const BATCH_REQUESTS_MIN: usize = 8;
 
 /// The maximum number of contending requests that are queued for one range. Further requests are refused as busy.
-const WAITING_MAX: usize = 16_384;
+const QUEUED_REQUESTS_MAX: usize = 16_384;
 
 /// After this many of its batches were refused, a request runs as its own transaction. It can then lock all its keys,
 /// so it cannot starve.
-const REFUSALS_MAX: u32 = 5;
+const BATCH_REFUSALS_MAX: u32 = 5;
 
 /// After this many failed try-locks, a request is forwarded to the leader of the contended key's range.
 const LOCK_CONFLICTS_MAX: u32 = 3;
@@ -98,8 +98,8 @@ impl Batches {
     /// Queues a local client's request for the next batch.
     pub(super) fn enqueue_local(&mut self, member: BatchMember) {
         let kind = BatchKind::of(&member);
-        if kind == BatchKind::Writes && self.conflicts.need_reservations() {
-            return self.queue(QueueId::Reserving).waiting.push_back(member);
+        if kind == BatchKind::Writes && self.conflicts.should_try_lock() {
+            return self.schedule_queue(QueueId::Reserving).waiting.push_back(member);
         }
         self.gathered.entry(kind).or_default().push_back(member);
     }
@@ -107,28 +107,34 @@ impl Batches {
     /// Queues a request that was forwarded to the range `home`, or redirects it if it uses a contended key of a range
     /// with a lower id. Otherwise the queues of both ranges would lock the key alternately, without a conflict, and the
     /// client's node would never learn to use only one.
-    pub(super) fn admit(&mut self, now: Time, home: RangeId, member: BatchMember, outbox: &mut Outbox<'_>) {
-        match self.queue(QueueId::Home(home)).lower_contended_range(now, home, &member, outbox) {
-            Some(cause) => self.forward_to_home_range(now, member, cause, outbox),
+    pub(super) fn enqueue_or_redirect(
+        &mut self,
+        now: Time,
+        home: RangeId,
+        member: BatchMember,
+        outbox: &mut Outbox<'_>,
+    ) {
+        match self.schedule_queue(QueueId::Home(home)).lower_contended_range(now, home, &member, outbox) {
+            Some(cause) => self.forward_to_contended_range(now, member, cause, outbox),
             None => self.enqueue(QueueId::Home(home), member, outbox),
         }
     }
 
     /// Appends a request to a queue, or refuses it as busy if the queue is full.
     pub(super) fn enqueue(&mut self, id: QueueId, member: BatchMember, outbox: &mut Outbox<'_>) {
-        match self.queue(id) {
-            queue if queue.waiting.len() < WAITING_MAX => queue.waiting.push_back(member),
+        match self.schedule_queue(id) {
+            queue if queue.waiting.len() < QUEUED_REQUESTS_MAX => queue.waiting.push_back(member),
             _ => outbox.answer(member.inner.request, Err(Refused::Busy)),
         }
     }
 
-    fn queue(&mut self, id: QueueId) -> &mut BatchQueue {
+    fn schedule_queue(&mut self, id: QueueId) -> &mut BatchQueue {
         self.due.insert(id);
         self.queues.entry(id).or_default()
     }
 
     /// Drops the request of a client that has left, unless its batch has begun.
-    pub(super) fn leave(&mut self, is_from_client: impl Fn(&Request) -> bool) {
+    pub(super) fn cancel_queued_request(&mut self, is_from_client: impl Fn(&Request) -> bool) {
         let queues = self.queues.values_mut().map(|queue| &mut queue.waiting);
         for members in self.gathered.values_mut().chain(queues).chain([&mut self.alone]) {
             members.retain(|member| !is_from_client(&member.inner.request));
@@ -136,27 +142,31 @@ impl Batches {
     }
 
     /// The queued requests, each with the range whose contention queue it is in, if any.
-    pub(super) fn waiting(&self) -> impl Iterator<Item = (Option<RangeId>, &BatchMember)> {
-        self.queues.iter().flat_map(|(id, queue)| queue.waiting.iter().map(|member| (id.home(), member)))
+    pub(super) fn queued_requests(&self) -> impl Iterator<Item = (Option<RangeId>, &BatchMember)> {
+        self.queues.iter().flat_map(|(id, queue)| queue.waiting.iter().map(|member| (id.contended_range(), member)))
     }
 
     /// Builds a scatter-gather read from up to one batch of queued reads. Reads that cannot be divided among leaders
     /// are queued for the coordinator to execute.
-    pub(super) fn scatter(&mut self, now: Time, outbox: &mut Outbox<'_>) -> Option<(TransactionName, Scatter)> {
+    pub(super) fn build_scatter_read(
+        &mut self,
+        now: Time,
+        outbox: &mut Outbox<'_>,
+    ) -> Option<(TransactionName, ScatterGatherRound)> {
         let reads = self.gathered.get_mut(&BatchKind::Reads).filter(|reads| !reads.is_empty())?;
-        if !self.supports_forwarding || outbox.ranges.states().all(|(_, replica)| replica.applied.is_some()) {
+        if !self.supports_forwarding || outbox.ranges.read_states().all(|(_, replica)| replica.applied.is_some()) {
             return None;
         }
-        let mut scatter = Scatter::new(now, outbox);
+        let mut scatter = ScatterGatherRound::new(now, outbox);
         let evaluated = Vec::from_iter(
             take_batch(reads, BATCH_REQUESTS_MAX).into_iter().filter_map(|member| scatter.add(member, outbox.ranges)),
         );
         self.gathered.entry(BatchKind::EvaluatedReads).or_default().extend(evaluated);
-        Some((self.next_name(), scatter))
+        Some((self.next_transaction_name(), scatter))
     }
 
     /// A new name for a transaction that does not belong to one local connection.
-    pub(super) fn next_name(&mut self) -> TransactionName {
+    pub(super) fn next_transaction_name(&mut self) -> TransactionName {
         self.count += 1;
         TransactionName::Numbered(self.count)
     }
@@ -164,17 +174,18 @@ impl Batches {
     /// The next transaction to begin.
     pub(super) fn poll(&mut self, now: Time, outbox: &Outbox<'_>) -> Option<ActiveTransaction> {
         if let Some(member) = self.alone.pop_front() {
-            return Some(ActiveTransaction::alone(member));
+            return Some(ActiveTransaction::for_unbatched_request(member));
         }
-        let name = self.next_name();
-        let (members, queue, locks) = self.next_of_queue(now, name, outbox).or_else(|| self.next_local_batch())?;
+        let name = self.next_transaction_name();
+        let (members, queue, locks) =
+            self.next_batch_from_queue(now, name, outbox).or_else(|| self.next_local_batch())?;
         if members.len() > 1 {
             mark!(RequestsBatched);
         }
-        Some(ActiveTransaction::of_batch(now, name, members, queue, locks))
+        Some(ActiveTransaction::for_batch(now, name, members, queue, locks))
     }
 
-    fn next_of_queue(
+    fn next_batch_from_queue(
         &mut self,
         now: Time,
         name: TransactionName,
@@ -189,8 +200,8 @@ impl Batches {
             self.delayed.remove(&id);
             let members = take_batch(&mut queue.waiting, BATCH_REQUESTS_MAX - queue.size_reduction);
             if !members.is_empty() {
-                queue.begin(now, name, &members);
-                let locks = queue.locks(now, id, &members, outbox);
+                queue.begin_batch(now, name, &members);
+                let locks = queue.locks_for_batch(now, id, &members, outbox);
                 return Some((members, Some(id), locks));
             }
         }
@@ -217,7 +228,7 @@ impl Batches {
     }
 
     /// Drops the idle queues.
-    pub(super) fn drop_unused(&mut self, now: Time) {
+    pub(super) fn drop_idle_queues(&mut self, now: Time) {
         self.queues.retain(|_, queue| !queue.is_unused(now));
     }
 
@@ -225,12 +236,12 @@ impl Batches {
     /// requests may not need the range that delays it.
     pub(super) fn unblock_queue(&mut self, name: TransactionName, batch: &BatchClient) {
         if let Some(id) = batch.queue {
-            self.queue(id).running.take_if(|running| *running == name);
+            self.schedule_queue(id).running.take_if(|running| *running == name);
         }
     }
 
     /// Handles the end of a batch's attempt: each unanswered request is retried, forwarded or run as its own transaction.
-    pub(super) fn handle_ended(
+    pub(super) fn handle_batch_ended(
         &mut self,
         now: Time,
         name: TransactionName,
@@ -243,24 +254,24 @@ impl Batches {
                 mark!(WokenReturned);
             }
             let lent = batch.woken.drain(..).filter(|woken| woken.transaction.is_none());
-            outbox.outputs.extend(lent.filter_map(|woken| Some(Output::Return(id.home()?, woken.member))));
+            outbox.outputs.extend(lent.filter_map(|woken| Some(Output::Return(id.contended_range()?, woken.member))));
             if !batch.ranges.is_empty() {
-                self.queue(id).note_ranges(std::mem::take(&mut batch.ranges));
+                self.schedule_queue(id).record_batch_ranges(std::mem::take(&mut batch.ranges));
             }
         }
-        self.resize(&batch);
+        self.adapt_batch_size_limit(&batch);
         if batch.writes && batch.queue.is_none_or(|id| id == QueueId::Reserving) {
             self.count_conflicts(&batch, outbox);
         }
         let mut members = std::mem::take(&mut batch.members);
         batch.postponed.retain(|member| !member.has_left);
-        self.handle_unreserved_members(now, &mut batch, outbox);
+        self.handle_failed_try_locks(now, &mut batch, outbox);
         if members.extract_if(.., |member| member.has_left).count() > 0 {
             // Cancelled requests were just removed. They may have caused the failure, and its request indices are now invalid.
             batch.failure = Some(BatchFailure::Regroup(Regroup::Outdated));
         }
         match batch.failure.take() {
-            None => batch.queue.into_iter().for_each(|id| self.queue(id).note_success(now)),
+            None => batch.queue.into_iter().for_each(|id| self.schedule_queue(id).record_batch_success(now)),
             Some(BatchFailure::Regroup(Regroup::Outdated)) => {}
             Some(BatchFailure::RunUnbatched) => members.drain(..).for_each(|member| self.run_unbatched(member, outbox)),
             Some(BatchFailure::Regroup(Regroup::TooMany)) => {
@@ -280,7 +291,7 @@ impl Batches {
             }
         }
         members.append(&mut batch.postponed);
-        self.retry(batch.queue, members);
+        self.requeue_members(batch.queue, members);
     }
 
     /// Counts the conflicts of a batch of this node's own writes.
@@ -292,19 +303,19 @@ impl Batches {
             is_refused = true;
         }
         let spared = if outbox.has_isolation && (is_refused || !met.is_empty()) { batch.size - met.len() } else { 0 };
-        self.conflicts.note_batch(batch.size, spared, met.iter().map(|(_, key)| key));
+        self.conflicts.record_batch_conflicts(batch.size, spared, met.iter().map(|(_, key)| key));
     }
 
     /// Handles the requests whose try-locks failed: keeps them for the next batch, or forwards them to the contended
     /// key's leader if conflicts are frequent.
-    fn handle_unreserved_members(&mut self, now: Time, batch: &mut BatchClient, outbox: &mut Outbox<'_>) {
+    fn handle_failed_try_locks(&mut self, now: Time, batch: &mut BatchClient, outbox: &mut Outbox<'_>) {
         let taken = batch.postponed.iter().filter(|member| member.taken.is_some()).count();
         let is_sporadic = self.conflicts.is_sporadic(taken, batch.size);
         for mut member in std::mem::take(&mut batch.postponed) {
             member.refusals += u32::from(member.taken.is_some());
             match member.taken.take() {
                 Some(cause) if !is_sporadic || member.refusals >= LOCK_CONFLICTS_MAX => {
-                    self.forward_to_home_range(now, member, cause, outbox)
+                    self.forward_to_contended_range(now, member, cause, outbox)
                 }
                 _ => batch.postponed.push(member),
             }
@@ -312,9 +323,9 @@ impl Batches {
     }
 
     /// Adapts the batch size limit: half the batch's size after a failure, one more after a success.
-    fn resize(&mut self, batch: &BatchClient) {
+    fn adapt_batch_size_limit(&mut self, batch: &BatchClient) {
         let half = batch.members.len().div_ceil(2);
-        if let Some(BatchQueue { size_reduction, .. }) = batch.queue.map(|id| self.queue(id)) {
+        if let Some(BatchQueue { size_reduction, .. }) = batch.queue.map(|id| self.schedule_queue(id)) {
             if matches!(batch.failure, Some(BatchFailure::RunUnbatched | BatchFailure::Regroup(Regroup::TooMany)))
                 && half >= BATCH_REQUESTS_MIN
             {
@@ -341,9 +352,9 @@ impl Batches {
     }
 
     /// Requeues requests for another batch: at the front of `queue`, or like new local requests if there is none.
-    fn retry(&mut self, queue: Option<QueueId>, members: Vec<BatchMember>) {
+    fn requeue_members(&mut self, queue: Option<QueueId>, members: Vec<BatchMember>) {
         match queue {
-            Some(id) => members.into_iter().rev().for_each(|member| self.queue(id).waiting.push_front(member)),
+            Some(id) => members.into_iter().rev().for_each(|member| self.schedule_queue(id).waiting.push_front(member)),
             None => members.into_iter().for_each(|member| self.enqueue_local(member)),
         }
     }
@@ -368,11 +379,12 @@ impl Batches {
         Refusal { why, keys }: Refusal,
         outbox: &mut Outbox<'_>,
     ) -> Vec<BatchMember> {
-        let is_repeated = batch.queue.is_none_or(|id| self.note_refusal(now, id, batch, (&why, &keys), outbox));
+        let is_repeated =
+            batch.queue.is_none_or(|id| self.update_locks_after_refusal(now, id, batch, (&why, &keys), outbox));
         let (causes, mut staying) = (conflicting_key_per_member(&members, &keys, outbox), Vec::new());
         let reserves = batch.queue.is_none()
             && members.first().map(BatchKind::of) == Some(BatchKind::Writes)
-            && self.conflicts.need_reservations();
+            && self.conflicts.should_try_lock();
         let is_sporadic = self.conflicts.is_sporadic(causes.iter().flatten().count(), members.len());
         for (mut member, cause) in members.into_iter().zip(causes) {
             member.refusals += 1;
@@ -386,15 +398,15 @@ impl Batches {
                     mark!(GuestDismissed);
                     outbox.answer(member.inner.request, Err(Refused::Dismissed));
                 }
-                _ if member.refusals >= REFUSALS_MAX => self.run_unbatched(member, outbox),
+                _ if member.refusals >= BATCH_REFUSALS_MAX => self.run_unbatched(member, outbox),
                 (Some(RefusalReason::Dismissed(_)), _) => staying.push(member),
                 (None, _) if reserves && member.refusals == 1 && is_sporadic => staying.push(member),
                 (None | Some(RefusalReason::Observed(())), Some(cause)) if is_better(&cause) => {
-                    self.forward_to_home_range(now, member, cause, outbox)
+                    self.forward_to_contended_range(now, member, cause, outbox)
                 }
                 (None, None) if batch.queue.is_none() && keys.is_empty() && !reserves => {
                     let id = batch.locks.keys().next().copied().map_or(QueueId::Reserving, QueueId::Home);
-                    self.queue(id).want(&batch.locks);
+                    self.schedule_queue(id).add_wanted_locks(&batch.locks);
                     self.enqueue(id, member, outbox);
                 }
                 (None, _) => staying.push(member),
@@ -407,7 +419,7 @@ impl Batches {
 
     /// After a leader has refused a queue's batch, updates the keys that the next batch locks. Returns false only for a
     /// first conflict.
-    fn note_refusal(
+    fn update_locks_after_refusal(
         &mut self,
         now: Time,
         id: QueueId,
@@ -415,21 +427,21 @@ impl Batches {
         (why, keys): (&Option<RefusalReason>, &[Bytes]),
         outbox: &Outbox<'_>,
     ) -> bool {
-        let queue = self.queue(id);
+        let queue = self.schedule_queue(id);
         if why.is_some() {
-            keys.iter().for_each(|key| queue.forget(key));
+            keys.iter().for_each(|key| queue.remove_contended_key(key));
             return true;
         }
         let was_last = std::mem::replace(&mut queue.has_conflicted, true);
         if keys.is_empty() || was_last {
-            queue.want(&batch.locks);
+            queue.add_wanted_locks(&batch.locks);
         }
-        keys.iter().fold(was_last, |is_repeated, key| queue.note_conflict(now, key, outbox) | is_repeated)
+        keys.iter().fold(was_last, |is_repeated, key| queue.record_conflict(now, key, outbox) | is_repeated)
     }
 
     /// Moves a request to the queue of a contended key's range: at that range's leader if the request can be forwarded,
     /// else on this node.
-    fn forward_to_home_range(
+    fn forward_to_contended_range(
         &mut self,
         now: Time,
         member: BatchMember,
@@ -446,7 +458,7 @@ impl Batches {
                 Hint { contended: Some(key), is_crowded, ..Hint::default() },
             );
         } else {
-            self.queue(QueueId::Home(range)).note_conflict(now, &key, outbox);
+            self.schedule_queue(QueueId::Home(range)).record_conflict(now, &key, outbox);
             self.enqueue(QueueId::Home(range), member, outbox);
         }
     }
@@ -456,7 +468,7 @@ impl Batches {
 fn take_batch(waiting: &mut VecDeque<BatchMember>, members_max: usize) -> Vec<BatchMember> {
     let (mut members, mut bytes) = (Vec::new(), 0);
     while members.len() < members_max
-        && bytes < BYTES_MAX
+        && bytes < BATCH_ARGUMENT_BYTES_MAX
         && let Some(member) = waiting.pop_front_if(|member| members.is_empty() || !member.begins_batch)
     {
         bytes += member.inner.request.batch.items.iter().map(|item| item.work.bytes()).sum::<usize>();

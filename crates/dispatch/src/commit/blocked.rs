@@ -40,7 +40,7 @@ pub(super) struct BlockedRequests {
 
 impl BlockedRequests {
     fn add(&mut self, name: TransactionName, transaction: &ActiveTransaction) {
-        let Some((home, Member { request, .. })) = transaction.forwarded() else { return };
+        let Some((home, Member { request, .. })) = transaction.forwarded_request() else { return };
         self.by_lane.insert((request.origin.node, request.origin.lane), name);
         for key in request.batch.commands().flat_map(awaited_keys) {
             self.by_key.entry(home).or_default().entry(key).or_default().insert((request.batch.items[0].arrived, name));
@@ -48,7 +48,7 @@ impl BlockedRequests {
     }
 
     pub(super) fn remove(&mut self, name: TransactionName, transaction: &ActiveTransaction) {
-        let Some((home, Member { request, .. })) = transaction.forwarded() else { return };
+        let Some((home, Member { request, .. })) = transaction.forwarded_request() else { return };
         let lane = (request.origin.node, request.origin.lane);
         if self.by_lane.get(&lane) == Some(&name) {
             self.by_lane.remove(&lane);
@@ -78,7 +78,7 @@ impl BlockedRequests {
     }
 
     /// The transaction of the blocking command that this client connection has forwarded.
-    pub(super) fn name_of(&self, node: NodeId, lane: LaneId) -> Option<TransactionName> {
+    pub(super) fn transaction_for_connection(&self, node: NodeId, lane: LaneId) -> Option<TransactionName> {
         self.by_lane.get(&(node, lane)).copied()
     }
 }
@@ -101,23 +101,24 @@ impl Coordinator {
 
     /// The blocked client of transaction `name`, if it was forwarded to `home` and a batch may serve it now.
     pub(crate) fn waiter(&self, home: RangeId, name: TransactionName) -> Option<Waiter> {
-        let (own, member) = self.transactions.get(&name).filter(|it| it.may_be_served())?.forwarded()?;
+        let (own, member) =
+            self.transactions.get(&name).filter(|it| it.may_be_served_by_batch())?.forwarded_request()?;
         (own == home).then_some(Waiter { member, transaction: Some(name) })
     }
 
     /// Ends each forwarded blocking command that its range's leader no longer permits to commit.
-    pub(crate) fn check_tickets(
+    pub(crate) fn cancel_unpermitted_commands(
         &mut self,
         now: Time,
         ranges: &mut RangeCache,
         mut is_valid: impl FnMut(RangeId, &Member) -> bool,
     ) {
         let forwarded_requests =
-            self.transactions.iter().filter_map(|(name, transaction)| Some((*name, transaction.forwarded()?)));
+            self.transactions.iter().filter_map(|(name, transaction)| Some((*name, transaction.forwarded_request()?)));
         for name in Vec::from_iter(
             forwarded_requests.filter(|(_, (home, forwarded))| !is_valid(*home, forwarded)).map(|(name, _)| name),
         ) {
-            self.drive(now, ranges, name, ActiveTransaction::cancel_forwarded);
+            self.drive_transaction(now, ranges, name, ActiveTransaction::cancel_forwarded);
         }
     }
 
@@ -127,20 +128,20 @@ impl Coordinator {
         let is_from_client = |name: &TransactionName| {
             self.transactions
                 .get(name)
-                .and_then(ActiveTransaction::forwarded)
+                .and_then(ActiveTransaction::forwarded_request)
                 .is_some_and(|(_, it)| it.request.origin == origin)
         };
-        if let Some(name) = self.blocked.name_of(origin.node, origin.lane).filter(is_from_client) {
-            self.drive(now, ranges, name, ActiveTransaction::cancel_forwarded);
+        if let Some(name) = self.blocked.transaction_for_connection(origin.node, origin.lane).filter(is_from_client) {
+            self.drive_transaction(now, ranges, name, ActiveTransaction::cancel_forwarded);
         }
     }
 
     /// Suspends the transactions of the blocked clients that a batch has served. The caller has checked that they still wait.
-    pub(super) fn suspend_woken(&mut self, batch: TransactionName, woken: &[Waiter]) {
+    pub(super) fn suspend_served_waiters(&mut self, batch: TransactionName, woken: &[Waiter]) {
         for name in woken.iter().filter_map(|woken| woken.transaction) {
             if let Some(transaction) = self.transactions.remove(&name) {
                 mark!(GuestServedInBatch);
-                self.timers.remove(&(transaction.timer(), name));
+                self.timers.remove(&(transaction.next_timeout_at(), name));
                 self.blocked.suspended.entry(batch).or_default().push((name, transaction));
             }
         }
@@ -155,23 +156,23 @@ impl Coordinator {
         client: &mut BatchClient,
     ) {
         for (name, transaction) in self.blocked.suspended.remove(&batch).unwrap_or_default() {
-            let event = match transaction.forwarded() {
+            let event = match transaction.forwarded_request() {
                 _ if client.woken.is_empty() => ActiveTransaction::end,
                 Some((_, forwarded)) if client.has_revoked_ticket(&forwarded) => ActiveTransaction::cancel_forwarded,
                 _ => ActiveTransaction::resume_wait,
             };
             self.transactions.insert(name, transaction);
-            self.drive(now, ranges, name, event);
+            self.drive_transaction(now, ranges, name, event);
         }
-        let Some(home) = client.queue.and_then(QueueId::home) else { return };
+        let Some(home) = client.queue.and_then(QueueId::contended_range) else { return };
         for (member, nothing) in client.blocked.drain(..) {
             // A resent request invalidates its earlier copy, so end that one.
             self.cancel_forwarded(now, ranges, member.inner.request.origin);
-            let name = self.batches.next_name();
+            let name = self.batches.next_transaction_name();
             let transaction = ActiveTransaction::for_blocked_command(name, home, member, nothing);
             self.blocked.add(name, &transaction);
             self.transactions.insert(name, transaction);
-            self.drive(now, ranges, name, ActiveTransaction::begin_wait);
+            self.drive_transaction(now, ranges, name, ActiveTransaction::begin_wait);
         }
     }
 }

@@ -101,12 +101,12 @@ impl Commit {
         matches!(self.phase, Phase::Voting | Phase::Confirming | Phase::Revoking { .. })
     }
 
-    fn enter(&mut self, now: Time, id: Id, phase: Phase, outbox: &mut Outbox<'_>) {
+    fn enter_phase(&mut self, now: Time, id: Id, phase: Phase, outbox: &mut Outbox<'_>) {
         (self.phase, self.pending) = (phase, self.participants.clone());
-        self.send(now, id, outbox);
+        self.send_phase_messages(now, id, outbox);
     }
 
-    fn send(&mut self, now: Time, id: Id, outbox: &mut Outbox<'_>) {
+    fn send_phase_messages(&mut self, now: Time, id: Id, outbox: &mut Outbox<'_>) {
         self.sent_at = now;
         let action = match self.phase {
             Phase::Voting => {
@@ -139,22 +139,22 @@ impl Commits {
         self.all.is_empty()
     }
 
-    pub(super) fn has(&self, id: Id) -> bool {
+    pub(super) fn contains(&self, id: Id) -> bool {
         self.all.contains_key(&id)
     }
 
-    pub(super) fn advanced_at(&self, id: Id) -> Option<Time> {
+    pub(super) fn last_progress_at(&self, id: Id) -> Option<Time> {
         Some(self.all.get(&id)?.advanced_at)
     }
 
     /// The participants whose answers are missing.
-    pub(super) fn pending(&self, id: Id) -> &[Participant] {
+    pub(super) fn pending_participants(&self, id: Id) -> &[Participant] {
         self.all.get(&id).map_or(&[], |commit| &commit.pending)
     }
 
     /// A range whose answer is missing.
-    pub(super) fn awaited(&self, id: Id) -> Option<RangeId> {
-        Some(self.pending(id).first()?.range)
+    pub(super) fn awaited_range(&self, id: Id) -> Option<RangeId> {
+        Some(self.pending_participants(id).first()?.range)
     }
 
     /// The outcome (true for commit) of each transaction that is decided but not finished.
@@ -186,7 +186,7 @@ impl Commits {
         evaluation: &mut Evaluation,
         outbox: &mut Outbox<'_>,
     ) -> Id {
-        let (id, messages) = (outbox.next_id(), std::mem::take(&mut evaluation.messages));
+        let (id, messages) = (outbox.next_transaction_id(), std::mem::take(&mut evaluation.messages));
         let mut commit = Commit { name, messages, ..Commit::new(now, participants, true) };
         let bytes: u64 = evaluation.parts.values().map(|(_, part)| part.encoded_len() as u64).sum();
         for (participant, (locks, part)) in commit.participants.iter().zip(evaluation.parts.values_mut()) {
@@ -220,7 +220,7 @@ impl Commits {
         };
         let mut commit = Commit::new(now, participants, may_forget || planted!(self, ForgetBeforeCoordinator));
         commit.must_confirm = is_revocable && !planted!(self, CommitUnconfirmed);
-        self.all.entry(id).or_insert(commit).enter(now, id, phase, outbox);
+        self.all.entry(id).or_insert(commit).enter_phase(now, id, phase, outbox);
     }
 
     /// Handles a participant's answer. Returns the transaction's name and outcome once its client can be told.
@@ -245,7 +245,7 @@ impl Commits {
                 if commit.participants.len() > 1 {
                     commit.participants.retain(|participant| participant.range != range);
                 }
-                commit.enter(now, id, Phase::Finishing { commits: false }, outbox);
+                commit.enter_phase(now, id, Phase::Finishing { commits: false }, outbox);
                 self.finishing.insert(id, false);
                 commit.locks.drain(..).for_each(|locks| self.locked.remove(&locks));
                 return Some((commit.name, Err(refusal)));
@@ -268,11 +268,11 @@ impl Commits {
             return None;
         }
         if commit.phase == Phase::Voting && commit.must_confirm {
-            commit.enter(now, id, Phase::Confirming, outbox);
+            commit.enter_phase(now, id, Phase::Confirming, outbox);
             return None;
         } else if commit.is_undecided() {
             mark!(TransactionCommitted);
-            commit.enter(now, id, Phase::Finishing { commits: true }, outbox);
+            commit.enter_phase(now, id, Phase::Finishing { commits: true }, outbox);
             self.finishing.insert(id, true);
             outbox.outputs.extend(commit.messages.drain(..).map(|message| Output::Tell(Told::Message(message.into()))));
             // Drop the locks now: later batches can read a committed batch's writes before the participants have applied them.
@@ -294,11 +294,17 @@ impl Commits {
 
     /// Resends the messages that have had no answer for `interval`, and aborts the transactions that wait for an
     /// unresponsive range.
-    pub(super) fn repeat(&mut self, now: Time, interval: Duration, request_timeout: Duration, outbox: &mut Outbox<'_>) {
+    pub(super) fn resend_or_abort_overdue(
+        &mut self,
+        now: Time,
+        interval: Duration,
+        request_timeout: Duration,
+        outbox: &mut Outbox<'_>,
+    ) {
         for (id, commit) in self.all.iter_mut().filter(|(_, commit)| now.since(commit.sent_at) >= interval) {
             match commit.unresponsive_range(now, request_timeout, outbox).filter(|_| !planted!(self, NeverRevoke)) {
-                Some(silent) => commit.enter(now, *id, Phase::Revoking { silent }, outbox),
-                None => commit.send(now, *id, outbox),
+                Some(silent) => commit.enter_phase(now, *id, Phase::Revoking { silent }, outbox),
+                None => commit.send_phase_messages(now, *id, outbox),
             }
         }
     }

@@ -17,7 +17,7 @@ const CONTENTION_ONE_IN: usize = 10;
 const CONTENTION_BURST_MAX: usize = 7;
 
 /// The number of conflicting keys remembered. A key that recurs is a hot key, which does not count towards widespread contention.
-const RECENT_KEYS: usize = 16;
+const RECENT_CONFLICT_KEYS_MAX: usize = 16;
 
 /// Leaky-bucket counters of the conflicts of this node's write batches.
 #[derive(Debug, Default)]
@@ -32,11 +32,16 @@ pub(super) struct ConflictStats {
 impl ConflictStats {
     /// Counts an ended batch. `keys` caused its conflicts; `spared` is the number of requests in a conflicting batch
     /// that had no conflict themselves.
-    pub(super) fn note_batch<'a>(&mut self, members: usize, spared: usize, keys: impl Iterator<Item = &'a Bytes>) {
+    pub(super) fn record_batch_conflicts<'a>(
+        &mut self,
+        members: usize,
+        spared: usize,
+        keys: impl Iterator<Item = &'a Bytes>,
+    ) {
         for hash in keys.map(|key| BuildHasherDefault::<DefaultHasher>::default().hash_one(key)) {
             if !self.recent.contains(&hash) {
                 self.recent.push_front(hash);
-                self.recent.truncate(RECENT_KEYS);
+                self.recent.truncate(RECENT_CONFLICT_KEYS_MAX);
                 self.contention += CONTENTION_ONE_IN;
             }
         }
@@ -52,7 +57,7 @@ impl ConflictStats {
         !self.is_contention_widespread() && count <= members.div_ceil(2)
     }
 
-    pub(super) fn need_reservations(&self) -> bool {
+    pub(super) fn should_try_lock(&self) -> bool {
         self.waste >= NEEDLESS_ABORTS_BURST_MAX * NEEDLESS_ABORTS_ONE_IN
     }
 
@@ -65,14 +70,14 @@ impl ConflictStats {
 mod tests {
     use super::*;
 
-    /// Returns `(need_reservations, is_contention_widespread)` after ten batches of 32 requests, each with `count` conflicts.
+    /// Returns `(should_try_lock, is_contention_widespread)` after ten batches of 32 requests, each with `count` conflicts.
     fn after(count: usize, key: fn(usize) -> usize) -> (bool, bool) {
         let mut conflicts = ConflictStats::default();
         for batch in 0..10 {
             let keys = Vec::from_iter((0..count).map(|at| Bytes::from(key(32 * batch + at).to_string())));
-            conflicts.note_batch(32, 32 - count, keys.iter());
+            conflicts.record_batch_conflicts(32, 32 - count, keys.iter());
         }
-        (conflicts.need_reservations(), conflicts.is_contention_widespread())
+        (conflicts.should_try_lock(), conflicts.is_contention_widespread())
     }
 
     #[test]

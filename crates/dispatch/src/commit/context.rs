@@ -44,7 +44,7 @@ pub(super) struct Context<'a> {
 
 impl CoordinatorState {
     /// The interval at which unanswered messages are resent and locks are renewed.
-    pub(super) fn interval(&self) -> Duration {
+    pub(super) fn retry_interval(&self) -> Duration {
         self.election_timeout / 4
     }
 
@@ -57,7 +57,7 @@ impl CoordinatorState {
             now,
             request_timeout: self.request_timeout,
             election_timeout: self.election_timeout,
-            interval: self.interval(),
+            interval: self.retry_interval(),
             outbox: Outbox {
                 ranges,
                 last_id: &mut self.last_id,

@@ -25,7 +25,7 @@ pub(super) struct CrossRangeCounts {
 impl CrossRangeCounts {
     /// Counts the cross-range requests of one transaction. `first` and `last` are the lowest and highest key of one
     /// request, which stands for all. `keys` is the number of keys that the transaction used, or 0 if unknown.
-    pub(super) fn note<'a>(
+    pub(super) fn record_requests<'a>(
         &mut self,
         (first, last): (&[u8], &[u8]),
         all: impl Iterator<Item = &'a Batch>,
@@ -40,7 +40,8 @@ impl CrossRangeCounts {
         // Add two for MULTI and EXEC, as the other command counters do.
         let count = |work: &Work| if let Work::Block { commands, .. } = work { commands.len() as u64 + 2 } else { 1 };
         let commands = all.flat_map(|batch| &batch.items).map(|item| count(&item.work)).sum();
-        let (first, last, load) = (prefix(first), prefix(last), u64::max(commands, keys as u64));
+        let (first, last, load) =
+            (truncate_key_for_report(first), truncate_key_for_report(last), u64::max(commands, keys as u64));
         let crossing = Crossing { left: pair.0.0, right: pair.1.0, first, last, commands, load };
         self.commands += commands;
         if self.by_ranges.len() < RANGE_PAIRS_MAX || self.by_ranges.contains_key(&pair) {
@@ -57,7 +58,7 @@ impl CrossRangeCounts {
 
 /// Truncates an encoded key for reporting: to `KEY_BYTES_MAX`, and before the first zero byte of its name, which begins
 /// an escape or the terminator.
-fn prefix(head: &[u8]) -> Bytes {
+fn truncate_key_for_report(head: &[u8]) -> Bytes {
     let name = &head[..head.len().min(KEY_BYTES_MAX)];
     let end = name.iter().skip(2).position(|byte| *byte == 0).map_or(name.len(), |at| at + 2);
     Bytes::copy_from_slice(&name[..end])

@@ -8,10 +8,10 @@ use std::time::Duration;
 use dstore_raft::Time;
 
 /// With more clients than this, batches fill without a group commit delay.
-pub(super) const CLIENTS_MAX: usize = 8;
+pub(super) const DELAYED_WRITERS_MAX: usize = 8;
 
 /// The group commit delay is at most this long, and at most as long as the last batch took.
-const PAUSE_MAX: Duration = Duration::from_millis(2);
+const GROUP_COMMIT_DELAY_MAX: Duration = Duration::from_millis(2);
 
 /// Each pause that ends without the expected writers doubles the number of batches that skip the pause, up to this limit.
 const BACKOFF_BATCHES_MAX: u32 = 32;
@@ -45,12 +45,12 @@ impl GroupCommitDelay {
     /// Plans the next pause after a batch has answered its clients. `waiting` is the number of writers already queued.
     pub(super) fn record_batch_end(&mut self, now: Time, waiting: usize) {
         let (began, answered) = self.last;
-        let pauses = self.skipped == 0 && (2..=CLIENTS_MAX).contains(&(answered + waiting));
-        self.expected = pauses.then(|| (answered + waiting, now + now.since(began).min(PAUSE_MAX)));
+        let pauses = self.skipped == 0 && (2..=DELAYED_WRITERS_MAX).contains(&(answered + waiting));
+        self.expected = pauses.then(|| (answered + waiting, now + now.since(began).min(GROUP_COMMIT_DELAY_MAX)));
     }
 
     /// The end of the pause, if the next batch should wait for more writers.
-    pub(super) fn pause(&self, now: Time, waiting: usize) -> Option<Time> {
+    pub(super) fn delayed_until(&self, now: Time, waiting: usize) -> Option<Time> {
         self.expected.filter(|(expected, until)| waiting < *expected && now < *until).map(|(_, until)| until)
     }
 }
@@ -66,8 +66,8 @@ mod tests {
             let mut group_commit_delay = GroupCommitDelay::default();
             group_commit_delay.record_batch_start(at(10), answered);
             group_commit_delay.record_batch_end(at(11), waiting);
-            assert_eq!(group_commit_delay.pause(at(11), waiting.max(1)), pause);
-            assert_eq!(group_commit_delay.pause(at(11), waiting + answered), None);
+            assert_eq!(group_commit_delay.delayed_until(at(11), waiting.max(1)), pause);
+            assert_eq!(group_commit_delay.delayed_until(at(11), waiting + answered), None);
         }
     }
 
@@ -77,7 +77,7 @@ mod tests {
         for ms in (0..5000).step_by(5) {
             group_commit_delay.record_batch_start(at(ms), 1);
             group_commit_delay.record_batch_end(at(ms + 2), 1);
-            pauses += usize::from(group_commit_delay.pause(at(ms + 2), 1).is_some());
+            pauses += usize::from(group_commit_delay.delayed_until(at(ms + 2), 1).is_some());
         }
         assert!((30..40).contains(&pauses), "{pauses} of 1000");
     }

@@ -1,4 +1,4 @@
-//! [`Locking`]: the unreplicated locks and waits that one transaction has at leaders, and the locks that its next attempt needs.
+//! [`TransactionLocks`]: the unreplicated locks and waits that one transaction has at leaders, and the locks that its next attempt needs.
 //!
 //! Locks are taken in the order of range ids, which prevents deadlock but costs a round trip for each range. A
 //! transaction that still lacks locks at its first renewal requests all remaining locks at once. While it is queued in
@@ -41,7 +41,7 @@ pub(super) enum LockWait {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Locking {
+pub(super) struct TransactionLocks {
     name: TransactionName,
     /// The locks to take before the next attempt: the keys that all failed attempts have used, by range.
     wanted: BTreeMap<RangeId, Locks>,
@@ -93,21 +93,25 @@ pub(super) struct BatchLocks {
     pub(super) after: BTreeMap<RangeId, u64>,
 }
 
-impl Locking {
-    pub(super) fn new(name: TransactionName) -> Locking {
-        Locking { name, ..Locking::default() }
+impl TransactionLocks {
+    pub(super) fn new(name: TransactionName) -> TransactionLocks {
+        TransactionLocks { name, ..TransactionLocks::default() }
     }
 
-    pub(super) fn for_batch(name: TransactionName, mut batch: BatchLocks) -> Locking {
-        Locking { wanted: std::mem::take(&mut batch.wanted), batch: Some(batch), ..Locking::new(name) }
+    pub(super) fn for_batch(name: TransactionName, mut batch: BatchLocks) -> TransactionLocks {
+        TransactionLocks {
+            wanted: std::mem::take(&mut batch.wanted),
+            batch: Some(batch),
+            ..TransactionLocks::new(name)
+        }
     }
 
     /// Whether the transaction has requested a lock or a wait in a range, granted or not.
-    pub(super) fn has(&self, range: RangeId) -> bool {
+    pub(super) fn has_request_in_range(&self, range: RangeId) -> bool {
         self.asked.contains_key(&range)
     }
 
-    fn lock_step(&self, range: RangeId, locks: &Locks) -> Action {
+    fn lock_action(&self, range: RangeId, locks: &Locks) -> Action {
         let (reads, writes) = ((&locks.reads).into(), (&locks.writes).into());
         let invites = self.batch.as_ref().is_some_and(|batch| batch.inviting == Some(range));
         Action::Lock(Box::new(LockRequest {
@@ -115,7 +119,7 @@ impl Locking {
             writes,
             is_for_batch: self.batch.is_some(),
             invites,
-            is_reservation: self.is_reservation(),
+            is_reservation: self.is_try_lock(),
             is_parallel: self.is_parallel,
         }))
     }
@@ -128,16 +132,16 @@ impl Locking {
         self.name
     }
 
-    fn is_reservation(&self) -> bool {
+    fn is_try_lock(&self) -> bool {
         self.batch.as_ref().is_some_and(|batch| batch.is_reservation)
     }
 
     /// The number in the id of the current lock requests; 0 if there are none.
-    pub(super) fn number(&self) -> u64 {
+    pub(super) fn lock_request_number(&self) -> u64 {
         if self.asked.is_empty() { 0 } else { self.id.number }
     }
 
-    pub(super) fn wanted(&self) -> &BTreeMap<RangeId, Locks> {
+    pub(super) fn wanted_locks(&self) -> &BTreeMap<RangeId, Locks> {
         &self.wanted
     }
 
@@ -152,30 +156,35 @@ impl Locking {
 
     /// Reassigns the keys to lock to their current ranges, after splits and merges. Otherwise a slow transaction might
     /// never run under its locks. Fails with the id of an outdated range while the range cache has a gap.
-    fn regroup(&mut self, outbox: &Outbox<'_>) -> Result<(), RangeId> {
-        self.batch.iter_mut().for_each(|batch| batch.after.retain(|range, _| outbox.ranges.state(*range).is_some()));
+    fn reassign_keys_to_ranges(&mut self, outbox: &Outbox<'_>) -> Result<(), RangeId> {
+        self.batch
+            .iter_mut()
+            .for_each(|batch| batch.after.retain(|range, _| outbox.ranges.read_state(*range).is_some()));
         // A metadata change needs the same lock in every range that is not down. If that set has changed, the next evaluation rebuilds it.
         if self.wanted.values().any(|locks| locks.writes == KeySet::everything()) {
-            let needed =
-                outbox.ranges.states().map(|(range, _)| range).filter(|range| !outbox.ranges.route(*range).is_down);
+            let needed = outbox
+                .ranges
+                .read_states()
+                .map(|(range, _)| range)
+                .filter(|range| !outbox.ranges.route(*range).is_down);
             if !self.wanted.keys().copied().eq(needed) {
                 (self.wanted, self.growths) = Default::default();
             }
             return Ok(());
         }
         let is_outdated = |range: &RangeId, locks: &mut Locks| {
-            outbox.ranges.state(*range).is_none_or(|replica| !locks.are_within(&replica.span))
+            outbox.ranges.read_state(*range).is_none_or(|replica| !locks.are_within(&replica.span))
         };
         let Some(first) = self.wanted.iter_mut().find_map(|(range, locks)| is_outdated(range, locks).then_some(*range))
         else {
             return Ok(());
         };
-        if outbox.ranges.has_gap() {
+        if outbox.ranges.has_key_space_gap() {
             return Err(first);
         }
         self.growths = 0;
         for (_, locks) in Vec::from_iter(self.wanted.extract_if(.., is_outdated)) {
-            for (range, replica) in outbox.ranges.states() {
+            for (range, replica) in outbox.ranges.read_states() {
                 let part =
                     Locks { reads: locks.reads.within(&replica.span), writes: locks.writes.within(&replica.span) };
                 if part != Locks::default() {
@@ -198,7 +207,7 @@ impl Locking {
     }
 
     /// Adds an evaluation's read and write sets to the locks for the next attempt.
-    pub(super) fn want(&mut self, evaluation: &Evaluation, outbox: &Outbox<'_>) {
+    pub(super) fn add_wanted_locks(&mut self, evaluation: &Evaluation, outbox: &Outbox<'_>) {
         if self.covers(evaluation) {
             return;
         }
@@ -209,16 +218,16 @@ impl Locking {
                 .iter()
                 .for_each(|(range, (locks, _))| self.wanted.entry(*range).or_default().join(locks));
         }
-        for (range, replica) in outbox.ranges.states() {
+        for (range, replica) in outbox.ranges.read_states() {
             let reads = KeySet::from(replica.span.clone());
-            let writes = if evaluation.writes() { reads.clone() } else { KeySet::default() };
+            let writes = if evaluation.has_writes() { reads.clone() } else { KeySet::default() };
             self.wanted.entry(range).or_default().join(&Locks { reads, writes });
         }
     }
 
     /// Makes the attempt read-lock `keys` in all their ranges in parallel, in one round trip.
     pub(super) fn lock_in_parallel(&mut self, keys: &KeySet, outbox: &Outbox<'_>) {
-        let states = outbox.ranges.states().filter(|(_, state)| !state.span.is_empty());
+        let states = outbox.ranges.read_states().filter(|(_, state)| !state.span.is_empty());
         let shares = states.map(|(range, state)| (range, Locks::shared(keys.within(&state.span))));
         self.wanted = shares.filter(|(_, locks)| !locks.reads.is_empty()).collect();
         self.is_parallel = true;
@@ -226,7 +235,7 @@ impl Locking {
 
     /// Makes the next attempt read-lock the whole of each range that this evaluation writes, which excludes other writers.
     pub(super) fn lock_whole_ranges(&mut self, evaluation: &Evaluation, outbox: &Outbox<'_>) {
-        for (range, replica) in outbox.ranges.states() {
+        for (range, replica) in outbox.ranges.read_states() {
             if evaluation.parts.get(&range).is_some_and(|(locks, _)| !locks.writes.is_empty()) {
                 self.wanted.entry(range).or_default().join(&Locks::shared(replica.span.clone().into()));
             }
@@ -234,34 +243,35 @@ impl Locking {
     }
 
     /// The range that the transaction waits for: `stalled_on` if set, else the lowest range whose lock is wanted and not granted.
-    fn first_missing(&self) -> Option<RangeId> {
+    fn awaited_range(&self) -> Option<RangeId> {
         self.stalled_on
             .or_else(|| self.wanted.keys().copied().find(|range| !matches!(self.asked.get(range), Some((_, Some(_))))))
     }
 
     /// Requests the next locks. Returns what the transaction waits for, or none if it has all locks and may execute.
-    pub(super) fn advance(&mut self, outbox: &mut Outbox<'_>) -> Option<LockWait> {
+    pub(super) fn request_next_locks(&mut self, outbox: &mut Outbox<'_>) -> Option<LockWait> {
         if self.stalled_on.is_some() {
             // The stalled lock was granted. Holding it while requesting locks in earlier ranges could deadlock, so start over.
             self.release(&[], outbox);
         }
         if self.asked.is_empty()
-            && let Err(range) = self.regroup(outbox)
+            && let Err(range) = self.reassign_keys_to_ranges(outbox)
         {
             return Some(LockWait::Replica(range));
         }
         let lags = |range: &RangeId| {
-            outbox.ranges.state(*range).is_some_and(|it| it.applied.is_some_and(|at| at.as_u64() < it.missed))
+            outbox.ranges.read_state(*range).is_some_and(|it| it.applied.is_some_and(|at| at.as_u64() < it.missed))
         };
         if self.asked.is_empty()
             && let Some(range) = self.wanted.keys().find(|range| lags(range))
         {
             return Some(LockWait::Replica(*range));
         }
-        let Some(range) = self.first_missing() else {
+        let Some(range) = self.awaited_range() else {
             let after = self.batch.iter().flat_map(|batch| &batch.after).map(|(range, stamp)| (*range, *stamp));
             let mut needed = self.grants().map(|(range, grant, _)| (range, grant.changed_at)).chain(after);
-            let lagging = needed.find(|(range, stamp)| outbox.ranges.applied(*range).is_some_and(|at| at < *stamp));
+            let lagging = needed
+                .find(|(range, stamp)| outbox.ranges.local_applied_timestamp(*range).is_some_and(|at| at < *stamp));
             return lagging.map(|(range, _)| LockWait::Replica(range));
         };
         // Keys of healthy ranges are not locked for a transaction that cannot succeed.
@@ -273,22 +283,22 @@ impl Locking {
             true => self.queued_in < Some(range),
             false => self.is_slow && self.queued_in != Some(range) && self.wanted.keys().next() != Some(&range),
         };
-        let next = self.wanted.range(range..).take(if asks_ahead || self.is_reservation() { usize::MAX } else { 1 });
-        let unfetched_ranges = next.filter(|(range, _)| !self.has(**range));
+        let next = self.wanted.range(range..).take(if asks_ahead || self.is_try_lock() { usize::MAX } else { 1 });
+        let unfetched_ranges = next.filter(|(range, _)| !self.has_request_in_range(**range));
         let steps =
             Vec::from_iter(unfetched_ranges.filter_map(|(range, locks)| {
-                Some((outbox.ranges.participant(*range)?, self.lock_step(*range, locks)))
+                Some((outbox.ranges.participant(*range)?, self.lock_action(*range, locks)))
             }));
         for (participant, lock_step) in steps {
-            self.ask(participant, lock_step, outbox);
+            self.send_lock_request(participant, lock_step, outbox);
         }
         Some(LockWait::Grant(range))
     }
 
     /// Releases the locks in later ranges when a lock request is queued in `range`: the current holder may be waiting for them.
-    pub(super) fn note_queued(&mut self, range: RangeId, outbox: &mut Outbox<'_>) {
+    pub(super) fn handle_lock_queued(&mut self, range: RangeId, outbox: &mut Outbox<'_>) {
         let is_awaited = self.is_parallel && matches!(self.asked.get(&range), Some((_, None)));
-        if self.first_missing() != Some(range) && !is_awaited {
+        if self.awaited_range() != Some(range) && !is_awaited {
             return;
         }
         self.queued_in = Some(range);
@@ -300,10 +310,10 @@ impl Locking {
 
     /// Counts a queued, refused or unanswered lock request in `range`. After enough of them, releases all other locks,
     /// so that they block nobody meanwhile.
-    pub(super) fn note_stalled(&mut self, range: RangeId, outbox: &mut Outbox<'_>) {
+    pub(super) fn handle_lock_stalled(&mut self, range: RangeId, outbox: &mut Outbox<'_>) {
         // Leaders also report short waits of parallel locks, so ignore reports before the first renewal.
         let is_early = self.is_parallel && !self.is_slow;
-        if self.first_missing() != Some(range) || self.asked.len() < 2 || is_early || self.batch.is_some() {
+        if self.awaited_range() != Some(range) || self.asked.len() < 2 || is_early || self.batch.is_some() {
             return;
         }
         self.stalls += 1;
@@ -316,30 +326,30 @@ impl Locking {
     }
 
     /// Sends a lock request, or a blocked client's registration, to a participant, and tracks it as not yet granted.
-    pub(super) fn ask(&mut self, participant: Participant, action: Action, outbox: &mut Outbox<'_>) {
+    pub(super) fn send_lock_request(&mut self, participant: Participant, action: Action, outbox: &mut Outbox<'_>) {
         if self.asked.is_empty() {
-            self.id = outbox.next_id();
+            self.id = outbox.next_transaction_id();
         }
         self.asked.insert(participant.range, (participant, None));
         outbox.send(participant, (self.id, self.name), action);
     }
 
     /// Sends a message about this transaction's lock in `range`, if one was requested there.
-    pub(super) fn send(&self, range: RangeId, action: Action, outbox: &mut Outbox<'_>) {
+    pub(super) fn send_if_requested(&self, range: RangeId, action: Action, outbox: &mut Outbox<'_>) {
         if let Some((participant, _)) = self.asked.get(&range) {
             outbox.send(*participant, (self.id, self.name), action);
         }
     }
 
     /// Records that an overloaded range has refused the lock. The next renewal requests it again.
-    pub(super) fn note_busy(&mut self, range: RangeId, outbox: &mut Outbox<'_>) {
+    pub(super) fn handle_range_busy(&mut self, range: RangeId, outbox: &mut Outbox<'_>) {
         self.busy.insert(range);
-        self.note_queued(range, outbox);
-        self.note_stalled(range, outbox);
+        self.handle_lock_queued(range, outbox);
+        self.handle_lock_stalled(range, outbox);
     }
 
-    pub(super) fn note_grant(&mut self, now: Time, range: RangeId, grant: Grant) {
-        if self.first_missing() == Some(range) {
+    pub(super) fn record_grant(&mut self, now: Time, range: RangeId, grant: Grant) {
+        if self.awaited_range() == Some(range) {
             (self.renewals, self.stalls) = (0, 0);
         }
         self.asked.entry(range).and_modify(|(_, granted)| _ = granted.get_or_insert((grant, now)));
@@ -347,7 +357,7 @@ impl Locking {
 
     /// Whether the transaction now holds more locks than any earlier attempt did. Only that counts as progress, so a
     /// transaction that keeps failing at the same range times out.
-    pub(super) fn note_progress(&mut self) -> bool {
+    pub(super) fn update_held_locks_peak(&mut self) -> bool {
         let before = self.grants_max.max(GRANTS_PER_TIMEOUT);
         self.grants_max = before.max(self.grants().count());
         self.grants_max > before
@@ -358,12 +368,12 @@ impl Locking {
     }
 
     /// For each granted lock, the timestamp after which its keys have not changed.
-    pub(super) fn changed_at(&self) -> BTreeMap<RangeId, u64> {
+    pub(super) fn last_change_timestamps(&self) -> BTreeMap<RangeId, u64> {
         self.grants().map(|(range, grant, _)| (range, grant.changed_at)).collect()
     }
 
     /// The estimated wall-clock time of the fastest clock among the leaders that have granted locks.
-    pub(super) fn date_ms(&self, now: Time) -> Option<u64> {
+    pub(super) fn fastest_leader_clock_ms(&self, now: Time) -> Option<u64> {
         self.grants().map(|(_, grant, at)| grant.date_ms.saturating_add(now.since(at).as_millis() as u64)).max()
     }
 
@@ -378,7 +388,7 @@ impl Locking {
         self.lags += 1;
         let gives_up = self.lags >= if is_led_here { 8 } else { 2 } && self.lags.is_power_of_two();
         if gives_up
-            && let Some(replica) = outbox.ranges.state_mut(range)
+            && let Some(replica) = outbox.ranges.read_state_mut(range)
             && let Some((_, Some((grant, _)))) = self.asked.get(&range)
         {
             replica.missed = grant.changed_at;
@@ -388,19 +398,23 @@ impl Locking {
 
     /// Renews the locks. False if one was lost because its leader's term has ended.
     pub(super) fn renew(&mut self, outbox: &mut Outbox<'_>) -> bool {
-        if let Some(range) = self.first_missing() {
+        if let Some(range) = self.awaited_range() {
             (self.is_slow, self.renewals) = (true, self.renewals + 1);
             if self.renewals >= UNANSWERED_RENEWALS_MAX
                 && self.queued_in != Some(range)
                 && self.grants().next().is_some()
             {
-                self.note_stalled(range, outbox);
+                self.handle_lock_stalled(range, outbox);
             }
         }
         let busy = std::mem::take(&mut self.busy);
         for range in self.asked.keys() {
             let again = self.wanted.get(range).filter(|_| busy.contains(range));
-            self.send(*range, again.map_or(Action::Renew(()), |locks| self.lock_step(*range, locks)), outbox);
+            self.send_if_requested(
+                *range,
+                again.map_or(Action::Renew(()), |locks| self.lock_action(*range, locks)),
+                outbox,
+            );
         }
         self.turn.iter().for_each(|(participant, id)| outbox.send(*participant, (*id, self.name), Action::Renew(())));
         self.asked.values().all(|(participant, _)| outbox.ranges.participant(participant.range) == Some(*participant))
@@ -414,21 +428,21 @@ impl Locking {
         (self.wanted, self.growths, self.offered) = (BTreeMap::new(), 0, Some(range));
     }
 
-    /// Asks the leader to keep a woken client first in its keys' wait queues until [`Locking::release_priority`]. The lock that
+    /// Asks the leader to keep a woken client first in its keys' wait queues until [`TransactionLocks::release_wait_queue_priority`]. The lock that
     /// woke it ends with this attempt, which may still fail.
-    pub(super) fn keep_priority(&mut self, evaluation: &Evaluation, outbox: &mut Outbox<'_>) {
+    pub(super) fn keep_wait_queue_priority(&mut self, evaluation: &Evaluation, outbox: &mut Outbox<'_>) {
         if let Some(range) = self.offered.take()
             && let (Some((participant, _)), Some((locks, _))) = (self.asked.get(&range), evaluation.parts.get(&range))
             && !locks.writes.is_empty()
             && (evaluation.parts.len() > 1 || evaluation.staged.is_some())
         {
             mark!(TurnKept);
-            let (participant, id) = *self.turn.insert((*participant, outbox.next_id()));
+            let (participant, id) = *self.turn.insert((*participant, outbox.next_transaction_id()));
             outbox.send(participant, (id, self.name), Action::KeepTurn(Box::new((&locks.writes).into())));
         }
     }
 
-    pub(super) fn release_priority(&mut self, outbox: &mut Outbox<'_>) {
+    pub(super) fn release_wait_queue_priority(&mut self, outbox: &mut Outbox<'_>) {
         if let Some((participant, id)) = self.turn.take() {
             outbox.send(participant, (id, self.name), Action::Release(()));
         }

@@ -34,9 +34,9 @@ use self::clients::{ActiveTransaction, BatchMember, SnapshotClient};
 use self::context::{Context, CoordinatorState};
 
 pub(crate) use self::outbox::Output;
-use self::scatter::{Scatter, ScatterOutcome};
+use self::scatter::{ScatterGatherRound, ScatterOutcome};
 use crate::cache::RangeCache;
-use crate::evaluation::Evaluated;
+use crate::evaluation::EvaluationStatus;
 use crate::status::{OpenTransaction, TransactionCounts};
 
 /// Runs the requests of this node's clients that need several ranges. It keeps nothing on disk.
@@ -48,7 +48,7 @@ pub(crate) struct Coordinator {
     batches: Batches,
     blocked: BlockedRequests,
     /// The scatter-gather reads in flight, oldest first.
-    scatters: BTreeMap<TransactionName, Scatter>,
+    scatters: BTreeMap<TransactionName, ScatterGatherRound>,
     timers: BTreeSet<(Time, TransactionName)>,
     /// The transactions that have their locks, and wait for this node's replicas.
     catching_up: BTreeSet<TransactionName>,
@@ -73,19 +73,19 @@ impl Coordinator {
     }
 
     /// Whether a metadata change may leave out the ranges that are down.
-    pub(crate) fn may_skip_ranges(&self) -> bool {
+    pub(crate) fn may_skip_down_ranges(&self) -> bool {
         self.may_skip
     }
 
     /// Resumes the transactions that wait for a local replica, after one has applied entries.
     pub(crate) fn handle_applied(&mut self, now: Time, ranges: &mut RangeCache) {
         for name in self.catching_up.clone() {
-            self.drive(now, ranges, name, |active, context| active.transaction.handle_applied(context));
+            self.drive_transaction(now, ranges, name, |active, context| active.transaction.handle_applied(context));
         }
     }
 
     /// Records in the transactions' wait times that a range has lost or changed its leader.
-    pub(crate) fn note_leader_change(&mut self, now: Time, ranges: &mut RangeCache, range: RangeId) {
+    pub(crate) fn record_leader_change_waits(&mut self, now: Time, ranges: &mut RangeCache, range: RangeId) {
         let context = self.shared.context(now, ranges);
         for active in self.transactions.values_mut() {
             active.note_leader_change(range, &context);
@@ -93,29 +93,29 @@ impl Coordinator {
     }
 
     /// Tells all transactions that a range has a new span, or no longer exists.
-    pub(crate) fn handle_reshaped(&mut self, now: Time, ranges: &mut RangeCache, range: RangeId) {
+    pub(crate) fn handle_split_or_merge(&mut self, now: Time, ranges: &mut RangeCache, range: RangeId) {
         for name in Vec::from_iter(self.transactions.keys().copied()) {
-            self.drive(now, ranges, name, |active, _| active.transaction.handle_reshaped(range));
+            self.drive_transaction(now, ranges, name, |active, _| active.transaction.handle_split_or_merge(range));
         }
     }
 
     /// Sets whether all nodes can work around unavailable ranges (feature level 11), and whether this node hears from a
     /// majority of nodes.
-    pub(crate) fn set_cluster(&mut self, has_isolation: bool, hears_majority: bool) {
+    pub(crate) fn set_isolation_and_quorum(&mut self, has_isolation: bool, hears_majority: bool) {
         (self.shared.has_isolation, self.may_skip) = (has_isolation, has_isolation && hears_majority);
     }
 
     /// Takes a request of a local client. Its result follows as [`Output::Outcome`].
     pub(crate) fn handle_request(&mut self, now: Time, ranges: &mut RangeCache, request: Request) {
         let (name, deadline) = (TransactionName::Lane(request.origin.lane), now + self.shared.request_timeout);
-        self.drive(now, ranges, name, ActiveTransaction::end);
+        self.drive_transaction(now, ranges, name, ActiveTransaction::end);
         if request.batch.may_join() || dstore_wire::planted!(self.shared.commits, BatchWatched) {
             self.batches.enqueue_local(BatchMember::new(Member { request, ticket: None }, deadline));
         } else {
-            self.begin(
+            self.begin_transaction(
                 now,
                 ranges,
-                ActiveTransaction::alone(BatchMember::new(Member { request, ticket: None }, deadline)),
+                ActiveTransaction::for_unbatched_request(BatchMember::new(Member { request, ticket: None }, deadline)),
             );
         }
     }
@@ -126,7 +126,7 @@ impl Coordinator {
         let delayed_until =
             forwarded.request.batch.blocking_pop().map_or(now, |taker| now + self.blocked.batching_delay(home, taker));
         let member = BatchMember { delayed_until, ..BatchMember::new(forwarded, now + self.shared.request_timeout) };
-        self.batches.admit(now, home, member, &mut self.shared.outbox(ranges));
+        self.batches.enqueue_or_redirect(now, home, member, &mut self.shared.outbox(ranges));
     }
 
     /// Begins the batches of the queued requests; false if there are none. The later in an event loop iteration this is
@@ -137,32 +137,37 @@ impl Coordinator {
             return false;
         }
         while let Some((snapshot, work)) = self.shared.shared_snapshots.poll() {
-            let (name, deadline) = (self.batches.next_name(), now + self.shared.request_timeout);
-            self.begin(now, ranges, ActiveTransaction::of_shared_snapshot(name, snapshot, work, deadline));
+            let (name, deadline) = (self.batches.next_transaction_name(), now + self.shared.request_timeout);
+            self.begin_transaction(now, ranges, ActiveTransaction::for_shared_snapshot(name, snapshot, work, deadline));
         }
         self.batches.supports_forwarding = supports_forwarding;
-        while let Some((number, mut scatter)) = self.batches.scatter(now, &mut self.shared.outbox(ranges)) {
+        while let Some((number, mut scatter)) = self.batches.build_scatter_read(now, &mut self.shared.outbox(ranges)) {
             scatter.send(number, &mut self.shared.outbox(ranges));
             self.scatters.extend((!scatter.has_ended()).then_some((number, scatter)));
         }
         while let Some(active) = self.batches.poll(now, &self.shared.outbox(ranges)) {
-            self.begin(now, ranges, active);
+            self.begin_transaction(now, ranges, active);
         }
         true
     }
 
-    fn begin(&mut self, now: Time, ranges: &mut RangeCache, active: ActiveTransaction) {
+    fn begin_transaction(&mut self, now: Time, ranges: &mut RangeCache, active: ActiveTransaction) {
         let name = active.transaction.name();
         // The transaction name may be taken: the client may have abandoned this request and sent another.
         if let Entry::Vacant(place) = self.transactions.entry(name) {
             place.insert(active);
-            self.drive(now, ranges, name, |active, context| active.transaction.begin_attempt(context));
+            self.drive_transaction(now, ranges, name, |active, context| active.transaction.begin_attempt(context));
         }
     }
 
     /// The range whose contention queue a batch came from, if the batch is waiting for its evaluation.
     pub(crate) fn queue_range_of_batch(&self, name: TransactionName) -> Option<RangeId> {
-        self.transactions.get(&name).filter(|active| active.transaction.awaits_evaluation())?.batch()?.queue?.home()
+        self.transactions
+            .get(&name)
+            .filter(|active| active.transaction.awaits_evaluation())?
+            .batch()?
+            .queue?
+            .contended_range()
     }
 
     /// Passes the result of an [`Output::Evaluate`] to its transaction.
@@ -171,17 +176,19 @@ impl Coordinator {
         now: Time,
         ranges: &mut RangeCache,
         name: TransactionName,
-        evaluated: Evaluated,
+        evaluated: EvaluationStatus,
     ) {
-        if let Evaluated::Done(evaluation) = &evaluated {
-            self.suspend_woken(name, &evaluation.woken);
+        if let EvaluationStatus::Done(evaluation) = &evaluated {
+            self.suspend_served_waiters(name, &evaluation.woken);
         }
-        self.drive(now, ranges, name, |active, context| active.transaction.handle_evaluated(evaluated, context));
+        self.drive_transaction(now, ranges, name, |active, context| {
+            active.transaction.handle_evaluated(evaluated, context)
+        });
     }
 
     /// Resumes a transaction after [`Output::Load`] has read the next chunk of its large values from disk.
-    pub(crate) fn handle_loaded(&mut self, now: Time, ranges: &mut RangeCache, name: TransactionName) {
-        self.drive(now, ranges, name, |active, context| active.transaction.stage(context));
+    pub(crate) fn handle_chunk_loaded(&mut self, now: Time, ranges: &mut RangeCache, name: TransactionName) {
+        self.drive_transaction(now, ranges, name, |active, context| active.transaction.stage_next_chunk(context));
     }
 
     /// Passes a leader's answer to the transaction that waits for it.
@@ -190,7 +197,7 @@ impl Coordinator {
             active.note_answer(&answer, &self.shared.context(now, ranges));
         }
         let Answer { subject, verdict: Some(verdict), applied, .. } = answer else { return };
-        if let Some(state) = ranges.state_mut(subject.range) {
+        if let Some(state) = ranges.read_state_mut(subject.range) {
             state.heard = state.heard.max(applied);
         }
         let Context { commits, mut outbox, .. } = self.shared.context(now, ranges);
@@ -198,28 +205,30 @@ impl Coordinator {
             let replies = if let Verdict::Replies(replies) = verdict { Some(replies) } else { None };
             let ended = scatter.handle_replies(subject.range, replies);
             let leader = ranges.leader(subject.range);
-            ended.iter().for_each(|read| read.note_wait(scatter.began..now, leader));
+            ended.iter().for_each(|read| read.record_leader_wait(scatter.began..now, leader));
             if scatter.has_ended() {
                 self.scatters.remove(&subject.name);
             }
             self.finish_scatter_reads(now, ranges, ended);
-        } else if !commits.has(subject.id) {
-            self.drive(now, ranges, subject.name, |active, context| {
+        } else if !commits.contains(subject.id) {
+            self.drive_transaction(now, ranges, subject.name, |active, context| {
                 active.transaction.handle_answer(subject, verdict, context)
             });
         } else if let Some((name, vote)) = commits.handle_answer(now, subject, verdict, &mut outbox) {
-            self.drive(now, ranges, name, |active, context| active.transaction.handle_vote(subject.id, vote, context));
+            self.drive_transaction(now, ranges, name, |active, context| {
+                active.transaction.handle_vote(subject.id, vote, context)
+            });
         }
     }
 
     /// Answers the scatter-gather reads that have succeeded, and requeues the others.
     fn finish_scatter_reads(&mut self, now: Time, ranges: &mut RangeCache, ended: Vec<ScatterOutcome>) {
         let mut context = self.shared.context(now, ranges);
-        let done = || ended.iter().filter_map(ScatterOutcome::done);
+        let done = || ended.iter().filter_map(ScatterOutcome::succeeded_batch);
         if let Some((first, last)) =
             done().next().and_then(|batch| batch.data_keys().min().zip(batch.data_keys().max()))
         {
-            context.crossings.note((&first, &last), done(), 0, &context.outbox);
+            context.crossings.record_requests((&first, &last), done(), 0, &context.outbox);
         }
         for scattered in ended {
             match scattered {
@@ -234,27 +243,27 @@ impl Coordinator {
 
     /// When the oldest scatter-gather read times out. Its messages may have been lost.
     fn scatter_deadline(&self) -> Time {
-        self.scatters.first_key_value().map_or(Time::FAR_FUTURE, |(_, it)| it.began + self.shared.interval())
+        self.scatters.first_key_value().map_or(Time::FAR_FUTURE, |(_, it)| it.began + self.shared.retry_interval())
     }
 
     /// Cancels the request of a local client. It may still commit if its Prepares are sent, or if it is in a batch that has begun.
-    pub(crate) fn leave(&mut self, now: Time, ranges: &mut RangeCache, origin: Origin) {
-        self.batches.leave(|request| request.origin == origin);
+    pub(crate) fn cancel_client_request(&mut self, now: Time, ranges: &mut RangeCache, origin: Origin) {
+        self.batches.cancel_queued_request(|request| request.origin == origin);
         for batch in self.transactions.values_mut().filter_map(ActiveTransaction::batch_mut) {
             batch.leave(origin);
         }
-        self.drive(now, ranges, TransactionName::Lane(origin.lane), ActiveTransaction::end);
+        self.drive_transaction(now, ranges, TransactionName::Lane(origin.lane), ActiveTransaction::end);
     }
 
     /// Records that a local client has half-closed its connection.
-    pub(crate) fn note_end_of_input(&mut self, lane: LaneId) {
+    pub(crate) fn handle_client_half_close(&mut self, lane: LaneId) {
         self.transactions
             .entry(TransactionName::Lane(lane))
             .and_modify(|active| active.transaction.note_end_of_input());
     }
 
     /// Ends the wait of a client of any node early: CLIENT UNBLOCK.
-    pub(crate) fn unblock(
+    pub(crate) fn unblock_client(
         &mut self,
         now: Time,
         ranges: &mut RangeCache,
@@ -262,14 +271,20 @@ impl Coordinator {
         with_error: bool,
     ) {
         let own = Some(TransactionName::Lane(lane)).filter(|_| node == self.node());
-        let Some(name) = self.blocked.name_of(node, lane).or(own) else { return };
-        self.drive(now, ranges, name, |active, context| active.unblock(with_error, context));
+        let Some(name) = self.blocked.transaction_for_connection(node, lane).or(own) else { return };
+        self.drive_transaction(now, ranges, name, |active, context| active.unblock(with_error, context));
     }
 
     /// Recovers a transaction whose record is overdue in a range that this node leads. `is_orphan` if its coordinator's process is gone for good.
-    pub(crate) fn recover(&mut self, now: Time, ranges: &mut RangeCache, overdue: Overdue, is_orphan: bool) {
+    pub(crate) fn recover_transaction(
+        &mut self,
+        now: Time,
+        ranges: &mut RangeCache,
+        overdue: Overdue,
+        is_orphan: bool,
+    ) {
         let Context { commits, outbox, counts, .. } = &mut self.shared.context(now, ranges);
-        if !commits.has(overdue.id) && (is_orphan || !overdue.is_committed) {
+        if !commits.contains(overdue.id) && (is_orphan || !overdue.is_committed) {
             counts.recoveries += 1;
             commits.recover(now, overdue, is_orphan, outbox);
         }
@@ -278,31 +293,31 @@ impl Coordinator {
     /// Runs everything that is due.
     pub(crate) fn handle_timeout(&mut self, now: Time, ranges: &mut RangeCache) {
         if now >= self.repeats_at {
-            let interval = self.shared.interval() / 2;
+            let interval = self.shared.retry_interval() / 2;
             self.repeats_at = now + interval;
             let mut context = self.shared.context(now, ranges);
-            context.commits.repeat(now, interval, context.request_timeout, &mut context.outbox);
-            self.batches.drop_unused(now);
+            context.commits.resend_or_abort_overdue(now, interval, context.request_timeout, &mut context.outbox);
+            self.batches.drop_idle_queues(now);
         }
         self.batches.handle_timeout(now);
         while self.scatter_deadline() <= now
             && let Some((_, scatter)) = self.scatters.pop_first()
         {
             let (began, silent) =
-                (scatter.began, scatter.waiting().next().and_then(|(range, _)| ranges.leader(range?)));
-            let ended = Vec::from_iter(scatter.give_up());
-            ended.iter().for_each(|read| read.note_wait(began..now, silent));
+                (scatter.began, scatter.pending_requests().next().and_then(|(range, _)| ranges.leader(range?)));
+            let ended = Vec::from_iter(scatter.abort_pending_reads());
+            ended.iter().for_each(|read| read.record_leader_wait(began..now, silent));
             self.finish_scatter_reads(now, ranges, ended);
         }
         let due: Vec<TransactionName> =
             self.timers.iter().take_while(|(at, _)| *at <= now).map(|(_, name)| *name).collect();
         for name in due {
             if let Some(batch) = self.transactions.get(&name).and_then(ActiveTransaction::batch)
-                && batch.is_slow(now, self.shared.interval())
+                && batch.is_slow(now, self.shared.retry_interval())
             {
                 self.batches.unblock_queue(name, batch);
             }
-            self.drive(now, ranges, name, ActiveTransaction::handle_timeout);
+            self.drive_transaction(now, ranges, name, ActiveTransaction::handle_timeout);
         }
     }
 
@@ -336,12 +351,12 @@ impl Coordinator {
     }
 
     /// The transaction counters since the node started.
-    pub(crate) fn counts(&self) -> TransactionCounts {
+    pub(crate) fn transaction_counts(&self) -> TransactionCounts {
         self.shared.counts
     }
 
     /// The transactions whose clients wait at this node.
-    pub(crate) fn open(&self, ranges: &RangeCache) -> Vec<OpenTransaction> {
+    pub(crate) fn open_transactions(&self, ranges: &RangeCache) -> Vec<OpenTransaction> {
         let mut open = Vec::new();
         let mut add = |Request { origin, batch, .. }: &Request, status: OpenTransaction| {
             if origin.node == self.node() {
@@ -349,10 +364,14 @@ impl Coordinator {
             }
         };
         for active in self.transactions.values() {
-            active.describe(ranges, &self.shared.commits, &mut add);
+            active.for_each_open_request(ranges, &self.shared.commits, &mut add);
         }
-        let queued = self.batches.waiting().map(|waiting| ("queued", waiting));
-        let reading = self.scatters.values().flat_map(Scatter::waiting).map(|waiting| ("validating", waiting));
+        let queued = self.batches.queued_requests().map(|waiting| ("queued", waiting));
+        let reading = self
+            .scatters
+            .values()
+            .flat_map(ScatterGatherRound::pending_requests)
+            .map(|waiting| ("validating", waiting));
         for (phase, (range, member)) in queued.chain(reading) {
             add(
                 &member.inner.request,
@@ -363,7 +382,7 @@ impl Coordinator {
     }
 
     /// Passes input to a transaction and the resulting events to its client. Then reschedules its timer, or removes it if it has ended.
-    fn drive(
+    fn drive_transaction(
         &mut self,
         now: Time,
         ranges: &mut RangeCache,
@@ -372,35 +391,35 @@ impl Coordinator {
     ) {
         let Some(active) = self.transactions.get_mut(&name) else { return };
         let context = &mut self.shared.context(now, ranges);
-        self.timers.remove(&(active.timer(), name));
+        self.timers.remove(&(active.next_timeout_at(), name));
         self.catching_up.remove(&name);
         active.note_wait(context);
         input(active, context);
         active.handle_events(context);
         if !active.transaction.has_ended() {
-            self.timers.insert((active.timer(), name));
+            self.timers.insert((active.next_timeout_at(), name));
             self.catching_up.extend(active.is_catching_up().then_some(name));
         } else if let Some(active) = self.transactions.remove(&name) {
             self.blocked.remove(name, &active);
-            if let Some(ended) = active.snapshot() {
+            if let Some(ended) = active.snapshot_client() {
                 self.end_shared_snapshot(now, ranges, ended);
             } else if let Some(mut batch) = active.into_batch() {
                 self.resolve_blocked_after_batch(now, ranges, name, &mut batch);
-                self.batches.handle_ended(now, name, batch, &mut self.shared.outbox(ranges));
+                self.batches.handle_batch_ended(now, name, batch, &mut self.shared.outbox(ranges));
             }
         }
     }
 
     /// Resumes the searches that have waited for a shared snapshot.
     fn end_shared_snapshot(&mut self, now: Time, ranges: &mut RangeCache, ended: &SnapshotClient) {
-        for name in self.shared.shared_snapshots.end(ended.snapshot.number) {
-            self.drive(now, ranges, name, |active, context| active.handle_shared_snapshot(ended, context));
+        for name in self.shared.shared_snapshots.finish_snapshot(ended.snapshot.number) {
+            self.drive_transaction(now, ranges, name, |active, context| active.handle_shared_snapshot(ended, context));
         }
     }
 
     /// Injects a bug for the simulator to find.
     #[cfg(feature = "planted")]
-    pub(crate) fn plant(&mut self, bug: dstore_wire::Planted) {
+    pub(crate) fn inject_bug(&mut self, bug: dstore_wire::Planted) {
         self.shared.commits.planted = Some(bug);
     }
 }

@@ -24,7 +24,7 @@ pub(crate) enum Output {
     /// The evaluation for this transaction is no longer needed. Its result must not be passed in.
     CancelEvaluation(TransactionName),
     /// Read the next chunk of a large value from its temporary file on another thread, then call
-    /// [`Coordinator::handle_loaded`](super::Coordinator::handle_loaded) with this name.
+    /// [`Coordinator::handle_chunk_loaded`](super::Coordinator::handle_chunk_loaded) with this name.
     Load(TransactionName, dstore_transaction::PortionLoad),
     /// Pass the result of a request to the gateway.
     Outcome(Outcome),
@@ -67,7 +67,7 @@ impl Outbox<'_> {
         self.answer(request, Err(why));
     }
 
-    pub(super) fn next_id(&mut self) -> Id {
+    pub(super) fn next_transaction_id(&mut self) -> Id {
         self.last_id.number += 1;
         *self.last_id
     }

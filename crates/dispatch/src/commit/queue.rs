@@ -12,7 +12,7 @@ use dstore_transaction::messages::TransactionName;
 use dstore_wire::waits::Cause;
 
 use super::clients::BatchMember;
-use super::group_commit_delay::{CLIENTS_MAX, GroupCommitDelay};
+use super::group_commit_delay::{DELAYED_WRITERS_MAX, GroupCommitDelay};
 use super::locking::BatchLocks;
 use super::outbox::Outbox;
 
@@ -26,7 +26,7 @@ pub(super) enum QueueId {
 }
 
 impl QueueId {
-    pub(super) fn home(self) -> Option<RangeId> {
+    pub(super) fn contended_range(self) -> Option<RangeId> {
         if let QueueId::Home(range) = self { Some(range) } else { None }
     }
 }
@@ -73,32 +73,32 @@ impl BatchQueue {
     pub(super) fn delayed_until(&self, now: Time) -> Option<Time> {
         let first = self.waiting.front()?;
         let of_blocking = self.waiting.iter().all(|member| now < member.delayed_until).then_some(first.delayed_until);
-        of_blocking.or_else(|| self.group_commit_delay.pause(now, writers(&self.waiting)))
+        of_blocking.or_else(|| self.group_commit_delay.delayed_until(now, count_nonblocking_requests(&self.waiting)))
     }
 
     /// Marks a batch as running, and records its requests' time in the queue.
-    pub(super) fn begin(&mut self, now: Time, name: TransactionName, members: &[BatchMember]) {
+    pub(super) fn begin_batch(&mut self, now: Time, name: TransactionName, members: &[BatchMember]) {
         self.running = Some(name);
         for member in members {
             member.inner.request.batch.stopwatch.note_until(now, Cause::Lock, None);
         }
-        self.group_commit_delay.record_batch_start(now, writers(members));
+        self.group_commit_delay.record_batch_start(now, count_nonblocking_requests(members));
     }
 
     /// Records that a batch has succeeded, and plans the group commit delay.
-    pub(super) fn note_success(&mut self, now: Time) {
+    pub(super) fn record_batch_success(&mut self, now: Time) {
         self.has_conflicted = false;
-        self.group_commit_delay.record_batch_end(now, writers(&self.waiting));
+        self.group_commit_delay.record_batch_end(now, count_nonblocking_requests(&self.waiting));
     }
 
     /// Records the ranges that the last batch has used.
-    pub(super) fn note_ranges(&mut self, ranges: Vec<RangeId>) {
+    pub(super) fn record_batch_ranges(&mut self, ranges: Vec<RangeId>) {
         self.single_batches = if ranges.len() == 1 { self.single_batches.saturating_add(1) } else { 0 };
         self.ranges = ranges;
     }
 
     /// Records a conflict on a key, so that the next batch locks it. True if the key had another conflict within `CONTENDED_KEY_TTL`.
-    pub(super) fn note_conflict(&mut self, now: Time, data_key: &Bytes, outbox: &Outbox<'_>) -> bool {
+    pub(super) fn record_conflict(&mut self, now: Time, data_key: &Bytes, outbox: &Outbox<'_>) -> bool {
         add_key_lock(&mut self.wanted, data_key, outbox);
         let is_repeated = self.contended.get(data_key).is_some_and(|(until, _)| now < *until);
         if is_repeated || self.contended.len() < CONTENDED_KEYS_MAX {
@@ -128,19 +128,25 @@ impl BatchQueue {
     }
 
     /// Removes a key from the contended keys, so that later batches no longer lock it.
-    pub(super) fn forget(&mut self, data_key: &Bytes) {
+    pub(super) fn remove_contended_key(&mut self, data_key: &Bytes) {
         self.contended.remove(data_key);
     }
 
     /// Adds these locks to those that the next batch takes.
-    pub(super) fn want(&mut self, locks: &BTreeMap<RangeId, Locks>) {
+    pub(super) fn add_wanted_locks(&mut self, locks: &BTreeMap<RangeId, Locks>) {
         locks.iter().for_each(|(range, locks)| self.wanted.entry(*range).or_default().join(locks));
     }
 
     /// The locks and applied timestamps that a batch needs before it executes. It locks its keys in the queue's own
     /// range, which is usually led here. Otherwise a single-range write of a hot key would always come between its
     /// reads and its Prepare.
-    pub(super) fn locks(&mut self, now: Time, id: QueueId, members: &[BatchMember], outbox: &Outbox<'_>) -> BatchLocks {
+    pub(super) fn locks_for_batch(
+        &mut self,
+        now: Time,
+        id: QueueId,
+        members: &[BatchMember],
+        outbox: &Outbox<'_>,
+    ) -> BatchLocks {
         let mut wanted = std::mem::take(&mut self.wanted);
         self.contended.retain(|_, (until, _)| now < *until);
         self.contended
@@ -160,22 +166,22 @@ impl BatchQueue {
                 }
             }
         }
-        let heard = |range: &RangeId| Some((*range, outbox.ranges.state(*range)?.heard));
+        let heard = |range: &RangeId| Some((*range, outbox.ranges.read_state(*range)?.heard));
         BatchLocks {
             wanted,
             is_reservation,
-            inviting: id.home().filter(|_| self.single_batches < SINGLE_RANGE_BATCHES_MAX),
+            inviting: id.contended_range().filter(|_| self.single_batches < SINGLE_RANGE_BATCHES_MAX),
             after: std::mem::take(&mut self.ranges).iter().filter_map(heard).collect(),
         }
     }
 }
 
 /// Counts the non-blocking requests, up to one more than the client limit of [`GroupCommitDelay`].
-fn writers<'a>(members: impl IntoIterator<Item = &'a BatchMember>) -> usize {
+fn count_nonblocking_requests<'a>(members: impl IntoIterator<Item = &'a BatchMember>) -> usize {
     members
         .into_iter()
         .filter(|member| member.inner.request.batch.blocking_pop().is_none())
-        .take(CLIENTS_MAX + 1)
+        .take(DELAYED_WRITERS_MAX + 1)
         .count()
 }
 

@@ -1,4 +1,4 @@
-//! [`Scatter`]: scatter-gather reads, which the leaders execute in one round trip. All reads of an event loop iteration
+//! [`ScatterGatherRound`]: scatter-gather reads, which the leaders execute in one round trip. All reads of an event loop iteration
 //! share one message for each range.
 //!
 //! Each message names a timestamp that its range had applied before any message was sent. A leader answers a command
@@ -17,7 +17,7 @@ use dstore_wire::{Batch, Done};
 use super::clients::BatchMember;
 use super::outbox::Outbox;
 use crate::cache::RangeCache;
-use crate::divide::{self, DividedCommand, ReplyMerge, divide};
+use crate::divide::{self, DividedCommand, ReplyMerge, split_read_by_range};
 
 /// After this many scatter attempts, the coordinator evaluates a read itself. The first attempt may use a timestamp
 /// that is long outdated.
@@ -32,13 +32,13 @@ pub(super) enum ScatterOutcome {
 
 impl ScatterOutcome {
     /// Notes that the request has waited for a leader's answer.
-    pub(super) fn note_wait(&self, period: Range<Time>, leader: Option<NodeId>) {
+    pub(super) fn record_leader_wait(&self, period: Range<Time>, leader: Option<NodeId>) {
         let (ScatterOutcome::Done(member, _) | ScatterOutcome::Failed(member)) = self;
         member.inner.request.batch.stopwatch.note_answer(period, leader, &[]);
     }
 
     /// The request's work, if the read has succeeded.
-    pub(super) fn done(&self) -> Option<&Batch> {
+    pub(super) fn succeeded_batch(&self) -> Option<&Batch> {
         if let ScatterOutcome::Done(member, _) = self { Some(&member.inner.request.batch) } else { None }
     }
 }
@@ -50,7 +50,7 @@ struct PendingRead {
     /// For each command of the request: how its per-range replies merge, their positions in [`PendingRead::shares`], and the
     /// order of its keys.
     items: Vec<(ReplyMerge, Range<usize>, Vec<usize>)>,
-    /// For each per-range command, the positions of its reply fragments in [`Scatter::pieces`].
+    /// For each per-range command, the positions of its reply fragments in [`ScatterGatherRound::pieces`].
     shares: Vec<Range<usize>>,
     missing: usize,
     is_outdated: bool,
@@ -63,13 +63,13 @@ struct RangeRequest {
 
     is_remote: bool,
     commands: Vec<Read>,
-    /// For each command, its positions in `Scatter::readers` and in `PendingRead::shares`.
+    /// For each command, its positions in `ScatterGatherRound::readers` and in `PendingRead::shares`.
     senders: Vec<(usize, usize)>,
 }
 
 /// One round of scatter-gather reads: the requests, the commands for each range, and the replies so far.
 #[derive(Debug)]
-pub(super) struct Scatter {
+pub(super) struct ScatterGatherRound {
     pub(super) id: Id,
     pub(super) began: Time,
     /// The requests of this round. An entry becomes none when its request ends.
@@ -79,19 +79,25 @@ pub(super) struct Scatter {
     pieces: Vec<Bytes>,
 }
 
-impl Scatter {
-    pub(super) fn new(now: Time, outbox: &mut Outbox<'_>) -> Scatter {
+impl ScatterGatherRound {
+    pub(super) fn new(now: Time, outbox: &mut Outbox<'_>) -> ScatterGatherRound {
         let asked = |range: &RangeId| {
             Some(RangeRequest {
                 participant: outbox.ranges.participant(*range)?,
-                is_remote: outbox.ranges.applied(*range).is_none(),
+                is_remote: outbox.ranges.local_applied_timestamp(*range).is_none(),
                 commands: Vec::new(),
                 senders: Vec::new(),
             })
         };
-        let mut ranges = Vec::from_iter(outbox.ranges.ids().iter().filter_map(asked));
+        let mut ranges = Vec::from_iter(outbox.ranges.ids_in_key_order().iter().filter_map(asked));
         ranges.sort_by_key(|asked| asked.participant.range);
-        Scatter { id: outbox.next_id(), began: now, readers: Vec::new(), ranges, pieces: Vec::new() }
+        ScatterGatherRound {
+            id: outbox.next_transaction_id(),
+            began: now,
+            readers: Vec::new(),
+            ranges,
+            pieces: Vec::new(),
+        }
     }
 
     /// Adds a read-only request. Returns it instead if the coordinator should execute it: it has failed too often,
@@ -102,7 +108,7 @@ impl Scatter {
         }
         let locate =
             |key: &[u8]| self.ranges.binary_search_by_key(&cache.owner_of(key)?, |asked| asked.participant.range).ok();
-        let items = member.inner.request.batch.items.iter().map(|item| divide(item, locate));
+        let items = member.inner.request.batch.items.iter().map(|item| split_read_by_range(item, locate));
         let is_remote = |item: &DividedCommand| item.shares.iter().any(|share| self.ranges[share.range].is_remote);
         let Some(divided) = items.collect::<Option<Vec<_>>>().filter(|all| all.iter().any(is_remote)) else {
             return Some(member);
@@ -131,8 +137,10 @@ impl Scatter {
         self.ranges.retain(|asked| !asked.commands.is_empty());
         for RangeRequest { participant, commands, .. } in &mut self.ranges {
             mark!(ReadsScattered);
-            let reads =
-                Reads { since: outbox.ranges.known_stamp(participant.range), commands: std::mem::take(commands) };
+            let reads = Reads {
+                since: outbox.ranges.known_applied_timestamp(participant.range),
+                commands: std::mem::take(commands),
+            };
             outbox.send(*participant, (self.id, name), Action::Read(reads));
         }
     }
@@ -143,7 +151,7 @@ impl Scatter {
     }
 
     /// The requests without a result, each with a range that it may wait for.
-    pub(super) fn waiting(&self) -> impl Iterator<Item = (Option<RangeId>, &BatchMember)> {
+    pub(super) fn pending_requests(&self) -> impl Iterator<Item = (Option<RangeId>, &BatchMember)> {
         let range = self.ranges.first().map(|asked| asked.participant.range);
         self.readers.iter().flatten().map(move |reader| (range, &reader.member))
     }
@@ -165,20 +173,20 @@ impl Scatter {
             waiting.is_outdated |= count == Some(OUTDATED);
             let is_refused = first == self.pieces.len() && count != Some(OUTDATED);
             if waiting.missing == 0 || is_refused {
-                ended.extend(self.readers[reader].take().map(|reader| reader.end(is_refused, &self.pieces)));
+                ended.extend(self.readers[reader].take().map(|reader| reader.into_outcome(is_refused, &self.pieces)));
             }
         }
         ended
     }
 
     /// Ends the requests that still wait.
-    pub(super) fn give_up(self) -> impl Iterator<Item = ScatterOutcome> {
-        self.readers.into_iter().flatten().map(|reader| reader.end(true, &[]))
+    pub(super) fn abort_pending_reads(self) -> impl Iterator<Item = ScatterOutcome> {
+        self.readers.into_iter().flatten().map(|reader| reader.into_outcome(true, &[]))
     }
 }
 
 impl PendingRead {
-    fn end(self, is_refused: bool, pieces: &[Bytes]) -> ScatterOutcome {
+    fn into_outcome(self, is_refused: bool, pieces: &[Bytes]) -> ScatterOutcome {
         let PendingRead { member, items, shares, is_outdated, .. } = self;
         if is_outdated && !is_refused {
             mark!(ReadOutdated);
@@ -188,7 +196,7 @@ impl PendingRead {
         let done = items.into_iter().map(|(merge, places, order)| {
             of_item.clear();
             of_item.extend(shares[places].iter().map(|share| &pieces[share.clone()]));
-            divide::merge(merge, &order, &of_item).map(Done::Reply)
+            divide::merge_replies(merge, &order, &of_item).map(Done::Reply)
         });
         match (!is_refused).then(|| done.collect()).flatten() {
             Some(done) => ScatterOutcome::Done(member, done),

@@ -1,4 +1,4 @@
-//! [`Staging`]: replicates the values that are too large for a Prepare ([`StagedRecords`]) ahead of it, under the
+//! [`LargeValueStaging`]: replicates the values that are too large for a Prepare ([`StagedRecords`]) ahead of it, under the
 //! transaction's locks.
 //!
 //! The values are sent in chunks of one log entry each (*portions*). The next is sent when the previous one is
@@ -10,41 +10,41 @@ use dstore_raft::Time;
 use dstore_storage::RangeId;
 use dstore_transaction::messages::{Action, Portion, TransactionName};
 
-use super::locking::Locking;
+use super::locking::TransactionLocks;
 use super::outbox::{Outbox, Output};
 use crate::evaluation::{Evaluation, StagedRecords};
 
 /// The chunks of a transaction's large values that are still to be logged.
 #[derive(Debug)]
-pub(super) struct Staging {
+pub(super) struct LargeValueStaging {
     left: StagedRecords,
     /// When the current chunk is sent, or sent again.
     sends_at: Time,
 }
 
-impl Staging {
-    pub(super) fn new(left: StagedRecords) -> Staging {
-        Staging { left, sends_at: Time::default() }
+impl LargeValueStaging {
+    pub(super) fn new(left: StagedRecords) -> LargeValueStaging {
+        LargeValueStaging { left, sends_at: Time::default() }
     }
 
     /// The range of the current chunk; none if all are logged.
-    pub(super) fn range(&self) -> Option<RangeId> {
+    pub(super) fn current_chunk_range(&self) -> Option<RangeId> {
         self.left.portions.range()
     }
 
     /// Requests a load of the current chunk from its temporary file, if needed. False until the chunk is in memory.
-    pub(super) fn load(&mut self, name: TransactionName, outbox: &mut Outbox<'_>) -> bool {
+    pub(super) fn ensure_chunk_loaded(&mut self, name: TransactionName, outbox: &mut Outbox<'_>) -> bool {
         outbox.outputs.extend(self.left.portions.take_load().map(|load| Output::Load(name, load)));
         self.left.portions.is_loaded()
     }
 
     /// Sends the current chunk if it is due. Without an answer, it is due again after `timeout`.
-    pub(super) fn send(
+    pub(super) fn send_chunk_if_due(
         &mut self,
         now: Time,
         timeout: Duration,
         evaluation: &Evaluation,
-        locking: &Locking,
+        locking: &TransactionLocks,
         outbox: &mut Outbox<'_>,
     ) {
         let portions = &self.left.portions;
@@ -60,7 +60,7 @@ impl Staging {
             has_begun: portions.has_begun(),
             changes,
         };
-        locking.send(range, Action::Stage(portion.into()), outbox);
+        locking.send_if_requested(range, Action::Stage(portion.into()), outbox);
         self.sends_at = now + timeout;
     }
 
@@ -71,8 +71,8 @@ impl Staging {
 
     /// Handles a range's report that it has logged `count` chunks. If the last of them is the current one, advances and
     /// returns true.
-    pub(super) fn note_logged(&mut self, range: RangeId, count: u64) -> bool {
-        if self.range() != Some(range) || count != self.left.portions.number() + 1 {
+    pub(super) fn handle_chunks_logged(&mut self, range: RangeId, count: u64) -> bool {
+        if self.current_chunk_range() != Some(range) || count != self.left.portions.number() + 1 {
             return false;
         }
         self.left.portions.advance();

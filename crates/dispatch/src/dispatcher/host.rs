@@ -56,7 +56,7 @@ pub enum Output {
         /// The call fails after this time.
         timeout: Duration,
     },
-    /// Run this on another thread, then call [`Dispatcher::handle_job`](crate::Dispatcher::handle_job).
+    /// Run this on another thread, then call [`Dispatcher::handle_job_done`](crate::Dispatcher::handle_job_done).
     Job(Job<JobDone>),
 }
 

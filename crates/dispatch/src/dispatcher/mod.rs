@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dstore_raft::Time;
-use dstore_range::NodePool;
+use dstore_range::NodeResources;
 use dstore_rpc::Identity;
 use dstore_storage::RangeId;
 use dstore_storage::layout::Stamp;
@@ -25,7 +25,7 @@ use self::peer_buffers::PeerBuffers;
 use crate::cache::{RangeCache, Route};
 use crate::commit::Coordinator;
 use crate::evaluate::{Evaluations, FetchServer};
-use crate::search::pacers::Pacers;
+use crate::search::pacers::SnapshotRateLimiters;
 use crate::send::{Sender, Target};
 use crate::status::{OpenTransaction, TransactionCounts};
 
@@ -40,7 +40,7 @@ pub struct Dispatcher {
     coordinator: Coordinator,
     evaluations: Evaluations,
     pages: FetchServer,
-    pacers: Pacers,
+    pacers: SnapshotRateLimiters,
     peer_buffers: PeerBuffers,
     me: Identity,
     /// Answers from leaders. They are buffered until the log entries that arrived with them are applied.
@@ -52,14 +52,14 @@ pub struct Dispatcher {
 impl Dispatcher {
     /// Creates a node's dispatcher. Its range cache initially maps all keys to range `first`. The seed must differ at
     /// every start.
-    pub fn new(me: Identity, first: RangeId, limits: &NodeLimits, pool: &NodePool, seed: u64) -> Dispatcher {
+    pub fn new(me: Identity, first: RangeId, limits: &NodeLimits, pool: &NodeResources, seed: u64) -> Dispatcher {
         let last_id = Id { node: me.node, incarnation: me.incarnation, number: 0 };
         Dispatcher {
             sender: Sender::new(me.node, me.incarnation, limits, RangeCache::new(first), pool.replies.clone()),
             coordinator: Coordinator::new(last_id, limits),
             evaluations: Evaluations::new(last_id, limits, pool.clone(), seed),
             pages: FetchServer::new(pool.clone(), limits),
-            pacers: Pacers::new(limits.election_timeout),
+            pacers: SnapshotRateLimiters::new(limits.election_timeout),
             peer_buffers: PeerBuffers::default(),
             me,
             answers: VecDeque::new(),
@@ -69,11 +69,11 @@ impl Dispatcher {
 
     /// Sends a sub-batch to its leader, or gives it to the coordinator. Returns it if a range on this node must execute it.
     #[inline]
-    pub fn send(&mut self, now: Time, lane: SessionLane) -> Option<(RangeId, Request)> {
-        match self.sender.route(now, lane)? {
+    pub fn send_sub_batch(&mut self, now: Time, lane: SessionLane) -> Option<(RangeId, Request)> {
+        match self.sender.route_sub_batch(now, lane)? {
             (Target::Range(range), request) => Some((range, request)),
             (Target::Coordinator, request) => {
-                self.evaluations.advance_clock(self.sender.stamp());
+                self.evaluations.advance_clock(self.sender.highest_commit_timestamp());
                 self.coordinator.handle_request(now, self.sender.ranges_mut(), request);
                 None
             }
@@ -98,13 +98,13 @@ impl Dispatcher {
     }
 
     /// Recovers a transaction whose record is overdue in a range that this node leads. `is_orphan` if its coordinator's process is gone for good.
-    pub fn recover(&mut self, now: Time, overdue: Overdue, is_orphan: bool) {
-        self.coordinator.recover(now, self.sender.ranges_mut(), overdue, is_orphan);
+    pub fn recover_transaction(&mut self, now: Time, overdue: Overdue, is_orphan: bool) {
+        self.coordinator.recover_transaction(now, self.sender.ranges_mut(), overdue, is_orphan);
     }
 
     /// Records that a client has half-closed its connection.
-    pub fn note_end_of_input(&mut self, id: SessionId) {
-        self.coordinator.note_end_of_input(id.first_lane().id());
+    pub fn handle_client_half_close(&mut self, id: SessionId) {
+        self.coordinator.handle_client_half_close(id.first_lane().id());
     }
 
     /// The range cache.
@@ -117,19 +117,19 @@ impl Dispatcher {
     pub fn set_route(&mut self, now: Time, range: RangeId, route: Route) -> Route {
         let before = self.sender.set_route(now, range, route);
         if before.leader != route.leader {
-            self.coordinator.note_leader_change(now, self.sender.ranges_mut(), range);
+            self.coordinator.record_leader_change_waits(now, self.sender.ranges_mut(), range);
         }
         before
     }
 
     /// Sets the span and applied stamp that transactions assume for a range. Without a stamp the range is *remote*: this node has no usable replica.
-    pub fn set_state(&mut self, now: Time, range: RangeId, span: &Range<Bytes>, applied: Option<Stamp>) {
+    pub fn set_range_read_state(&mut self, now: Time, range: RangeId, span: &Range<Bytes>, applied: Option<Stamp>) {
         let cache = self.sender.ranges_mut();
-        let state = cache.state_or_default(range);
+        let state = cache.read_state_or_default(range);
         let has_applied = std::mem::replace(&mut state.applied, applied) != applied;
         if state.span != *span {
             state.span = span.clone();
-            self.coordinator.handle_reshaped(now, cache, range);
+            self.coordinator.handle_split_or_merge(now, cache, range);
         }
         if has_applied {
             self.coordinator.handle_applied(now, cache);
@@ -137,17 +137,17 @@ impl Dispatcher {
     }
 
     /// Forgets a range of which this node no longer has a replica or a span.
-    pub fn forget(&mut self, now: Time, range: RangeId) {
+    pub fn forget_range(&mut self, now: Time, range: RangeId) {
         let cache = self.sender.ranges_mut();
-        if cache.forget(range) {
-            self.coordinator.handle_reshaped(now, cache, range);
+        if cache.remove_read_state(range) {
+            self.coordinator.handle_split_or_merge(now, cache, range);
         }
     }
 
     /// Sets whether all nodes can work around unavailable ranges (feature level 11), and whether this node hears from a
     /// majority of nodes.
-    pub fn set_cluster(&mut self, has_isolation: bool, hears_majority: bool) {
-        self.coordinator.set_cluster(has_isolation, hears_majority);
+    pub fn set_isolation_and_quorum(&mut self, has_isolation: bool, hears_majority: bool) {
+        self.coordinator.set_isolation_and_quorum(has_isolation, hears_majority);
     }
 
     /// Runs the retries and transaction timers that are due.
@@ -169,18 +169,18 @@ impl Dispatcher {
     }
 
     /// The commands of the long-running transactions that are executing now.
-    pub fn long_work(&self) -> impl Iterator<Item = &Batch> {
-        self.evaluations.long_work()
+    pub fn background_batches(&self) -> impl Iterator<Item = &Batch> {
+        self.evaluations.background_batches()
     }
 
     /// The transactions whose clients wait at this node.
     pub fn open_transactions(&self) -> Vec<OpenTransaction> {
-        self.coordinator.open(self.ranges())
+        self.coordinator.open_transactions(self.ranges())
     }
 
     /// The counters of transactions.
-    pub fn counts(&self) -> TransactionCounts {
-        self.coordinator.counts()
+    pub fn transaction_counts(&self) -> TransactionCounts {
+        self.coordinator.transaction_counts()
     }
 
     /// The commands that have needed several ranges since the last call.
@@ -190,8 +190,8 @@ impl Dispatcher {
 
     /// Injects a bug for the simulator to find.
     #[cfg(feature = "planted")]
-    pub fn plant(&mut self, bug: dstore_wire::Planted) {
+    pub fn inject_bug(&mut self, bug: dstore_wire::Planted) {
         self.sender.planted = Some(bug);
-        self.coordinator.plant(bug);
+        self.coordinator.inject_bug(bug);
     }
 }

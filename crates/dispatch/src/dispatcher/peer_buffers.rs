@@ -22,14 +22,14 @@ pub(super) struct PeerBuffers {
 
 impl PeerBuffers {
     /// The message buffer for a peer. If `bytes` more would not fit, all buffers are flushed first.
-    pub(super) fn envelope(
+    pub(super) fn envelope_with_room(
         &mut self,
         to: NodeId,
         bytes: usize,
         out: &mut VecDeque<impl From<Output>>,
     ) -> &mut Envelope {
         if self.envelopes.get(&to).is_some_and(|(_, used)| used + bytes > ENVELOPE_BYTES_MAX) {
-            self.send(out);
+            self.flush(out);
         }
         let (envelope, used) = self.envelopes.entry(to).or_default();
         *used += bytes;
@@ -37,7 +37,7 @@ impl PeerBuffers {
     }
 
     /// Sends the buffered messages to all peers.
-    pub(super) fn send(&mut self, out: &mut VecDeque<impl From<Output>>) {
+    pub(super) fn flush(&mut self, out: &mut VecDeque<impl From<Output>>) {
         while let Some((to, (envelope, _))) = self.envelopes.pop_first() {
             out.push_back(Output::Send { to, method: TRANSACT, body: envelope.encode_to_vec().into() }.into());
         }

@@ -9,10 +9,10 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use dstore_kv::{Block, Change, Changes, Cursors, Meter, Mode, Outcome, ScriptCalls, ViewError};
-use dstore_range::blocking::{Found, timeout_reply};
+use dstore_range::blocking::{StillBlockedReason, timeout_reply};
 use dstore_range::eval::{
-    Evaluator, Granularity, NewRecords, Recorder, encoded_for, finalize_script_calls, is_script_key, loop_meter,
-    to_item_result,
+    Evaluator, Granularity, NewValueRecords, RecordingView, encode_large_item_replies, event_loop_read_meter,
+    finalize_script_calls, is_script_key, to_item_result,
 };
 use dstore_resp::Reply;
 use dstore_storage::RangeId;
@@ -23,16 +23,16 @@ use dstore_transaction::{Locks, Member, Waiter, awaited_keys};
 use dstore_wire::{Command, Done, Item, Origin, Outgoing, Tracks, Work, planted};
 
 use super::data::ClusterView;
-use super::metadata::{MetadataUse, needs_metadata_version};
-use super::sources::{SOURCES_COVER_ALL_KEYS, Sources, forwarded_request_record};
+use super::metadata::{MetadataReadTracker, needs_metadata_version};
+use super::sources::{EvaluationInputs, SOURCES_COVER_ALL_KEYS, forwarded_request_record};
 use super::wakeup_keys::WakeupKeys;
-use crate::evaluation::{Evaluated, Evaluation, MemberResult, Members, Regroup};
+use crate::evaluation::{BatchRequests, Evaluation, EvaluationStatus, MemberResult, Regroup};
 
 /// A batch takes no further request once its changes and replies have this size.
-const BYTES_MAX: usize = 512 << 10;
+const BATCH_RESULT_BYTES_MAX: usize = 512 << 10;
 
 /// A request whose changes and replies exceed this size must run outside the batch.
-const MEMBER_BYTES_MAX: usize = 2 << 20;
+const MEMBER_RESULT_BYTES_MAX: usize = 2 << 20;
 
 /// Why a request was excluded from its batch.
 enum ExclusionReason {
@@ -51,7 +51,7 @@ struct ItemResult {
 
 /// The state of one execution pass over the requests of a batch.
 struct BatchPass<'a, 'b> {
-    sources: &'a Sources,
+    sources: &'a EvaluationInputs,
     data: &'b ClusterView<'a>,
     cursors: &'b mut Cursors,
     block: Block<'b>,
@@ -72,20 +72,20 @@ struct BatchPass<'a, 'b> {
     writers: Option<BTreeMap<Bytes, Option<Origin>>>,
 }
 
-impl Sources {
+impl EvaluationInputs {
     /// Evaluates the first requests of a batch, as many as its budget allows. Adds their cost to `meter`.
     pub(super) fn evaluate_batch<'a>(
         &'a self,
-        members: &Members,
+        members: &BatchRequests,
         data: &ClusterView<'a>,
         cursors: &mut Cursors,
         meter: &Meter<'_>,
-    ) -> Result<Evaluated, ViewError> {
-        let metadata = MetadataUse::new(data);
-        let view = Recorder::new(&metadata, Granularity::Key(Stamp::from_u64(self.assumptions().stamp)));
+    ) -> Result<EvaluationStatus, ViewError> {
+        let metadata = MetadataReadTracker::new(data);
+        let view = RecordingView::new(&metadata, Granularity::Key(Stamp::from_u64(self.assumptions().stamp)));
         let mut pass = BatchPass::new(self, members, data, cursors, Block::new(&view));
         let mut ends = None;
-        let results = pass.members(&members.all, || ends = view.ends());
+        let results = pass.evaluate_members(&members.all, || ends = view.key_bounds());
         _ = meter.count_record(pass.spent as usize);
         let results = match results? {
             ControlFlow::Continue(results) => results,
@@ -99,56 +99,56 @@ impl Sources {
         let (read, (woken, of_woken)): (_, (Vec<_>, Vec<_>)) = (view.finish(), woken.into_iter().unzip());
         let assumptions = Assumptions {
             versions: versions_used,
-            expires_at_ms: read.first_deadline_ms(),
+            expires_at_ms: read.earliest_expiry_ms(),
             needs_time,
             is_pipeline: results.len() + woken.len() > 1 || results[0].done.len() > 1,
             is_batch: true,
             ..self.assumptions().clone()
         };
-        let mut shares = self.share(read.keys(), changes).expect(SOURCES_COVER_ALL_KEYS);
-        self.add_declared_key(members.all.iter().flat_map(|member| member.request.batch.commands()), &mut shares);
-        self.annotate_parts(&mut shares, members.home, filled, writers.unwrap_or_default());
+        let mut shares = self.partition_by_range(read.keys(), changes).expect(SOURCES_COVER_ALL_KEYS);
+        self.add_fallback_read_key(members.all.iter().flat_map(|member| member.request.batch.commands()), &mut shares);
+        self.add_key_lists_to_prepares(&mut shares, members.home, filled, writers.unwrap_or_default());
         if !forwarded_requests.is_empty() {
             let Some(home) = members.home.and_then(|home| self.position_of(home)) else {
-                return Ok(Evaluated::Unavailable);
+                return Ok(EvaluationStatus::Unavailable);
             };
             shares[home].1.forwarded_requests = forwarded_requests;
         }
         let results = results.into_iter().chain(of_woken).collect();
         let evaluation = Box::new(Evaluation { results, woken, messages, ends, ..Evaluation::default() });
-        Ok(self.with_parts(evaluation, shares, &assumptions, metadata.extent(), data))
+        Ok(self.with_participants(evaluation, shares, &assumptions, metadata.lock_scope(), data))
     }
 
     /// Adds two key lists to each range's Prepare: the keys that blocked clients may wait for, and the keys written by
     /// a single client with NOLOOP tracking.
-    fn annotate_parts(
+    fn add_key_lists_to_prepares(
         &self,
         shares: &mut [(Locks, Part)],
         home: Option<RangeId>,
         filled: WakeupKeys<'_>,
         writers: BTreeMap<Bytes, Option<Origin>>,
     ) {
-        let (reused, served) = filled.into_keys();
+        let (reused, served) = filled.into_reused_and_awaited_keys();
         for key in reused {
-            shares[self.owner(&key).expect(SOURCES_COVER_ALL_KEYS)].1.reused.push(key);
+            shares[self.owner_position(&key).expect(SOURCES_COVER_ALL_KEYS)].1.reused.push(key);
         }
         // The range that queued the batch needs no such list: the evaluation has seen all its blocked clients.
-        for (at, key) in served.into_iter().map(|key| (self.owner(&key).expect(SOURCES_COVER_ALL_KEYS), key)) {
+        for (at, key) in served.into_iter().map(|key| (self.owner_position(&key).expect(SOURCES_COVER_ALL_KEYS), key)) {
             if self.all[at].range() != home {
                 shares[at].1.served.push(key);
                 shares[at].1.home = home.map(|home| home.0);
             }
         }
         for (key, origin) in writers.into_iter().filter_map(|(key, origin)| Some((key, origin?))) {
-            shares[self.owner(&key).expect(SOURCES_COVER_ALL_KEYS)].1.writers.push(Writer { origin, key });
+            shares[self.owner_position(&key).expect(SOURCES_COVER_ALL_KEYS)].1.writers.push(Writer { origin, key });
         }
     }
 }
 
 impl<'a, 'b> BatchPass<'a, 'b> {
     fn new(
-        sources: &'a Sources,
-        members: &Members,
+        sources: &'a EvaluationInputs,
+        members: &BatchRequests,
         data: &'b ClusterView<'a>,
         cursors: &'b mut Cursors,
         block: Block<'b>,
@@ -178,27 +178,27 @@ impl<'a, 'b> BatchPass<'a, 'b> {
         }
     }
 
-    fn bytes(&self) -> usize {
+    fn result_bytes(&self) -> usize {
         self.block.bytes_len() + self.reply_bytes
     }
 
     /// Runs requests until the budget is spent. Breaks if the evaluation must be repeated with fewer.
-    fn members(
+    fn evaluate_members(
         &mut self,
         members: &[Member],
         after_first: impl FnOnce(),
-    ) -> Result<ControlFlow<Evaluated, Vec<MemberResult>>, ViewError> {
+    ) -> Result<ControlFlow<EvaluationStatus, Vec<MemberResult>>, ViewError> {
         let mut leaving = Vec::new();
         let mut after_first = Some(after_first);
         for (at, member) in members.iter().enumerate() {
-            match self.member(member)? {
+            match self.evaluate_member(member)? {
                 Ok(result) => {
                     self.blocked.extend(result.blocks.then(|| (self.results.len(), member.clone())));
                     self.results.push(result);
                 }
                 Err(ExclusionReason::Unbatchable) => leaving.push(at),
                 Err(ExclusionReason::Waits) if leaving.is_empty() => {
-                    return Ok(ControlFlow::Break(Evaluated::Regroup(Regroup::Fewer(at))));
+                    return Ok(ControlFlow::Break(EvaluationStatus::Regroup(Regroup::Fewer(at))));
                 }
                 Err(ExclusionReason::Waits) => break,
             }
@@ -209,47 +209,51 @@ impl<'a, 'b> BatchPass<'a, 'b> {
                 last.done[0] = before.done[0].clone();
             }
             after_first.take().into_iter().for_each(|after_first| after_first());
-            if self.bytes() >= BYTES_MAX || self.spent >= self.sources.limits().read_bytes_max {
+            if self.result_bytes() >= BATCH_RESULT_BYTES_MAX || self.spent >= self.sources.limits().read_bytes_max {
                 break;
             }
         }
         Ok(if leaving.is_empty() {
             ControlFlow::Continue(std::mem::take(&mut self.results))
         } else {
-            ControlFlow::Break(Evaluated::Regroup(Regroup::Excluded(leaving)))
+            ControlFlow::Break(EvaluationStatus::Regroup(Regroup::Excluded(leaving)))
         })
     }
 
-    fn member(&mut self, member: &Member) -> Result<Result<MemberResult, ExclusionReason>, ViewError> {
-        let (items, (spent, bytes)) = (&member.request.batch.items, (self.spent, self.bytes()));
+    fn evaluate_member(&mut self, member: &Member) -> Result<Result<MemberResult, ExclusionReason>, ViewError> {
+        let (items, (spent, bytes)) = (&member.request.batch.items, (self.spent, self.result_bytes()));
         let (mut result, mut has_changed) =
             (MemberResult { done: Vec::with_capacity(items.len()), ..MemberResult::default() }, false);
-        let was_due = self.filled.has_unserved();
+        let was_due = self.filled.has_unserved_waiters();
         for item in items {
             let item_result = self.evaluate(item)?;
             if self.filled.take_overtook_waiter() {
                 return Ok(Err(if was_due { ExclusionReason::Waits } else { ExclusionReason::Unbatchable }));
             }
             match item_result {
-                Some(ItemResult { done, .. }) if Found::of(&item.work, &done, item.has_waited).is_some() => {
+                Some(ItemResult { done, .. })
+                    if StillBlockedReason::from_result(&item.work, &done, item.has_waited).is_some() =>
+                {
                     result.done = vec![Done::Reply(timeout_reply(&done))];
                     result.blocks = true;
                 }
-                Some(item_result) => has_changed |= self.add(member, item_result, &mut result),
+                Some(item_result) => has_changed |= self.merge_item_result(member, item_result, &mut result),
                 // This execution pass will be discarded. Go on, to collect the missing records of later items too.
-                None if self.data.has_misses() => result.done.push(Done::Block(None)),
+                None if self.data.has_unfetched_reads() => result.done.push(Done::Block(None)),
                 None => return Ok(Err(ExclusionReason::Unbatchable)),
             }
-            self.wake()?;
+            self.serve_ready_keys()?;
             while self.serve_blocked_member()? {
-                self.wake()?;
+                self.serve_ready_keys()?;
             }
-            if self.spent - spent > self.sources.limits().read_bytes_max || self.bytes() > bytes + MEMBER_BYTES_MAX {
+            if self.spent - spent > self.sources.limits().read_bytes_max
+                || self.result_bytes() > bytes + MEMBER_RESULT_BYTES_MAX
+            {
                 return Ok(Err(ExclusionReason::Unbatchable));
             }
         }
         if has_changed {
-            self.add_forwarded(member, &result.done);
+            self.add_forwarded_dedup_record(member, &result.done);
         }
         Ok(Ok(result))
     }
@@ -260,14 +264,18 @@ impl<'a, 'b> BatchPass<'a, 'b> {
         if sources.settings.oom_error(&item.work).is_some() && !planted!(sources, BatchPastFullDatabase) {
             return Ok(None);
         }
-        let meter = loop_meter(sources.limits(), &item.work);
+        let meter = event_loop_read_meter(sources.limits(), &item.work);
         let mut evaluator = Evaluator::new(stamp.ms(), &sources.settings, self.cursors, &meter);
         evaluator.finds_misses = true;
         let mode = Mode::Write { stamp, ordinal: self.versions };
         let divided = planted!(sources, DivideCondition).then(|| split_into_pairs(&item.work));
-        let outcome = evaluator.unchecked(divided.as_ref().unwrap_or(&item.work), &self.filled.over(&self.block), mode);
+        let outcome = evaluator.evaluate_without_watch_check(
+            divided.as_ref().unwrap_or(&item.work),
+            &self.filled.tracking_view(&self.block),
+            mode,
+        );
         self.spent += meter.spent();
-        let is_lacking = self.data.take_unreachable();
+        let is_lacking = self.data.take_hit_unreachable_range();
         let mut outcome = match outcome {
             Err(ViewError::TooMuch | ViewError::NotHere | ViewError::Locked) => return Ok(None),
             outcome => outcome?,
@@ -283,18 +291,20 @@ impl<'a, 'b> BatchPass<'a, 'b> {
             || meter.has_question()
             || (meter.shown_version() >= stamp.as_u64() && !planted!(sources, ShowDraftedVersions))
             || !outcome.changes.iter().all(is_plain)
-            || !NewRecords::fit_one_entry(&outcome.changes, stamp, sources.limits())
+            || !NewValueRecords::fit_one_entry(&outcome.changes, stamp, sources.limits())
         {
             return Ok(None);
         }
-        let mut done =
-            to_item_result(&item.work, encoded_for(item, std::mem::replace(&mut outcome.reply, Reply::Null)));
+        let mut done = to_item_result(
+            &item.work,
+            encode_large_item_replies(item, std::mem::replace(&mut outcome.reply, Reply::Null)),
+        );
         let script_calls = meter.take_script_calls().map(|calls| finalize_script_calls(calls, &mut done));
         Ok(Some(ItemResult { done, outcome, script_calls }))
     }
 
     /// Merges a command's changes into the batch, and its reply into `result`. True if it has written or published anything.
-    fn add(&mut self, member: &Member, item_result: ItemResult, result: &mut MemberResult) -> bool {
+    fn merge_item_result(&mut self, member: &Member, item_result: ItemResult, result: &mut MemberResult) -> bool {
         let (ItemResult { done, mut outcome, script_calls }, at) = (item_result, result.done.len());
         let (request, first_message) = (&member.request, self.messages.len());
         let has_changed = !outcome.changes.is_empty() || !outcome.messages.is_empty();
@@ -308,7 +318,7 @@ impl<'a, 'b> BatchPass<'a, 'b> {
         }
         for change in &outcome.changes {
             let Change::Key { key, record, .. } = change else { continue };
-            self.filled.note(key, record.as_deref());
+            self.filled.record_write(key, record.as_deref());
             self.deleted.extend(record.is_none().then(|| key.clone()));
             if let Some(writers) = &mut self.writers {
                 let writer = Some(request.origin).filter(|_| request.batch.items[at].tracks == Tracks::WritesOfOthers);
@@ -325,7 +335,7 @@ impl<'a, 'b> BatchPass<'a, 'b> {
         has_changed
     }
 
-    fn add_forwarded(&mut self, member: &Member, done: &[Done]) {
+    fn add_forwarded_dedup_record(&mut self, member: &Member, done: &[Done]) {
         if let Some(forwarded) = forwarded_request_record(member, done) {
             self.reply_bytes += forwarded.record.as_ref().map_or(0, Bytes::len);
             self.forwarded_requests.push(forwarded);
@@ -333,13 +343,13 @@ impl<'a, 'b> BatchPass<'a, 'b> {
     }
 
     /// Serves the known clients that are blocked on keys which the last command has written, as the range's leader would.
-    fn wake(&mut self) -> Result<(), ViewError> {
-        let mut ready = VecDeque::from(self.filled.take_ready());
+    fn serve_ready_keys(&mut self) -> Result<(), ViewError> {
+        let mut ready = VecDeque::from(self.filled.take_ready_keys());
         while let Some(key) = ready.pop_front() {
-            if !self.serve(&key)? {
+            if !self.serve_clients_blocked_on(&key)? {
                 self.filled.mark_unserved(key);
             }
-            ready.extend(self.filled.take_ready());
+            ready.extend(self.filled.take_ready_keys());
         }
         Ok(())
     }
@@ -348,12 +358,12 @@ impl<'a, 'b> BatchPass<'a, 'b> {
     fn serve_blocked_member(&mut self) -> Result<bool, ViewError> {
         for at in 0..self.blocked.len() {
             let batch = self.blocked[at].1.request.batch.clone();
-            if batch.blocking_pop().into_iter().flat_map(awaited_keys).any(|key| self.filled.has(&key))
+            if batch.blocking_pop().into_iter().flat_map(awaited_keys).any(|key| self.filled.contains(&key))
                 && let Some(item_result) = self.evaluate_blocked(&batch.items[0])?
-                && Found::of(&batch.items[0].work, &item_result.done, true).is_none()
+                && StillBlockedReason::from_result(&batch.items[0].work, &item_result.done, true).is_none()
             {
                 let (place, member) = self.blocked.remove(at);
-                self.results[place] = self.add_served(&member, item_result);
+                self.results[place] = self.merge_served_waiter_result(&member, item_result);
                 return Ok(true);
             }
         }
@@ -362,40 +372,41 @@ impl<'a, 'b> BatchPass<'a, 'b> {
 
     /// Evaluates a blocked command again. None if this batch cannot serve it.
     fn evaluate_blocked(&mut self, item: &Item) -> Result<Option<ItemResult>, ViewError> {
-        let has_room = self.bytes() < BYTES_MAX && self.spent < self.sources.limits().read_bytes_max;
+        let has_room =
+            self.result_bytes() < BATCH_RESULT_BYTES_MAX && self.spent < self.sources.limits().read_bytes_max;
         let item_result = if has_room { self.evaluate(item)? } else { None };
         let overtook_waiter = self.filled.take_overtook_waiter();
         Ok(item_result.filter(|it| !overtook_waiter && !matches!(it.done, Done::Reply(Reply::Error(_)))))
     }
 
-    fn add_served(&mut self, member: &Member, item_result: ItemResult) -> MemberResult {
+    fn merge_served_waiter_result(&mut self, member: &Member, item_result: ItemResult) -> MemberResult {
         let mut result = MemberResult::default();
-        self.add(member, item_result, &mut result);
-        self.add_forwarded(member, &result.done);
+        self.merge_item_result(member, item_result, &mut result);
+        self.add_forwarded_dedup_record(member, &result.done);
         result
     }
 
     /// Serves the clients that are blocked on a key. False if the key may still have data for a client that this batch cannot serve.
-    fn serve(&mut self, data_key: &Bytes) -> Result<bool, ViewError> {
+    fn serve_clients_blocked_on(&mut self, data_key: &Bytes) -> Result<bool, ViewError> {
         let waiters = &self.sources.waiters[data_key];
         for waiter in &waiters.first {
-            if !self.filled.has(data_key) {
+            if !self.filled.contains(data_key) {
                 return Ok(true);
             } else if self.woken.iter().any(|(woken, _)| woken.member.ticket == waiter.member.ticket) {
                 continue;
             }
             let item = &waiter.member.request.batch.items[0];
             let Some(item_result) = self.evaluate_blocked(item)? else { return Ok(false) };
-            match Found::of(&item.work, &item_result.done, true) {
-                Some(Found::Nothing) => return Ok(true),
-                Some(Found::NothingForItself | Found::WrongType) => {}
+            match StillBlockedReason::from_result(&item.work, &item_result.done, true) {
+                Some(StillBlockedReason::Nothing) => return Ok(true),
+                Some(StillBlockedReason::NothingForItself | StillBlockedReason::WrongType) => {}
                 None => {
-                    let result = self.add_served(&waiter.member, item_result);
+                    let result = self.merge_served_waiter_result(&waiter.member, item_result);
                     self.woken.push((waiter.clone(), result));
                 }
             }
         }
-        Ok(!waiters.has_more || !self.filled.has(data_key))
+        Ok(!waiters.has_more || !self.filled.contains(data_key))
     }
 }
 

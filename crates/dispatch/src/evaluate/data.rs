@@ -12,35 +12,35 @@ use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
 use dstore_kv::{Direction, Need, RemoteRanges, ShardRequest, ShardResponse, View, ViewError, Visitor};
-use dstore_range::eval::WorkMemory;
+use dstore_range::eval::SpillingMemoryBudget;
 use dstore_storage::RangeId;
 use dstore_storage::layout::{Generation, Stamp, key};
 use dstore_transaction::KeySet;
 use dstore_transaction::messages::fetch::{SHARD_REQUEST_PREFIX, Scan, Stub};
 use prost::Message as _;
 
-use super::job::Pass;
+use super::job::PassOutcome;
 use super::remote::fetched_records::{FetchedRecords, UnfetchedSpan};
-use super::source::{Location, Source};
-use super::sources::{SOURCES_COVER_ALL_KEYS, Sources};
+use super::source::{Location, RangeSource};
+use super::sources::{EvaluationInputs, SOURCES_COVER_ALL_KEYS};
 use crate::evaluate::misses::Misses;
-use crate::evaluation::Evaluated;
+use crate::evaluation::EvaluationStatus;
 
 /// A view of the whole key space for one execution pass, made of local replicas and records fetched from other nodes.
 pub(super) struct ClusterView<'a> {
     /// The node's engine, in the state that `sources` describe.
     local: &'a dyn View,
-    sources: &'a Sources,
+    sources: &'a EvaluationInputs,
     misses: RefCell<Misses>,
     /// The unreachable range that caused the first miss, if any. Later misses may only follow from treating unfetched
     /// records as absent.
-    lacking: Cell<Option<&'a Source>>,
+    lacking: Cell<Option<&'a RangeSource>>,
     /// The size of `misses` at the last call of [`ClusterView::should_continue`].
     seen: Cell<u64>,
     /// Whether the current command needs values, their lengths, or only record headers.
     need: Cell<Need>,
     /// The memory budget, if the evaluation is long.
-    memory: Option<&'a WorkMemory>,
+    memory: Option<&'a SpillingMemoryBudget>,
     /// The spans that were read through indexes.
     pub(super) searched: RefCell<KeySet>,
     /// The earliest expiry time that any shard request of a search has seen.
@@ -50,11 +50,11 @@ pub(super) struct ClusterView<'a> {
 /// A view of one range's records, including its range-local ones.
 pub(super) struct SourceView<'b, 'a> {
     all: &'b ClusterView<'a>,
-    source: &'a Source,
+    source: &'a RangeSource,
 }
 
 impl<'a> ClusterView<'a> {
-    pub(super) fn new(local: &'a dyn View, sources: &'a Sources) -> ClusterView<'a> {
+    pub(super) fn new(local: &'a dyn View, sources: &'a EvaluationInputs) -> ClusterView<'a> {
         ClusterView {
             local,
             sources,
@@ -68,15 +68,15 @@ impl<'a> ClusterView<'a> {
         }
     }
 
-    pub(super) fn with_memory(self, memory: Option<&'a WorkMemory>) -> ClusterView<'a> {
+    pub(super) fn with_memory(self, memory: Option<&'a SpillingMemoryBudget>) -> ClusterView<'a> {
         ClusterView { memory, ..self }
     }
 
-    pub(super) fn memory(&self) -> Option<&'a WorkMemory> {
+    pub(super) fn memory(&self) -> Option<&'a SpillingMemoryBudget> {
         self.memory
     }
 
-    fn takes_stubs(&self) -> bool {
+    fn accepts_value_stubs(&self) -> bool {
         self.need.get() != Need::Values
     }
 
@@ -93,27 +93,27 @@ impl<'a> ClusterView<'a> {
         Some(record.into())
     }
 
-    pub(super) fn of(&self, source: &'a Source) -> SourceView<'_, 'a> {
+    pub(super) fn source_view(&self, source: &'a RangeSource) -> SourceView<'_, 'a> {
         SourceView { all: self, source }
     }
 
     /// Requests a fetch of a range's applied state, unless it is known. Returns the range's id; if that is unknown,
     /// execution fails.
-    pub(super) fn require_applied_state(&self, source: &'a Source) -> Option<RangeId> {
+    pub(super) fn require_applied_state(&self, source: &'a RangeSource) -> Option<RangeId> {
         if !matches!(source.location(), Location::Local(..) | Location::Fetched(_)) {
-            _ = self.miss(source, |_, _| ());
+            _ = self.record_miss(source, |_, _| ());
         }
         source.range()
     }
 
     /// Whether this execution pass has read remote records that must be fetched first.
-    pub(super) fn has_misses(&self) -> bool {
+    pub(super) fn has_unfetched_reads(&self) -> bool {
         !self.misses.borrow().is_empty()
     }
 
     /// Whether the execution pass has needed an unreachable range since the last call. If so, the caller must discard
     /// its results since that call.
-    pub(super) fn take_unreachable(&self) -> bool {
+    pub(super) fn take_hit_unreachable_range(&self) -> bool {
         self.lacking.take().is_some()
     }
 
@@ -126,29 +126,35 @@ impl<'a> ClusterView<'a> {
 
     /// Classifies the outcome of the execution pass: a result, missing records, or an exceeded limit. `spent` is its
     /// metered cost.
-    pub(super) fn classify_pass(&self, evaluated: Result<Evaluated, ViewError>, spent: u64) -> Result<Pass, ViewError> {
+    pub(super) fn classify_pass(
+        &self,
+        evaluated: Result<EvaluationStatus, ViewError>,
+        spent: u64,
+    ) -> Result<PassOutcome, ViewError> {
         let misses = self.misses.take();
         let has_fetched = || self.sources.all.iter().any(|source| matches!(source.location(), Location::Fetched(_)));
         Ok(match (evaluated, self.lacking.get()) {
             (Err(error @ (ViewError::Unreadable(_) | ViewError::NotInMemory)), _) => return Err(error),
             (_, Some(source)) => {
-                let Some(range) = source.range() else { return Ok(Pass::Evaluated(Evaluated::Unavailable)) };
+                let Some(range) = source.range() else {
+                    return Ok(PassOutcome::Evaluated(EvaluationStatus::Unavailable));
+                };
                 mark!(FetchFailed);
-                Pass::Evaluated(Evaluated::Unreachable(range))
+                PassOutcome::Evaluated(EvaluationStatus::Unreachable(range))
             }
-            _ if !misses.is_empty() => Pass::Missed(misses, spent),
-            (Err(ViewError::TooMuch), _) => Pass::TooMuch,
+            _ if !misses.is_empty() => PassOutcome::Missed(misses, spent),
+            (Err(ViewError::TooMuch), _) => PassOutcome::TooMuch,
             // Corrupt data from a peer must not stop this node.
             (Err(error @ ViewError::Corrupt { .. }), _) if has_fetched() => {
                 tracing::warn!("a transaction over records of other nodes has failed: {error}");
-                Pass::Evaluated(Evaluated::Unavailable)
+                PassOutcome::Evaluated(EvaluationStatus::Unavailable)
             }
-            (evaluated, _) => Pass::Evaluated(evaluated?),
+            (evaluated, _) => PassOutcome::Evaluated(evaluated?),
         })
     }
 
     /// Records that a remote record must be fetched. Fails if execution should stop here.
-    fn miss(&self, source: &'a Source, note: impl FnOnce(&mut Misses, RangeId)) -> Result<(), ViewError> {
+    fn record_miss(&self, source: &'a RangeSource, note: impl FnOnce(&mut Misses, RangeId)) -> Result<(), ViewError> {
         let mut misses = self.misses.borrow_mut();
         match source.range().filter(|_| !matches!(source.location(), Location::Unreachable)) {
             None => self.lacking.update(|first| first.or(misses.is_empty().then_some(source))),
@@ -164,13 +170,13 @@ impl<'a> ClusterView<'a> {
 
     /// Whether a record belongs to a large value that this transaction is creating. Fetching it is useless: no range
     /// has it, and its key may differ in the next pass.
-    fn is_new(&self, data_key: &[u8]) -> bool {
+    fn is_in_new_large_value(&self, data_key: &[u8]) -> bool {
         let generation = key::head(data_key).ok().and_then(|head| Generation::decode(&data_key[head.len()..]));
         generation.is_some_and(|(generation, _)| generation.number >= self.sources.assumptions().stamp)
     }
 
     /// The data sources of the ranges that overlap `span`, which must not be empty.
-    fn within(&self, span: &Range<&[u8]>) -> &'a [Source] {
+    fn overlapping_sources(&self, span: &Range<&[u8]>) -> &'a [RangeSource] {
         let all = &self.sources.all[self.sources.all.partition_point(|source| source.span().end <= span.start)..];
         &all[..all.partition_point(|source| source.span().start < span.end)]
     }
@@ -182,8 +188,8 @@ impl View for ClusterView<'_> {
     }
 
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ViewError> {
-        match (!self.sources.are_plain).then(|| self.sources.owner(key)).flatten() {
-            Some(at) => self.of(&self.sources.all[at]).get(key),
+        match (!self.sources.are_plain).then(|| self.sources.owner_position(key)).flatten() {
+            Some(at) => self.source_view(&self.sources.all[at]).get(key),
             None => self.local.get(key),
         }
     }
@@ -193,8 +199,8 @@ impl View for ClusterView<'_> {
             return Ok(false);
         }
         self.searched.borrow_mut().add_span(span.start, span.end);
-        for source in self.within(&span) {
-            source.decided().over(self.local).read_indexed(span.clone(), changed)?;
+        for source in self.overlapping_sources(&span) {
+            source.decided_transactions().overlay_on(self.local).read_indexed(span.clone(), changed)?;
         }
         Ok(true)
     }
@@ -204,13 +210,14 @@ impl View for ClusterView<'_> {
     }
 
     fn scan(&self, span: Range<&[u8]>, direction: Direction, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
-        if self.sources.are_plain || span.is_empty() || self.sources.owner(span.start).is_none() {
+        if self.sources.are_plain || span.is_empty() || self.sources.owner_position(span.start).is_none() {
             return self.local.scan(span, direction, visit);
         }
-        let mut sources = self.within(&span).iter();
+        let mut sources = self.overlapping_sources(&span).iter();
         let next = || if direction == Direction::Forward { sources.next() } else { sources.next_back() };
-        let mut parts = std::iter::from_fn(next)
-            .map(|source| (self.of(source), span.start.max(&source.span().start)..span.end.min(&source.span().end)));
+        let mut parts = std::iter::from_fn(next).map(|source| {
+            (self.source_view(source), span.start.max(&source.span().start)..span.end.min(&source.span().end))
+        });
         let mut flow = ControlFlow::Continue(());
         while flow.is_continue()
             && let Some((data, part)) = parts.next()
@@ -231,25 +238,30 @@ impl View for ClusterView<'_> {
 
     fn key_count(&self, db: u8) -> Result<u64, ViewError> {
         let span = key::db_span(db);
-        let mut sources = self.within(&(&span.start[..]..&span.end[..])).iter();
-        sources.try_fold(0, |sum, source| Ok(self.of(source).key_count(db)?.saturating_add(sum)))
+        let mut sources = self.overlapping_sources(&(&span.start[..]..&span.end[..])).iter();
+        sources.try_fold(0, |sum, source| Ok(self.source_view(source).key_count(db)?.saturating_add(sum)))
     }
 }
 
 impl RemoteRanges for ClusterView<'_> {
     fn spans(&self, span: Range<&[u8]>) -> Vec<Range<Bytes>> {
-        self.within(&span).iter().filter(|source| !source.is_local()).map(|source| source.span().clone()).collect()
+        self.overlapping_sources(&span)
+            .iter()
+            .filter(|source| !source.is_local())
+            .map(|source| source.span().clone())
+            .collect()
     }
 
     /// Looks up the fetched result of a search on a remote range. The request is the lookup key, so it must not contain
     /// a time that changes between passes. It therefore first assumes that nothing has expired. If that is wrong, the
     /// evaluation restarts on a snapshot, with a fixed time.
     fn ask(&self, start: &[u8], shard_request: ShardRequest) -> Result<Option<ShardResponse>, ViewError> {
-        let source = &self.sources.all[self.sources.owner(start).expect(SOURCES_COVER_ALL_KEYS)];
+        let source = &self.sources.all[self.sources.owner_position(start).expect(SOURCES_COVER_ALL_KEYS)];
         let now_ms = Stamp::from_u64(self.sources.assumptions().stamp).ms();
         let shard_request = ShardRequest { time_ms: if self.sources.are_frozen { now_ms } else { 0 }, ..shard_request };
-        let stored = self.of(source).get(&[&SHARD_REQUEST_PREFIX[..], &shard_request.encode_to_vec()].concat())?;
-        if stored.is_none() && self.has_misses() {
+        let stored =
+            self.source_view(source).get(&[&SHARD_REQUEST_PREFIX[..], &shard_request.encode_to_vec()].concat())?;
+        if stored.is_none() && self.has_unfetched_reads() {
             return Ok(None);
         }
         // Treat an undecodable response as if the leader had declined the request.
@@ -262,7 +274,7 @@ impl RemoteRanges for ClusterView<'_> {
     }
 
     fn has_misses(&self) -> bool {
-        ClusterView::has_misses(self)
+        ClusterView::has_unfetched_reads(self)
     }
 
     fn missed_bytes(&self) -> u64 {
@@ -312,23 +324,34 @@ impl SourceView<'_, '_> {
         let is_of_one_key = || key::head(span.start).is_ok_and(|head| span.end.starts_with(head));
         let gap = match self.source.location() {
             Location::Local(..) => {
-                return self.source.decided().over(self.all.local).scan(span, direction, visit).map(|()| true);
+                return self
+                    .source
+                    .decided_transactions()
+                    .overlay_on(self.all.local)
+                    .scan(span, direction, visit)
+                    .map(|()| true);
             }
-            _ if span.is_empty() || (is_of_one_key() && self.all.is_new(span.start)) => return Ok(true),
+            _ if span.is_empty() || (is_of_one_key() && self.all.is_in_new_large_value(span.start)) => return Ok(true),
             Location::Fetched(excerpt) => self.scan_fetched(excerpt, span.clone(), direction, visit)?,
             Location::Unfetched | Location::Unreachable => Some(UnfetchedSpan::new(span.clone(), false)),
         };
         let Some(UnfetchedSpan { span: Range { start, end }, continues }) = gap else { return Ok(true) };
-        let scan =
-            Scan { start, end, is_backward, leaps: !is_of_one_key(), bytes: 0, takes_stubs: self.all.takes_stubs() };
-        self.all.miss(self.source, |misses, range| misses.add_scan(range, scan, continues)).map(|()| false)
+        let scan = Scan {
+            start,
+            end,
+            is_backward,
+            leaps: !is_of_one_key(),
+            bytes: 0,
+            takes_stubs: self.all.accepts_value_stubs(),
+        };
+        self.all.record_miss(self.source, |misses, range| misses.add_scan(range, scan, continues)).map(|()| false)
     }
 }
 
 impl View for SourceView<'_, '_> {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ViewError> {
         let known = match self.source.location() {
-            Location::Local(..) => return self.source.decided().over(self.all.local).get(key),
+            Location::Local(..) => return self.source.decided_transactions().overlay_on(self.all.local).get(key),
             Location::Fetched(excerpt) => {
                 let known = excerpt.get(key)?;
                 match known.as_ref().and_then(|record| Stub::decode(key, record.as_ref()?)) {
@@ -338,8 +361,9 @@ impl View for SourceView<'_, '_> {
             }
             Location::Unfetched | Location::Unreachable => None,
         };
-        if known.is_none() && !self.all.is_new(key) {
-            self.all.miss(self.source, |misses, range| misses.add_key(range, key, self.all.takes_stubs()))?;
+        if known.is_none() && !self.all.is_in_new_large_value(key) {
+            self.all
+                .record_miss(self.source, |misses, range| misses.add_key(range, key, self.all.accepts_value_stubs()))?;
         }
         Ok(known.flatten())
     }

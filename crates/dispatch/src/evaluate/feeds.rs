@@ -6,15 +6,15 @@ use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
 use dstore_kv::{Change, Direction, Need, RemoteRanges, View, ViewError, Visitor};
-use dstore_range::{LocalFeeds, covers, span_of};
+use dstore_range::{LocalFeeds, prefix_overlaps_span, prefix_span};
 use dstore_storage::RangeId;
 use dstore_storage::layout::feed::{self, Feed};
 use dstore_storage::layout::tag;
 use dstore_wire::Work;
 
 use super::data::{ClusterView, SourceView};
-use super::source::{Location, Source};
-use super::sources::Sources;
+use super::source::{Location, RangeSource};
+use super::sources::EvaluationInputs;
 use crate::evaluation::FeedRead;
 
 /// The merge reads ahead in each range until it has this many changes, or `READ_AHEAD_BYTES_MAX` bytes.
@@ -24,7 +24,7 @@ const READ_AHEAD_BYTES_MAX: usize = 16 << 10;
 /// A view that merges the change feeds of all ranges by version, and passes other reads through.
 pub(super) struct MergedFeeds<'b, 'a> {
     data: &'b ClusterView<'a>,
-    sources: &'a [Source],
+    sources: &'a [RangeSource],
     /// The FROM version of a standalone `KV.WATCH`. Such a read is not validated, so it sees changes only up to `complete_to`.
     cursor: Option<u64>,
     /// The key prefixes whose feeds were looked up. A prefix's position is the id of its merged feed.
@@ -44,10 +44,10 @@ struct FeedCursor<'b, 'a> {
 
 impl FeedCursor<'_, '_> {
     /// The version of the next change.
-    fn peek(&mut self) -> Result<Option<u64>, ViewError> {
+    fn peek_version(&mut self) -> Result<Option<u64>, ViewError> {
         if self.ahead.is_empty() {
             let (versions, mut bytes) = (std::mem::take(&mut self.unread), 0);
-            LocalFeeds { view: &self.data, range: self.range }.changes(
+            LocalFeeds { view: &self.data, range: self.range }.scan_changes(
                 self.id,
                 versions.clone(),
                 &mut |key, record| {
@@ -69,7 +69,7 @@ impl FeedCursor<'_, '_> {
 }
 
 impl<'b, 'a> MergedFeeds<'b, 'a> {
-    pub(super) fn new(data: &'b ClusterView<'a>, sources: &'a Sources, work: &Work) -> Self {
+    pub(super) fn new(data: &'b ClusterView<'a>, sources: &'a EvaluationInputs, work: &Work) -> Self {
         let cursor = crate::evaluation::feed_cursor(work);
         MergedFeeds {
             data,
@@ -86,45 +86,46 @@ impl<'b, 'a> MergedFeeds<'b, 'a> {
         let (cursor, prefix) = (self.cursor?, self.prefixes.borrow().first()?.clone());
         let ranges = self
             .sources_of_prefix(&prefix)
-            .filter_map(|source| Some((source.range()?, source.state_for(Some(&prefix)))))
+            .filter_map(|source| Some((source.range()?, source.applied_state_for_feed(Some(&prefix)))))
             .collect();
-        Some(FeedRead { complete_to: self.complete_to(&prefix), prefix, cursor, ranges })
+        Some(FeedRead { complete_to: self.resolved_version(&prefix), prefix, cursor, ranges })
     }
 
     /// The encoded keys of all prefixes that were looked up. They count as read.
-    pub(super) fn spans(&self) -> Vec<Range<Bytes>> {
-        self.prefixes.borrow().iter().map(span_of).collect()
+    pub(super) fn read_spans(&self) -> Vec<Range<Bytes>> {
+        self.prefixes.borrow().iter().map(prefix_span).collect()
     }
 
-    fn sources_of_prefix(&self, prefix: &Bytes) -> impl Iterator<Item = &'a Source> {
-        self.sources.iter().filter(|source| covers(prefix, source.span()))
+    fn sources_of_prefix(&self, prefix: &Bytes) -> impl Iterator<Item = &'a RangeSource> {
+        self.sources.iter().filter(|source| prefix_overlaps_span(prefix, source.span()))
     }
 
     /// The resolved version of a prefix: all its changes up to this version are readable, and no further one can appear.
-    fn complete_to(&self, prefix: &Bytes) -> u64 {
-        let each = self.sources_of_prefix(prefix).map(|source| source.state_for(Some(prefix)).complete_to);
+    fn resolved_version(&self, prefix: &Bytes) -> u64 {
+        let each = self.sources_of_prefix(prefix).map(|source| source.applied_state_for_feed(Some(prefix)).complete_to);
         if dstore_wire::planted!(self, CursorPassesSlowRange) { each.max() } else { each.min() }.unwrap_or(0)
     }
 
     /// The change feed of a prefix in each of its ranges; none if one of them lacks it.
-    fn range_feeds(&self, prefix: &Bytes) -> Result<Option<Vec<(&'a Source, Feed)>>, ViewError> {
+    fn range_feeds(&self, prefix: &Bytes) -> Result<Option<Vec<(&'a RangeSource, Feed)>>, ViewError> {
         // Look up the change feed in every range, so that one round fetches all missing records.
-        let share = |source: &'a Source| {
-            Ok(self.feed(source, self.data.of(source).range()?, prefix)?.map(|feed| (source, feed)))
+        let share = |source: &'a RangeSource| {
+            Ok(self.load_feed(source, self.data.source_view(source).range()?, prefix)?.map(|feed| (source, feed)))
         };
         Ok(self.sources_of_prefix(prefix).map(share).collect::<Result<Vec<_>, ViewError>>()?.into_iter().collect())
     }
 
     /// Reads the change feed of `prefix` that is stored under the id `range`.
-    fn feed(&self, source: &'a Source, range: RangeId, prefix: &[u8]) -> Result<Option<Feed>, ViewError> {
-        LocalFeeds { view: &self.data.of(source), range }.feed(prefix)
+    fn load_feed(&self, source: &'a RangeSource, range: RangeId, prefix: &[u8]) -> Result<Option<Feed>, ViewError> {
+        LocalFeeds { view: &self.data.source_view(source), range }.feed_for_prefix(prefix)
     }
 
     fn scan_feeds(&self, span: Range<&[u8]>, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
         let mut all = BTreeMap::new();
         // Skip unreachable ranges: the list of feeds only serves to enforce limits.
         for source in self.sources.iter().filter(|source| !matches!(source.location(), Location::Unreachable)) {
-            let feeds = LocalFeeds { view: &self.data.of(source), range: self.data.of(source).range()? };
+            let feeds =
+                LocalFeeds { view: &self.data.source_view(source), range: self.data.source_view(source).range()? };
             feeds.scan(span.clone(), Direction::Forward, &mut |key, record| {
                 all.insert(key.to_vec(), record.to_vec());
                 ControlFlow::Continue(())
@@ -137,9 +138,9 @@ impl<'b, 'a> MergedFeeds<'b, 'a> {
     fn scan_changes(&self, id: u64, first: u64, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
         // A change feed that this work has created has no changes yet.
         let Some(prefix) = self.prefixes.borrow().get(id as usize).cloned() else { return Ok(()) };
-        let end = if self.cursor.is_some() { self.complete_to(&prefix) + 1 } else { u64::MAX };
+        let end = if self.cursor.is_some() { self.resolved_version(&prefix) + 1 } else { u64::MAX };
         let input = |source, range, Feed { id, .. }| FeedCursor {
-            data: self.data.of(source),
+            data: self.data.source_view(source),
             range,
             id,
             ahead: VecDeque::new(),
@@ -147,17 +148,17 @@ impl<'b, 'a> MergedFeeds<'b, 'a> {
         };
         let mut inputs = Vec::new();
         for (source, feed) in self.range_feeds(&prefix)?.into_iter().flatten() {
-            inputs.push(input(source, self.data.of(source).range()?, feed));
+            inputs.push(input(source, self.data.source_view(source).range()?, feed));
         }
         for source in self.sources_of_prefix(&prefix) {
-            if let Some(range) = source.state().inherited.map(RangeId) {
-                inputs.extend(self.feed(source, range, &prefix)?.map(|feed| input(source, range, feed)));
+            if let Some(range) = source.applied_state().inherited.map(RangeId) {
+                inputs.extend(self.load_feed(source, range, &prefix)?.map(|feed| input(source, range, feed)));
             }
         }
         loop {
             let mut version = u64::MAX;
             for input in &mut inputs {
-                version = version.min(input.peek()?.unwrap_or(u64::MAX));
+                version = version.min(input.peek_version()?.unwrap_or(u64::MAX));
             }
             let mut equal = Vec::new();
             for input in &mut inputs {

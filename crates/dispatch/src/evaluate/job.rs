@@ -6,7 +6,7 @@ use dstore_transaction::messages::fetch::Page;
 use dstore_transaction::messages::{Id, TransactionName};
 
 use super::misses::Misses;
-use crate::evaluation::Evaluated;
+use crate::evaluation::EvaluationStatus;
 
 /// The result of a job of the dispatcher.
 #[derive(Debug)]
@@ -15,7 +15,7 @@ pub struct JobDone(pub(crate) Result<JobResult, NodeError>);
 #[derive(Debug)]
 pub(crate) enum JobResult {
     /// An execution pass has finished, with its result and the scan cursors that it created.
-    Pass { token: u64, result: Box<(Pass, Cursors)>, is_long: bool },
+    Pass { token: u64, result: Box<(PassOutcome, Cursors)>, is_long: bool },
     /// The response to another node's remote read.
     Page(Box<Page>),
     /// The records that were fetched under this id were written to a temporary file, or that has failed.
@@ -28,8 +28,8 @@ pub(crate) enum JobResult {
 
 /// The result of executing a transaction's commands once. They run again if they lacked remote records or exceeded a limit.
 #[derive(Debug)]
-pub(crate) enum Pass {
-    Evaluated(Evaluated),
+pub(crate) enum PassOutcome {
+    Evaluated(EvaluationStatus),
     /// The work exceeds its limit, waits for memory, or is no longer needed.
     TooMuch,
     /// The work needs these records of remote ranges. The number is the metered cost of the execution pass.
@@ -38,11 +38,11 @@ pub(crate) enum Pass {
 
 impl JobDone {
     /// Whether a command was evaluated that is too long for the event loop.
-    pub fn is_of_long_command(&self) -> bool {
+    pub fn is_background_evaluation(&self) -> bool {
         matches!(self.0, Ok(JobResult::Pass { is_long: true, .. }))
     }
 }
 
-pub(crate) fn job(work: impl FnOnce() -> Result<JobResult, NodeError> + Send + 'static) -> Job<JobDone> {
-    Job::of(|| JobDone(work()))
+pub(crate) fn new_dispatcher_job(work: impl FnOnce() -> Result<JobResult, NodeError> + Send + 'static) -> Job<JobDone> {
+    Job::for_clients(|| JobDone(work()))
 }

@@ -52,7 +52,7 @@ impl MetadataLockScope {
 
 /// Adds the locks of a metadata change to one range's Prepare. `removed`: the scripts, functions and indexes that the
 /// change removes or replaces.
-pub(super) fn lock_for_change((locks, part): &mut (Locks, Part), removed: &KeySet) {
+pub(super) fn add_metadata_change_locks((locks, part): &mut (Locks, Part), removed: &KeySet) {
     locks.writes.join(removed);
     locks.writes.join(&KeySet::metadata_version());
     part.held = Some(Box::new((&*locks).into()));
@@ -60,7 +60,7 @@ pub(super) fn lock_for_change((locks, part): &mut (Locks, Part), removed: &KeySe
 }
 
 /// The scripts, functions and indexes among an evaluation's metadata reads.
-pub(super) fn used_code(reads: &KeySet) -> KeySet {
+pub(super) fn used_script_and_index_keys(reads: &KeySet) -> KeySet {
     let mut code = KeySet::default();
     if !reads.is_empty() {
         for span in KeySet::code().spans() {
@@ -78,7 +78,7 @@ pub(super) fn needs_metadata_version(change: &Change) -> bool {
 }
 
 /// The scripts, functions and indexes that changes remove or replace. A range that missed this would go on using the old ones.
-pub(super) fn removed_code(changes: &[Change], view: &dyn View) -> Result<KeySet, ViewError> {
+pub(super) fn removed_script_and_index_keys(changes: &[Change], view: &dyn View) -> Result<KeySet, ViewError> {
     let mut removed = KeySet::default();
     for change in changes.iter().filter(|change| needs_metadata_version(change)) {
         let Change::Sub { key, record } = change else { continue };
@@ -92,24 +92,24 @@ pub(super) fn removed_code(changes: &[Change], view: &dyn View) -> Result<KeySet
 }
 
 /// A view that derives from an evaluation's reads how much of the metadata range it must lock.
-pub(super) struct MetadataUse<'a> {
+pub(super) struct MetadataReadTracker<'a> {
     data: &'a dyn View,
     /// The lock needed for the reads that the metadata version cannot validate: scans and absent records.
     extent: Cell<MetadataLockScope>,
 }
 
-impl<'a> MetadataUse<'a> {
-    pub(super) fn new(data: &'a dyn View) -> MetadataUse<'a> {
-        MetadataUse { data, extent: Cell::new(MetadataLockScope::Nothing) }
+impl<'a> MetadataReadTracker<'a> {
+    pub(super) fn new(data: &'a dyn View) -> MetadataReadTracker<'a> {
+        MetadataReadTracker { data, extent: Cell::new(MetadataLockScope::Nothing) }
     }
 
     /// How much of the metadata range the evaluation must lock.
-    pub(super) fn extent(&self) -> MetadataLockScope {
+    pub(super) fn lock_scope(&self) -> MetadataLockScope {
         self.extent.get()
     }
 }
 
-impl View for MetadataUse<'_> {
+impl View for MetadataReadTracker<'_> {
     fn announce(&self, need: Need) {
         self.data.announce(need);
     }

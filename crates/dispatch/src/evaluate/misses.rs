@@ -9,17 +9,17 @@ use dstore_storage::layout::key;
 use dstore_transaction::messages::fetch::Scan;
 
 /// The memory overhead of a fetched record, besides its key and value.
-const RECORD_BYTES: u64 = 96;
+const RECORD_OVERHEAD_BYTES: u64 = 96;
 
 /// Execution stops when the list of records to fetch takes this much memory.
-const BYTES_MAX: u64 = 4 << 20;
+const MISS_LIST_BYTES_MAX: u64 = 4 << 20;
 
 /// The minimum read-ahead of a scan: about twenty small records.
 const READ_AHEAD_BYTES_MIN: u64 = 2 << 10;
 
 /// The memory of a fetched record.
 pub(crate) fn record_bytes(key: &[u8], value: &[u8]) -> u64 {
-    RECORD_BYTES + (key.len() + value.len()) as u64
+    RECORD_OVERHEAD_BYTES + (key.len() + value.len()) as u64
 }
 
 /// The keys and scans to fetch from one range. If there are none, only the range's applied state is fetched.
@@ -55,7 +55,7 @@ impl Misses {
     }
 
     pub(crate) fn is_full(&self) -> bool {
-        self.bytes >= BYTES_MAX
+        self.bytes >= MISS_LIST_BYTES_MAX
     }
 
     /// Notes that the evaluation needs a range and assumes this span. Must precede `add_key` and `add_scan` for that range.
@@ -89,7 +89,7 @@ impl Misses {
     /// Sets each scan's read-ahead. Scans that continue an earlier one share `far` bytes, and the others `near`. With
     /// `widens`, also prefetches the neighbours of the last missed key, because scripts and sorted sets discover their
     /// records one at a time.
-    pub(crate) fn read_ahead(mut self, near: u64, far: u64, widens: bool) -> BTreeMap<RangeId, RangeMisses> {
+    pub(crate) fn assign_read_ahead(mut self, near: u64, far: u64, widens: bool) -> BTreeMap<RangeId, RangeMisses> {
         if let Some((range, at)) = self.last.filter(|_| widens) {
             self.ranges.entry(range).and_modify(|wanted| wanted.prefetch_neighbours(at, self.last_takes_stub));
         }

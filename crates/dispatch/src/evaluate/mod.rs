@@ -29,9 +29,11 @@ use std::time::Duration;
 use dstore_kv::{Cursors, Meter, ViewError};
 use dstore_raft::{NodeId, Time};
 use dstore_range::eval::{
-    BackgroundEvaluation, CancelOnDrop, FETCHES_TOO_MUCH, IoMode, OverlayView, loop_meter, snapshot_for,
+    BackgroundEvaluation, CancelOnDrop, FETCH_SPILL_FAILED, IoMode, OverlayView, event_loop_read_meter, snapshot_for,
 };
-use dstore_range::{EVICTION_WAIT_MAX, Job, NodeError, NodePool, Range, STAMP_MAX, may_grow, preload_for};
+use dstore_range::{
+    EVICTION_WAIT_MAX, Job, NodeError, NodeResources, Range, TIMESTAMP_MAX, may_grow_databases, warm_cpu_caches,
+};
 use dstore_storage::{Engine, Reader};
 use dstore_transaction::messages::fetch::Page;
 use dstore_transaction::messages::{Id, TransactionName};
@@ -39,18 +41,18 @@ use dstore_wire::waits::Cause;
 use dstore_wire::{Batch, CLAIM_INTERVAL, Claim, Done, NodeLimits, Now};
 
 use self::data::ClusterView;
-use self::job::{JobDone, JobResult, Pass, job};
-pub(crate) use self::remote::fetch_server::{FetchServer, PageOutput};
+use self::job::{JobDone, JobResult, PassOutcome, new_dispatcher_job};
+pub(crate) use self::remote::fetch_server::{FetchServer, FetchServerOutput};
 pub(crate) use self::remote::fetches::EvaluationOutput;
 use self::remote::fetches::{FetchRoundOutcome, Fetches};
 use self::shared_snapshots::FrozenSnapshots;
-use self::sources::Sources;
+use self::sources::EvaluationInputs;
 use crate::cache::RangeCache;
 use crate::commit::Coordinator;
-use crate::evaluation::{Evaluated, Evaluation, EvaluationRequest, Regroup, SnapshotUse};
+use crate::evaluation::{Evaluation, EvaluationRequest, EvaluationStatus, Regroup, SnapshotUse};
 
 /// The most concurrent long evaluations. Fewer than there are reader threads, so that other reads still get through.
-const LONG_EVALUATIONS_MAX: usize = 3;
+const BACKGROUND_EVALUATIONS_MAX: usize = 3;
 
 /// A snapshot of the node's storage engine.
 type EngineSnapshot = Arc<dyn Reader + Send + Sync>;
@@ -60,7 +62,7 @@ struct Task {
     request: EvaluationRequest,
     /// The scan cursors at the start. Each execution pass gets a copy, so that all passes draw the same random numbers.
     cursors: Option<Box<Cursors>>,
-    long: Option<Box<LongEvaluation>>,
+    long: Option<Box<BackgroundTaskState>>,
     has_begun: bool,
     /// When the current execution pass or round of fetches began.
     since: Time,
@@ -69,20 +71,20 @@ struct Task {
 }
 
 /// The extra state of a long evaluation: one that exceeds the event loop's limits.
-struct LongEvaluation {
+struct BackgroundTaskState {
     /// The memory for the evaluation's reply, changes and messages.
     claim: Claim,
     /// The snapshot of the local data that all passes read.
-    frozen: Option<(Sources, EngineSnapshot)>,
+    frozen: Option<(EvaluationInputs, EngineSnapshot)>,
     _slot: Arc<()>,
 }
 
 /// The result of starting an execution pass on the event loop.
 enum PassStart {
-    Ended(Pass),
+    Ended(PassOutcome),
     /// The pass must run on another thread. `is_first` if the snapshot of a long evaluation was taken just now.
     Elsewhere {
-        sources: Box<Sources>,
+        sources: Box<EvaluationInputs>,
         data: EngineSnapshot,
         is_first: bool,
     },
@@ -90,7 +92,7 @@ enum PassStart {
 
 /// Evaluates the work of this node's transactions.
 pub(crate) struct Evaluations {
-    pool: NodePool,
+    pool: NodeResources,
     cursors: Cursors,
     /// The runnable tasks. They wait while the work budget of this event loop iteration is spent.
     new: VecDeque<Task>,
@@ -117,13 +119,13 @@ impl Task {
     }
 
     /// Adds the duration of a round of remote reads to the requests' latency breakdowns.
-    fn note_fetched(&self, now: Time) {
+    fn record_fetch_latency(&self, now: Time) {
         self.request.batches().for_each(|batch| batch.stopwatch.note(self.since..now, Cause::Peer, self.sender));
     }
 
     /// Records the time on a background thread as disk latency, unless the task ran there because it is long or reads a
     /// shared snapshot.
-    fn note_pass(&mut self, now: Time) {
+    fn record_disk_latency(&mut self, now: Time) {
         let since = std::mem::replace(&mut self.since, now);
         if self.long.is_none() && self.request.snapshot.is_none() {
             self.request.batches().for_each(|batch| batch.stopwatch.note(since..now, Cause::Read, None));
@@ -131,7 +133,7 @@ impl Task {
     }
 
     /// A copy of the cursors, for an execution pass whose result may be discarded.
-    fn cursors(&mut self, all: &mut Cursors) -> Cursors {
+    fn copy_cursors(&mut self, all: &mut Cursors) -> Cursors {
         let named =
             Vec::from_iter(self.request.batches().flat_map(|batch| &batch.items).flat_map(|item| item.work.cursors()));
         self.cursors.get_or_insert_with(|| all.branch(&named).into()).twin(&named)
@@ -140,7 +142,7 @@ impl Task {
 
 impl Evaluations {
     /// Creates a node's evaluator. The seed must differ at every start.
-    pub(crate) fn new(last_id: Id, limits: &NodeLimits, pool: NodePool, seed: u64) -> Evaluations {
+    pub(crate) fn new(last_id: Id, limits: &NodeLimits, pool: NodeResources, seed: u64) -> Evaluations {
         let (new, throttled, long, fetching, shared_snapshots, jobs, slots, last_token, passed) = Default::default();
         let fetches = Fetches::new(last_id, limits, pool.replies.clone(), pool.scratch.clone());
         let cursors = Cursors::new(seed);
@@ -162,7 +164,7 @@ impl Evaluations {
 
     /// Advances the hybrid logical clock, so that later evaluations get versions above `stamp`, even if the local replicas lag.
     pub(crate) fn advance_clock(&mut self, stamp: u64) {
-        if stamp < STAMP_MAX {
+        if stamp < TIMESTAMP_MAX {
             self.passed = self.passed.max(stamp);
         }
     }
@@ -170,7 +172,7 @@ impl Evaluations {
     /// Queues a request.
     pub(crate) fn push(&mut self, request: EvaluationRequest) {
         // Never throttle an evaluation that holds locks, since others wait for them. Only such an evaluation has `date_ms`.
-        let waits = request.date_ms.is_none() && is_throttled(&request, &self.pool);
+        let waits = request.date_ms.is_none() && is_throttled_by_eviction(&request, &self.pool);
         if waits {
             self.throttled.push_back(request);
         } else if request.is_long {
@@ -186,27 +188,27 @@ impl Evaluations {
         self.throttled.retain(|request| request.name != name);
         self.long.retain(|(request, _)| request.name != name);
         for (_, (mut task, _)) in self.jobs.extract_if(.., |_, (task, _)| task.request.name == name) {
-            task.note_pass(now);
+            task.record_disk_latency(now);
         }
         if let Some(task) = self.fetching.remove(&name) {
             // Do not attribute the wait to the last sender: that node did answer.
-            Task { sender: None, ..task }.note_fetched(now);
+            Task { sender: None, ..task }.record_fetch_latency(now);
         }
-        self.fetches.end(name);
+        self.fetches.end_evaluation(name);
     }
 
     /// The batches of the long evaluations that have begun.
-    pub(crate) fn long_work(&self) -> impl Iterator<Item = &Batch> {
+    pub(crate) fn background_batches(&self) -> impl Iterator<Item = &Batch> {
         let begun = self.jobs.values().map(|(task, _)| task).chain(self.fetching.values()).chain(&self.new);
         begun.filter(|task| task.long.is_some()).map(|task| &*task.request.batch)
     }
 
     /// Takes a node's answer to a fetch.
-    pub(crate) fn handle_page(&mut self, from: NodeId, page: &Page) {
+    pub(crate) fn handle_fetch_response(&mut self, from: NodeId, page: &Page) {
         if let Some(task) = self.fetching.get_mut(&page.subject.name) {
             task.sender = Some(from);
         }
-        self.fetches.handle_page(from, page);
+        self.fetches.handle_response(from, page);
     }
 
     /// Whether no request waits for the event loop.
@@ -247,33 +249,36 @@ impl Evaluations {
         cache: &RangeCache,
         coordinator: &Coordinator,
         mut spawn: impl FnMut(Job<JobDone>),
-    ) -> Result<Option<(TransactionName, Evaluated)>, NodeError> {
+    ) -> Result<Option<(TransactionName, EvaluationStatus)>, NodeError> {
         while let Some(request) = self.throttled.pop_front_if(|request| {
-            !is_throttled(request, &self.pool) || now.mono.since(request.batch.items[0].arrived) >= EVICTION_WAIT_MAX
+            !is_throttled_by_eviction(request, &self.pool)
+                || now.mono.since(request.batch.items[0].arrived) >= EVICTION_WAIT_MAX
         }) {
             self.new.push_back(Task::new(request));
         }
         self.shared_snapshots.drop_unused(&mut self.fetches);
-        self.fetches.maybe_tick(now.mono, cache);
+        self.fetches.resend_and_renew_if_due(now.mono, cache);
         loop {
-            let (task, pass) = if let Some((name, round)) = self.fetches.poll_round() {
+            let (task, pass) = if let Some((name, round)) = self.fetches.poll_finished_round() {
                 let task = self.fetching.remove(&name).expect("its round ends with it");
-                task.note_fetched(now.mono);
+                task.record_fetch_latency(now.mono);
                 match round {
                     FetchRoundOutcome::Done => {
                         self.new.push_back(task);
                         continue;
                     }
-                    FetchRoundOutcome::TooMuch if task.long.is_none() => (task, Pass::TooMuch),
-                    FetchRoundOutcome::TooMuch => (task, Pass::Evaluated(sources::refusal(FETCHES_TOO_MUCH))),
+                    FetchRoundOutcome::TooMuch if task.long.is_none() => (task, PassOutcome::TooMuch),
+                    FetchRoundOutcome::TooMuch => {
+                        (task, PassOutcome::Evaluated(sources::limit_error_result(FETCH_SPILL_FAILED)))
+                    }
                 }
-            } else if let Some(mut task) = self.next() {
+            } else if let Some(mut task) = self.next_runnable_task() {
                 task.since = now.mono;
                 match self.run_pass(now, &mut task, ranges.clone(), cache, coordinator)? {
                     PassStart::Ended(pass) => (task, pass),
                     PassStart::Elsewhere { sources, data, is_first } => {
-                        let news = (task.request.name, Evaluated::Frozen(sources.assumptions().clone()));
-                        spawn(self.job(task, *sources, data));
+                        let news = (task.request.name, EvaluationStatus::Frozen(sources.assumptions().clone()));
+                        spawn(self.background_pass_job(task, *sources, data));
                         if is_first {
                             return Ok(Some(news));
                         }
@@ -283,7 +288,7 @@ impl Evaluations {
             } else {
                 return Ok(None);
             };
-            if let news @ Some(_) = self.conclude(task, pass, cache) {
+            if let news @ Some(_) = self.handle_pass_outcome(task, pass, cache) {
                 return Ok(news);
             }
         }
@@ -291,16 +296,16 @@ impl Evaluations {
 
     /// The next task that may be evaluated.
     #[inline]
-    fn next(&mut self) -> Option<Task> {
+    fn next_runnable_task(&mut self) -> Option<Task> {
         if let task @ Some(_) = self.new.pop_front_if(|_| !self.pool.turn.is_spent()) {
             return task;
-        } else if self.long.is_empty() || Arc::strong_count(&self.slots) > LONG_EVALUATIONS_MAX {
+        } else if self.long.is_empty() || Arc::strong_count(&self.slots) > BACKGROUND_EVALUATIONS_MAX {
             return None;
         }
         let at = self.long.iter().position(|(_, claim)| claim.try_grant())?;
         let (request, claim) = self.long.remove(at)?;
         Some(Task {
-            long: Some(LongEvaluation { claim, frozen: None, _slot: self.slots.clone() }.into()),
+            long: Some(BackgroundTaskState { claim, frozen: None, _slot: self.slots.clone() }.into()),
             ..Task::new(request)
         })
     }
@@ -322,14 +327,16 @@ impl Evaluations {
             let sources = sources.with_fetched(&task.request, &self.fetches);
             return Ok(PassStart::Elsewhere { sources: sources.into(), data, is_first: false });
         }
-        let Some((mut bare, engine)) = Sources::of(now, ranges, cache, coordinator, &task.request, self.passed) else {
-            return Ok(PassStart::Ended(Pass::Evaluated(Evaluated::Unavailable)));
+        let Some((mut bare, engine)) =
+            EvaluationInputs::from_current_state(now, ranges, cache, coordinator, &task.request, self.passed)
+        else {
+            return Ok(PassStart::Ended(PassOutcome::Evaluated(EvaluationStatus::Unavailable)));
         };
         #[cfg(feature = "planted")]
         self.fetches.planted.clone_from(&bare.planted);
         bare.are_frozen = task.long.is_some() || task.request.snapshot.is_some();
         if let Some(SnapshotUse::Freezes(snapshot)) = &task.request.snapshot {
-            return Ok(PassStart::Ended(self.shared_snapshots.freeze(
+            return Ok(PassStart::Ended(self.shared_snapshots.create_snapshot(
                 snapshot,
                 &task.request,
                 (bare, engine),
@@ -341,7 +348,7 @@ impl Evaluations {
             let sources = bare.clone().with_fetched(&task.request, &self.fetches);
             let unfetched_ranges = sources.unfetched_ranges(&task.request);
             if !unfetched_ranges.is_empty() {
-                return Ok(PassStart::Ended(Pass::Missed(unfetched_ranges, 0)));
+                return Ok(PassStart::Ended(PassOutcome::Missed(unfetched_ranges, 0)));
             }
             let data =
                 long.frozen.insert((bare, snapshot_for(&task.request.batch.items[0].work, engine).into())).1.clone();
@@ -352,20 +359,20 @@ impl Evaluations {
             let misses =
                 if sources.are_local { Default::default() } else { sources.declared_key_misses(&task.request) };
             if !misses.is_empty() {
-                return Ok(PassStart::Ended(Pass::Missed(misses, 0)));
+                return Ok(PassStart::Ended(PassOutcome::Missed(misses, 0)));
             }
-            preload_for(engine, task.request.batches().flat_map(Batch::commands));
+            warm_cpu_caches(engine, task.request.batches().flat_map(Batch::commands));
         }
-        let mut twin = (!sources.are_local).then(|| task.cursors(&mut self.cursors));
+        let mut twin = (!sources.are_local).then(|| task.copy_cursors(&mut self.cursors));
         let (batch, cursors) = (&task.request.batch, twin.as_mut().unwrap_or(&mut self.cursors));
-        let meter = loop_meter(sources.limits(), &batch.items[0].work);
-        let local = OverlayView::of_node(engine, IoMode::NonBlocking);
+        let meter = event_loop_read_meter(sources.limits(), &batch.items[0].work);
+        let local = OverlayView::of_all_ranges(engine, IoMode::NonBlocking);
         let pass = sources.run_pass(batch, &ClusterView::new(&local, &sources), cursors, &meter, &|| false);
         self.pool.turn.spend(meter.spent());
         if let Err(ViewError::NotInMemory) = pass {
             let data = snapshot_for(&batch.items[0].work, engine).into();
             return Ok(PassStart::Elsewhere { sources: sources.into(), data, is_first: false });
-        } else if let (Ok(Pass::Evaluated(_)), Some(twin)) = (&pass, twin) {
+        } else if let (Ok(PassOutcome::Evaluated(_)), Some(twin)) = (&pass, twin) {
             self.cursors.join(twin);
         }
         Ok(PassStart::Ended(pass?))
@@ -373,10 +380,15 @@ impl Evaluations {
 
     /// Acts on the outcome of an execution pass: fetches the missing records, requeues the request as long-running, or
     /// returns the result.
-    fn conclude(&mut self, mut task: Task, pass: Pass, cache: &RangeCache) -> Option<(TransactionName, Evaluated)> {
+    fn handle_pass_outcome(
+        &mut self,
+        mut task: Task,
+        pass: PassOutcome,
+        cache: &RangeCache,
+    ) -> Option<(TransactionName, EvaluationStatus)> {
         let evaluated = match pass {
-            Pass::Evaluated(evaluated) => Some(evaluated),
-            Pass::TooMuch => {
+            PassOutcome::Evaluated(evaluated) => Some(evaluated),
+            PassOutcome::TooMuch => {
                 // The retry pins snapshots of these remote ranges before it takes the local one, so that no later split
                 // or move fails it.
                 for range in self.fetches.ranges(task.request.name) {
@@ -384,59 +396,60 @@ impl Evaluations {
                 }
                 None
             }
-            Pass::Missed(misses, spent) => {
+            PassOutcome::Missed(misses, spent) => {
                 task.long.iter().for_each(|long| long.claim.clear());
                 self.fetches.begin_round((&task.request, task.long.is_some()), (misses, spent), cache);
                 self.fetching.insert(task.request.name, task);
                 return None;
             }
         };
-        if !self.shared_snapshots.need_pins_of(task.request.name) {
-            self.fetches.end(task.request.name);
+        if !self.shared_snapshots.needs_snapshots_pinned_by(task.request.name) {
+            self.fetches.end_evaluation(task.request.name);
         }
-        self.admit(task.request, task.long.map(|long| long.claim), evaluated)
+        self.admit_result_or_requeue(task.request, task.long.map(|long| long.claim), evaluated)
     }
 
     /// Returns the result if there is one and it fits the memory budget. Otherwise a single request is requeued as
     /// long-running, and a batch is broken up.
-    fn admit(
+    fn admit_result_or_requeue(
         &mut self,
         request: EvaluationRequest,
         claim: Option<Claim>,
-        evaluated: Option<Evaluated>,
-    ) -> Option<(TransactionName, Evaluated)> {
-        let fits = |evaluated: &Evaluated| {
-            claim.is_some() || (!has_portions(evaluated) && self.pool.replies.admits(|| bytes_of(evaluated)))
+        evaluated: Option<EvaluationStatus>,
+    ) -> Option<(TransactionName, EvaluationStatus)> {
+        let fits = |evaluated: &EvaluationStatus| {
+            claim.is_some()
+                || (!has_staged_chunks(evaluated) && self.pool.replies.admits(|| result_memory_bytes(evaluated)))
         };
         match evaluated.filter(fits) {
-            Some(Evaluated::Done(mut evaluation)) => {
+            Some(EvaluationStatus::Done(mut evaluation)) => {
                 evaluation.staged.iter_mut().for_each(|staged| staged.slot = self.slots.clone());
                 let bytes = evaluation_bytes(&evaluation);
                 evaluation.charge = (!self.pool.replies.is_small(bytes)).then(|| self.pool.replies.charge(bytes));
-                Some((request.name, Evaluated::Done(evaluation)))
+                Some((request.name, EvaluationStatus::Done(evaluation)))
             }
             None if request.members.is_none() => {
                 self.long.push_back((request, claim.unwrap_or_else(|| self.pool.replies.claim())));
                 None
             }
-            evaluated => Some((request.name, evaluated.unwrap_or(Evaluated::Regroup(Regroup::TooMany)))),
+            evaluated => Some((request.name, evaluated.unwrap_or(EvaluationStatus::Regroup(Regroup::TooMany)))),
         }
     }
 
     /// An execution pass on another thread has ended. Returns its result, unless it must run again or was cancelled.
-    pub(crate) fn handle_pass(
+    pub(crate) fn handle_background_pass_done(
         &mut self,
         now: Time,
         token: u64,
-        (pass, cursors): (Pass, Cursors),
+        (pass, cursors): (PassOutcome, Cursors),
         cache: &RangeCache,
-    ) -> Option<(TransactionName, Evaluated)> {
+    ) -> Option<(TransactionName, EvaluationStatus)> {
         let (mut task, _) = self.jobs.remove(&token)?;
-        task.note_pass(now);
-        if matches!(pass, Pass::Evaluated(_)) {
+        task.record_disk_latency(now);
+        if matches!(pass, PassOutcome::Evaluated(_)) {
             self.cursors.join(cursors);
         }
-        self.conclude(task, pass, cache)
+        self.handle_pass_outcome(task, pass, cache)
     }
 
     /// Handles the end of the job that spilled the fetched records of evaluation `id` to disk.
@@ -445,32 +458,41 @@ impl Evaluations {
     }
 
     /// Evaluates a task on another thread.
-    fn job(&mut self, mut task: Task, sources: Sources, local: EngineSnapshot) -> Job<JobDone> {
+    fn background_pass_job(
+        &mut self,
+        mut task: Task,
+        sources: EvaluationInputs,
+        local: EngineSnapshot,
+    ) -> Job<JobDone> {
         mark!(DraftElsewhere);
         let (batch, running) = (task.request.batch.clone(), CancelOnDrop::default());
         let long = task
             .long
             .as_ref()
             .map(|long| BackgroundEvaluation::new(&batch.items[0].work, long.claim.clone(), &running));
-        let mut cursors = task.cursors(&mut self.cursors);
+        let mut cursors = task.copy_cursors(&mut self.cursors);
         let pool = self.pool.clone();
         self.last_token += 1;
         let token = self.last_token;
         self.jobs.insert(token, (task, running));
-        job(move || {
-            let (work, local) = (&batch.items[0].work, OverlayView::of_node(&*local, IoMode::Blocking));
-            let memory = long.as_ref().map(|long| long.memory(pool, sources.limits()));
+        new_dispatcher_job(move || {
+            let (work, local) = (&batch.items[0].work, OverlayView::of_all_ranges(&*local, IoMode::Blocking));
+            let memory = long.as_ref().map(|long| long.new_memory_budget(pool, sources.limits()));
             let data = ClusterView::new(&local, &sources).with_memory(memory.as_ref());
-            let claim = long.as_ref().map(BackgroundEvaluation::claim);
+            let claim = long.as_ref().map(BackgroundEvaluation::memory_reservation);
             let is_last_try = || claim.is_some_and(|claim| !claim.waits());
             let mut evaluate = |meter: &Meter<'_>| sources.run_pass(&batch, &data, &mut cursors, meter, &is_last_try);
             let pass = match &long {
-                Some(long) => long.metered(sources.limits(), memory.as_ref(), || data.should_continue(), evaluate)?,
-                None => evaluate(&loop_meter(sources.limits(), work))?,
+                Some(long) => {
+                    long.run_metered(sources.limits(), memory.as_ref(), || data.should_continue(), evaluate)?
+                }
+                None => evaluate(&event_loop_read_meter(sources.limits(), work))?,
             };
             let pass = match pass {
-                Pass::Evaluated(evaluated) if claim.is_some_and(|claim| !claim.hold(bytes_of(&evaluated))) => {
-                    Pass::TooMuch
+                PassOutcome::Evaluated(evaluated)
+                    if claim.is_some_and(|claim| !claim.hold(result_memory_bytes(&evaluated))) =>
+                {
+                    PassOutcome::TooMuch
                 }
                 pass => pass,
             };
@@ -480,16 +502,16 @@ impl Evaluations {
 }
 
 /// Whether eviction lags behind the writes to a database that this work may grow.
-fn is_throttled(request: &EvaluationRequest, pool: &NodePool) -> bool {
-    request.batches().any(|batch| may_grow(batch, pool.size.outrun()))
+fn is_throttled_by_eviction(request: &EvaluationRequest, pool: &NodeResources) -> bool {
+    request.batches().any(|batch| may_grow_databases(batch, pool.size.throttled_databases()))
 }
 
-fn has_portions(evaluated: &Evaluated) -> bool {
-    matches!(evaluated, Evaluated::Done(evaluation) if evaluation.staged.as_ref().is_some_and(|staged| !staged.portions.is_empty()))
+fn has_staged_chunks(evaluated: &EvaluationStatus) -> bool {
+    matches!(evaluated, EvaluationStatus::Done(evaluation) if evaluation.staged.as_ref().is_some_and(|staged| !staged.portions.is_empty()))
 }
 
-fn bytes_of(evaluated: &Evaluated) -> usize {
-    if let Evaluated::Done(evaluation) = evaluated { evaluation_bytes(evaluation) } else { 0 }
+fn result_memory_bytes(evaluated: &EvaluationStatus) -> usize {
+    if let EvaluationStatus::Done(evaluation) = evaluated { evaluation_bytes(evaluation) } else { 0 }
 }
 
 /// The memory of the evaluation's replies, changes and messages.

@@ -10,11 +10,11 @@ use dstore_transaction::{KeySet, Locks};
 use dstore_wire::Done;
 
 use super::data::ClusterView;
-use super::sources::Sources;
-use crate::evaluation::{Evaluated, Evaluation};
+use super::sources::EvaluationInputs;
+use crate::evaluation::{Evaluation, EvaluationStatus};
 
 /// The reply is the time in milliseconds, and then id, first key and applied index of each range.
-pub(super) fn evaluate<'a>(sources: &'a Sources, data: &ClusterView<'a>) -> Evaluated {
+pub(super) fn evaluate_restore_point<'a>(sources: &'a EvaluationInputs, data: &ClusterView<'a>) -> EvaluationStatus {
     let number = |number: u64| Reply::Bulk(number.to_string().into());
     // Leaders check an evaluation's wall-clock time only if it has an expiry time, so set one.
     let assumptions = Assumptions { expires_at_ms: Some(u64::MAX), ..sources.assumptions().clone() };
@@ -24,7 +24,7 @@ pub(super) fn evaluate<'a>(sources: &'a Sources, data: &ClusterView<'a>) -> Eval
     by_id.sort_by_key(|source| source.range());
     for source in by_id {
         let Some(range) = data.require_applied_state(source) else { continue };
-        let (state, locks) = (source.state(), Locks::shared(source.span().clone().into()));
+        let (state, locks) = (source.applied_state(), Locks::shared(source.span().clone().into()));
         evaluation.locked_ranges.extend(state.has_locks.then_some(range));
         // Also validate the metadata version: a prepared metadata change locks no user key, but the backup must have
         // all of it or none.
@@ -41,5 +41,5 @@ pub(super) fn evaluate<'a>(sources: &'a Sources, data: &ClusterView<'a>) -> Eval
         reply.push(Reply::Array(vec![number(range.0), start, number(state.index)]));
     }
     evaluation.done = vec![Done::Reply(Reply::Array(reply))];
-    Evaluated::Done(evaluation)
+    EvaluationStatus::Done(evaluation)
 }

@@ -13,18 +13,18 @@ use dstore_transaction::messages::{Assumptions, TransactionName};
 
 use super::EngineSnapshot;
 use super::data::ClusterView;
-use super::job::Pass;
+use super::job::PassOutcome;
 use super::metadata::MetadataLockScope;
 use super::remote::fetches::Fetches;
-use super::sources::{SOURCES_COVER_ALL_KEYS, Sources};
-use crate::evaluation::{Evaluated, EvaluationRequest, SharedSnapshot};
+use super::sources::{EvaluationInputs, SOURCES_COVER_ALL_KEYS};
+use crate::evaluation::{EvaluationRequest, EvaluationStatus, SharedSnapshot};
 
 struct FrozenSnapshot {
     users: Weak<SharedSnapshot>,
     /// The transaction whose fetches have pinned the remote ranges.
     name: TransactionName,
     /// The range states of the snapshot, without fetched records.
-    sources: Sources,
+    sources: EvaluationInputs,
     data: EngineSnapshot,
 }
 
@@ -38,36 +38,36 @@ impl FrozenSnapshots {
     }
 
     /// Whether this transaction has taken a shared snapshot, so that its remote snapshots must stay pinned after it ends.
-    pub(super) fn need_pins_of(&self, name: TransactionName) -> bool {
+    pub(super) fn needs_snapshots_pinned_by(&self, name: TransactionName) -> bool {
         self.0.values().any(|frozen| frozen.name == name)
     }
 
     /// Takes a shared snapshot, which counts as a read of its keys. The remote ranges are pinned before the local
     /// engine snapshot is taken.
-    pub(super) fn freeze(
+    pub(super) fn create_snapshot(
         &mut self,
         snapshot: &Arc<SharedSnapshot>,
         request: &EvaluationRequest,
-        (bare, engine): (Sources, &impl Engine),
+        (bare, engine): (EvaluationInputs, &impl Engine),
         fetches: &Fetches,
-    ) -> Result<Pass, ViewError> {
+    ) -> Result<PassOutcome, ViewError> {
         let (sources, local) =
-            (bare.clone().with_fetched(request, fetches), OverlayView::of_node(engine, IoMode::NonBlocking));
+            (bare.clone().with_fetched(request, fetches), OverlayView::of_all_ranges(engine, IoMode::NonBlocking));
         let data = ClusterView::new(&local, &sources);
         // The leaders must log the snapshot's time, because the searches may find keys expired.
         let assumptions = Assumptions { needs_time: true, ..sources.assumptions().clone() };
         // Any search or script may use the snapshot, so all scripts, functions and indexes count as read.
         let mut reads = KeySet::code();
         reads.join(&snapshot.keys);
-        let shares = sources.share(&reads, Vec::new()).expect(SOURCES_COVER_ALL_KEYS);
+        let shares = sources.partition_by_range(&reads, Vec::new()).expect(SOURCES_COVER_ALL_KEYS);
         let extent = if snapshot.keys.meets(&metadata_span().into()) {
             MetadataLockScope::All
         } else {
             MetadataLockScope::Nothing
         };
         let pass =
-            data.classify_pass(Ok(sources.with_parts(Box::default(), shares, &assumptions, extent, &data)), 0)?;
-        if matches!(pass, Pass::Evaluated(Evaluated::Done(_))) {
+            data.classify_pass(Ok(sources.with_participants(Box::default(), shares, &assumptions, extent, &data)), 0)?;
+        if matches!(pass, PassOutcome::Evaluated(EvaluationStatus::Done(_))) {
             let (users, data) = (Arc::downgrade(snapshot), engine.freeze(Caching::Keep).into());
             self.0.insert(snapshot.number, FrozenSnapshot { users, name: request.name, sources: bare, data });
         }
@@ -80,9 +80,9 @@ impl FrozenSnapshots {
         snapshot: &SharedSnapshot,
         (request, is_long): (&EvaluationRequest, bool),
         fetches: &mut Fetches,
-    ) -> (Sources, EngineSnapshot) {
+    ) -> (EvaluationInputs, EngineSnapshot) {
         let frozen = &self.0[&snapshot.number];
-        fetches.share_pins(frozen.name, request.name, is_long);
+        fetches.share_pinned_snapshots(frozen.name, request.name, is_long);
         (frozen.sources.clone().with_fetched(request, fetches), frozen.data.clone())
     }
 
@@ -90,7 +90,7 @@ impl FrozenSnapshots {
     #[inline]
     pub(super) fn drop_unused(&mut self, fetches: &mut Fetches) {
         for (_, frozen) in self.0.extract_if(.., |_, frozen| frozen.users.strong_count() == 0) {
-            fetches.end(frozen.name);
+            fetches.end_evaluation(frozen.name);
         }
     }
 }

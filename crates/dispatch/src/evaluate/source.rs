@@ -1,11 +1,11 @@
-//! [`Source`]: where an evaluation finds the keys of one span.
+//! [`RangeSource`]: where an evaluation finds the keys of one span.
 
 use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dstore_range::eval::{Barrier, DecidedTransactions, Ownership};
-use dstore_range::{Applied, span_of};
+use dstore_range::eval::{DecidedTransactions, Ownership, ReadBarrier};
+use dstore_range::{AppliedState, prefix_span};
 use dstore_storage::RangeId;
 use dstore_storage::layout::tag;
 use dstore_transaction::KeySet;
@@ -16,7 +16,7 @@ use super::remote::fetched_records::FetchedRecords;
 
 /// One span of keys as an evaluation sees it: the owning range, and its local replica or fetched records.
 #[derive(Clone, Debug)]
-pub(crate) struct Source {
+pub(crate) struct RangeSource {
     /// The range that owns the span; none if this node does not know it at the moment.
     range: Option<RangeId>,
     /// The span of a remote or unknown range. Empty for a local replica, whose `Ownership` has the span.
@@ -29,7 +29,7 @@ pub(crate) struct Source {
 /// Where an evaluation finds a range's records.
 #[derive(Clone, Debug)]
 pub(crate) enum Location {
-    Local(Arc<Ownership>, Applied),
+    Local(Arc<Ownership>, AppliedState),
     /// On other nodes; nothing is fetched yet.
     Unfetched,
     /// On other nodes; these records are fetched.
@@ -38,39 +38,44 @@ pub(crate) enum Location {
     Unreachable,
 }
 
-impl Source {
+impl RangeSource {
     pub(super) fn local(
         range: RangeId,
         ownership: Arc<Ownership>,
-        applied: Applied,
+        applied: AppliedState,
         decided: DecidedTransactions,
-    ) -> Source {
-        Source { range: Some(range), span: Range::default(), location: Location::Local(ownership, applied), decided }
+    ) -> RangeSource {
+        RangeSource {
+            range: Some(range),
+            span: Range::default(),
+            location: Location::Local(ownership, applied),
+            decided,
+        }
     }
 
-    pub(super) fn remote(range: RangeId, span: Range<Bytes>) -> Source {
-        Source { range: Some(range), span, location: Location::Unfetched, decided: DecidedTransactions::default() }
+    pub(super) fn remote(range: RangeId, span: Range<Bytes>) -> RangeSource {
+        RangeSource { range: Some(range), span, location: Location::Unfetched, decided: DecidedTransactions::default() }
     }
 
-    fn unknown(span: Range<Bytes>) -> Source {
-        Source { range: None, span, location: Location::Unreachable, decided: DecidedTransactions::default() }
+    fn unknown(span: Range<Bytes>) -> RangeSource {
+        RangeSource { range: None, span, location: Location::Unreachable, decided: DecidedTransactions::default() }
     }
 
     /// Marks the range as unreachable for this evaluation.
     pub(super) fn set_unreachable(&mut self) {
-        *self = Source { range: self.range, ..Source::unknown(self.span().clone()) };
+        *self = RangeSource { range: self.range, ..RangeSource::unknown(self.span().clone()) };
     }
 
-    pub(super) fn decided(&self) -> &DecidedTransactions {
+    pub(super) fn decided_transactions(&self) -> &DecidedTransactions {
         &self.decided
     }
 
     /// The committed but unapplied transactions whose writes are overlaid on the range's applied state.
-    pub(super) fn after(&self) -> Vec<Id> {
+    pub(super) fn overlaid_transactions(&self) -> Vec<Id> {
         if let Location::Fetched(excerpt) = &self.location {
-            excerpt.after().to_vec()
+            excerpt.overlaid_transactions().to_vec()
         } else {
-            self.decided.committed()
+            self.decided.committed_ids()
         }
     }
 
@@ -96,37 +101,39 @@ impl Source {
     }
 
     /// The range's id, if it is remote and nothing was fetched from it yet.
-    pub(super) fn unfetched(&self) -> Option<RangeId> {
+    pub(super) fn unfetched_range(&self) -> Option<RangeId> {
         self.range.filter(|_| matches!(self.location, Location::Unfetched))
     }
 
     /// The range's applied state; zeros while that is not known.
     #[inline]
-    pub(super) fn state(&self) -> State {
-        self.state_for(None)
+    pub(super) fn applied_state(&self) -> State {
+        self.applied_state_for_feed(None)
     }
 
     /// The range's applied state. With `feed`, it also says up to which version that prefix's change feed is complete.
     #[inline]
-    pub(super) fn state_for(&self, feed: Option<&Bytes>) -> State {
+    pub(super) fn applied_state_for_feed(&self, feed: Option<&Bytes>) -> State {
         match &self.location {
-            Location::Local(ownership, applied) => state_of(ownership, *applied, feed),
-            Location::Fetched(excerpt) => excerpt.state(),
+            Location::Local(ownership, applied) => local_replica_state(ownership, *applied, feed),
+            Location::Fetched(excerpt) => excerpt.applied_state(),
             Location::Unfetched | Location::Unreachable => State::default(),
         }
     }
 
     /// Whether a prepared transaction is known to write one of these keys. Adds those that are single keys to `found`.
-    pub(super) fn find_locked(&self, reads: &KeySet, found: &mut Vec<Bytes>) -> bool {
+    pub(super) fn collect_locked_keys(&self, reads: &KeySet, found: &mut Vec<Bytes>) -> bool {
         match &self.location {
-            Location::Local(ownership, _) => find_locked(&self.decided.undecided(ownership), reads, found),
-            Location::Fetched(excerpt) => find_locked(excerpt.locked(), reads, found),
+            Location::Local(ownership, _) => {
+                collect_locked_keys(&self.decided.undecided_locks(ownership), reads, found)
+            }
+            Location::Fetched(excerpt) => collect_locked_keys(excerpt.locked_keys(), reads, found),
             Location::Unfetched | Location::Unreachable => false,
         }
     }
 }
 
-fn find_locked(locked: &impl Barrier, reads: &KeySet, found: &mut Vec<Bytes>) -> bool {
+fn collect_locked_keys(locked: &impl ReadBarrier, reads: &KeySet, found: &mut Vec<Bytes>) -> bool {
     let before = found.len();
     found.extend(reads.keys().filter(|key| locked.has(key)).cloned());
     found.len() > before || reads.spans().iter().any(|span| locked.overlaps_span(&span.start, &span.end))
@@ -134,22 +141,22 @@ fn find_locked(locked: &impl Barrier, reads: &KeySet, found: &mut Vec<Bytes>) ->
 
 /// The state of a replica on this node.
 #[inline]
-pub(super) fn state_of(ownership: &Ownership, applied: Applied, feed: Option<&Bytes>) -> State {
-    let (stamp, shape) = (applied.stamp.as_u64(), ownership.shape());
-    let prepared = feed.and_then(|prefix| ownership.first_prepared_change(span_of(prefix)));
+pub(super) fn local_replica_state(ownership: &Ownership, applied: AppliedState, feed: Option<&Bytes>) -> State {
+    let (stamp, shape) = (applied.stamp.as_u64(), ownership.descriptor());
+    let prepared = feed.and_then(|prefix| ownership.min_prepared_feed_version(prefix_span(prefix)));
     State {
         index: applied.position.index.0,
         stamp,
         complete_to: prepared.map_or(stamp, |version| stamp.min(version - 1)),
         generation: shape.generation,
-        inherited: shape.inherited().map(|range| range.0),
-        has_locks: !ownership.locked().is_empty(),
+        inherited: shape.inherited_records_source().map(|range| range.0),
+        has_locks: !ownership.locked_keys().is_empty(),
     }
 }
 
 /// Sorts the sources, and adjusts them so that exactly one covers each user key. The node learns of splits and merges range by range, so their spans
 /// may overlap or leave gaps. The metadata range must be among the sources.
-pub(super) fn cover_key_space(all: &mut Vec<Source>) {
+pub(super) fn cover_key_space(all: &mut Vec<RangeSource>) {
     // Of two ranges with the same start, the one with the lower id was merged away.
     all.sort_by(|a, b| a.span().start.cmp(&b.span().start).then(b.range.cmp(&a.range)));
     all.dedup_by(|a, b| a.span().start == b.span().start);
@@ -158,14 +165,14 @@ pub(super) fn cover_key_space(all: &mut Vec<Source>) {
         let start = (&all[at].span().start).min(&last);
         let end = at.checked_sub(1).map_or(&first, |before| &all[before].span().end);
         if end < start {
-            all.insert(at, Source::unknown(end.clone()..start.clone()));
+            all.insert(at, RangeSource::unknown(end.clone()..start.clone()));
         } else if end > start {
             // Trim the earlier of two overlapping ranges. After a split that is its true span; after a merge its leader
             // refuses the fetch.
             let (before, span) = (&all[at - 1], all[at - 1].span().start.clone()..start.clone());
             all[at - 1] = match before.range {
-                Some(range) if !before.is_local() => Source::remote(range, span),
-                _ => Source::unknown(span),
+                Some(range) if !before.is_local() => RangeSource::remote(range, span),
+                _ => RangeSource::unknown(span),
             };
         }
     }

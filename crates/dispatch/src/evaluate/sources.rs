@@ -1,4 +1,4 @@
-//! [`Sources`]: one applied state of each range. Commands are evaluated over these states, and their reads and writes
+//! [`EvaluationInputs`]: one applied state of each range. Commands are evaluated over these states, and their reads and writes
 //! are then partitioned by range.
 
 use std::collections::BTreeMap;
@@ -9,8 +9,8 @@ use bytes::Bytes;
 use dstore_cache::Cached;
 use dstore_kv::{Change, Cursors, Meter, Need, Outcome, View, ViewError};
 use dstore_range::eval::{
-    CHANGES_TOO_LARGE, Evaluator, NewRecords, Settings, encoded_for, finalize_script_calls, limit_error,
-    rejection_reply, to_item_result,
+    CHANGES_TOO_LARGE, Evaluator, NewValueRecords, Settings, encode_large_item_replies, finalize_script_calls,
+    limit_error, rejection_reply, to_item_result,
 };
 use dstore_range::{AppliedView, METADATA_RANGE, encode_request_record, metadata_span};
 use dstore_resp::Group;
@@ -24,25 +24,28 @@ use prost::Message as _;
 
 use super::data::ClusterView;
 use super::feeds::{self, MergedFeeds};
-use super::job::Pass;
+use super::job::PassOutcome;
 use super::metadata::{
-    MetadataLockScope, MetadataUse, lock_for_change, needs_metadata_version, removed_code, used_code,
+    MetadataLockScope, MetadataReadTracker, add_metadata_change_locks, needs_metadata_version,
+    removed_script_and_index_keys, used_script_and_index_keys,
 };
 use super::point;
 use super::remote::fetches::Fetches;
-use super::source::{Source, cover_key_space};
+use super::source::{RangeSource, cover_key_space};
 use crate::cache::RangeCache;
 use crate::commit::Coordinator;
 use crate::evaluate::misses::Misses;
-use crate::evaluation::{Evaluated, Evaluation, EvaluationRequest, Members, Regroup, is_backup_point};
+use crate::evaluation::{
+    BatchRequests, Evaluation, EvaluationRequest, EvaluationStatus, Regroup, is_restore_point_request,
+};
 
 pub(super) const SOURCES_COVER_ALL_KEYS: &str = "the sources have all keys and the library";
 
 /// The inputs of an evaluation: a state of each range, the settings, and the assumptions that the leaders will validate.
 #[derive(Clone)]
-pub(super) struct Sources {
+pub(super) struct EvaluationInputs {
     /// The data source for each range, in key order and without a gap. The metadata range is the last.
-    pub(super) all: Vec<Source>,
+    pub(super) all: Vec<RangeSource>,
     /// Whether all sources are replicas on this node.
     pub(super) are_local: bool,
     /// Whether all sources are local and none overlays prepared changes, so that reads can go straight to the engine.
@@ -50,7 +53,7 @@ pub(super) struct Sources {
     /// Whether all execution passes read the same engine snapshot, at the same wall-clock time.
     pub(super) are_frozen: bool,
     /// The requests, if several are evaluated as one transaction.
-    pub(super) members: Option<Arc<Members>>,
+    pub(super) members: Option<Arc<BatchRequests>>,
     /// For an unbatched request that a leader has forwarded: that leader's range, and the request.
     forwarded: Option<(RangeId, Member)>,
     /// The clients that are blocked at the range which queued the batch, by key.
@@ -66,35 +69,36 @@ pub(super) struct Sources {
     pub(super) planted: Option<dstore_wire::Planted>,
 }
 
-impl Sources {
+impl EvaluationInputs {
     /// Collects the current state of all ranges, and returns it with the local engine. None while the node lacks the
     /// metadata range.
-    pub(super) fn of<'a, E: Engine + 'a>(
+    pub(super) fn from_current_state<'a, E: Engine + 'a>(
         now: Now,
         ranges: impl Iterator<Item = &'a dstore_range::Range<E>>,
         cache: &RangeCache,
         coordinator: &Coordinator,
         request: &EvaluationRequest,
         passed: u64,
-    ) -> Option<(Sources, &'a Cached<E>)> {
+    ) -> Option<(EvaluationInputs, &'a Cached<E>)> {
         let is_of_users = |span: &Range<Bytes>| key::is_users(&span.start) && !span.is_empty();
         let remote = cache
-            .states()
+            .read_states()
             .filter(|(range, state)| state.applied.is_none() && *range != METADATA_RANGE && is_of_users(&state.span));
-        let mut all = Vec::from_iter(remote.map(|(range, state)| Source::remote(range, state.span.clone())));
+        let mut all = Vec::from_iter(remote.map(|(range, state)| RangeSource::remote(range, state.span.clone())));
         let (remote_count, mut metadata, mut latest) = (all.len(), None, passed);
         let (members, mut waiters) = (request.members.clone(), BTreeMap::new());
         for local in ranges {
             let range = local.id();
             if let Some(view @ AppliedView { ownership, applied, .. }) = local.applied_view(now)
-                && all[..remote_count].binary_search_by_key(&Some(range), Source::range).is_err()
+                && all[..remote_count].binary_search_by_key(&Some(range), RangeSource::range).is_err()
                 && request.at_least.get(&range).is_none_or(|stamp| *stamp <= applied.stamp.as_u64())
             {
-                let decided = members.as_ref().map(|members| local.decided(|id| members.outcomes.get(&id).copied()));
+                let decided =
+                    members.as_ref().map(|members| local.decided_transactions(|id| members.outcomes.get(&id).copied()));
                 let decided = view.unfinished_metadata.clone().or(decided).unwrap_or_default();
-                all.push(Source::local(range, ownership.clone(), applied, decided));
+                all.push(RangeSource::local(range, ownership.clone(), applied, decided));
                 if let Some(members) = members.as_ref().filter(|members| members.home == Some(range)) {
-                    waiters = super::waiters::of_batch(local, ownership.span(), &members.all, coordinator);
+                    waiters = super::waiters::waiters_for_batch(local, ownership.span(), &members.all, coordinator);
                 }
                 latest = latest.max(applied.stamp.as_u64());
                 metadata = metadata.or((range == METADATA_RANGE).then_some(view));
@@ -103,14 +107,15 @@ impl Sources {
         let metadata = metadata?;
         cover_key_space(&mut all);
         // A range without a leader would leave a whole batch in doubt. Marking it unreachable excludes the requests that need it.
-        let is_leaderless =
-            |it: &&mut Source| it.range().is_some_and(|range| range != METADATA_RANGE && cache.leader(range).is_none());
+        let is_leaderless = |it: &&mut RangeSource| {
+            it.range().is_some_and(|range| range != METADATA_RANGE && cache.leader(range).is_none())
+        };
         if members.is_some() && !planted!(metadata, BatchPastLeaderless) {
-            all.iter_mut().filter(is_leaderless).for_each(Source::set_unreachable);
+            all.iter_mut().filter(is_leaderless).for_each(RangeSource::set_unreachable);
         }
         all.iter_mut()
             .filter(|it| !it.is_local() && it.range().is_some_and(|range| cache.route(range).is_down))
-            .for_each(Source::set_unreachable);
+            .for_each(RangeSource::set_unreachable);
         let date_ms = request.date_ms.unwrap_or(metadata.date_ms).min(Stamp::MS_MAX);
         let stamp = Stamp::next(latest, date_ms).as_u64();
         let mut settings = metadata.settings.clone();
@@ -121,9 +126,9 @@ impl Sources {
         }
         let metadata_version = metadata.metadata_version;
         let assumptions = Assumptions { stamp, date_ms, metadata_version, quota_state, ..Assumptions::default() };
-        let sources = Sources {
-            are_local: all.iter().all(Source::is_local),
-            are_plain: all.iter().all(|source| source.is_local() && source.decided().is_empty()),
+        let sources = EvaluationInputs {
+            are_local: all.iter().all(RangeSource::is_local),
+            are_plain: all.iter().all(|source| source.is_local() && source.decided_transactions().is_empty()),
             members,
             forwarded: request.forwarded.clone(),
             waiters,
@@ -133,7 +138,7 @@ impl Sources {
             settings,
             assumptions,
             has_locks: request.date_ms.is_some(),
-            skipped: cache.down().filter(|_| coordinator.may_skip_ranges()).collect(),
+            skipped: cache.down_ranges().filter(|_| coordinator.may_skip_down_ranges()).collect(),
             #[cfg(feature = "planted")]
             planted: metadata.planted,
         };
@@ -141,10 +146,10 @@ impl Sources {
     }
 
     /// Attaches the evaluation's fetched records, and raises its timestamp above the timestamps of the fetched states.
-    pub(super) fn with_fetched(mut self, request: &EvaluationRequest, fetches: &Fetches) -> Sources {
+    pub(super) fn with_fetched(mut self, request: &EvaluationRequest, fetches: &Fetches) -> EvaluationInputs {
         if !self.are_local {
-            self.ranges_ahead = fetches.fill(request, &mut self.all);
-            let latest = self.all.iter().map(|source| source.state().stamp).max().unwrap_or(0);
+            self.ranges_ahead = fetches.attach_fetched_records(request, &mut self.all);
+            let latest = self.all.iter().map(|source| source.applied_state().stamp).max().unwrap_or(0);
             self.assumptions.stamp = self.assumptions.stamp.max(Stamp::next(latest, self.assumptions.date_ms).as_u64());
         }
         self
@@ -154,7 +159,7 @@ impl Sources {
     pub(super) fn unfetched_ranges(&self, request: &EvaluationRequest) -> Misses {
         let mut misses = Misses::default();
         for source in &self.all {
-            if let Some(range) = source.unfetched().filter(|range| request.at_least.contains_key(range)) {
+            if let Some(range) = source.unfetched_range().filter(|range| request.at_least.contains_key(range)) {
                 misses.add_range(range, source.span());
             }
         }
@@ -170,8 +175,8 @@ impl Sources {
             let takes_stub =
                 command.spec.group == Group::Scripting || Need::of(command.spec, &command.args) != Need::Values;
             for key in command.data_keys() {
-                if let Some(source) = self.owner(&key).map(|at| &self.all[at])
-                    && let Some(range) = source.unfetched()
+                if let Some(source) = self.owner_position(&key).map(|at| &self.all[at])
+                    && let Some(range) = source.unfetched_range()
                 {
                     misses.add_range(range, source.span());
                     misses.add_key(range, &key, takes_stub);
@@ -198,10 +203,10 @@ impl Sources {
         cursors: &mut Cursors,
         meter: &Meter<'_>,
         is_last_try: &dyn Fn() -> bool,
-    ) -> Result<Pass, ViewError> {
+    ) -> Result<PassOutcome, ViewError> {
         let evaluated = match &self.members {
             Some(members) => self.evaluate_batch(members, data, cursors, meter),
-            None if is_backup_point(batch) => Ok(point::evaluate(self, data)),
+            None if is_restore_point_request(batch) => Ok(point::evaluate_restore_point(self, data)),
             None => self.evaluate(&batch.items[0], data, cursors, meter, is_last_try),
         };
         data.classify_pass(evaluated, meter.spent())
@@ -214,24 +219,24 @@ impl Sources {
         cursors: &mut Cursors,
         meter: &Meter<'_>,
         is_last_try: &dyn Fn() -> bool,
-    ) -> Result<Evaluated, ViewError> {
+    ) -> Result<EvaluationStatus, ViewError> {
         if let Some(refusal) = self.settings.oom_error(&first.work) {
-            return Ok(Evaluated::Refused(refusal));
+            return Ok(EvaluationStatus::Refused(refusal));
         }
         let data = &MergedFeeds::new(all_data, self, &first.work);
-        let (all, stamp) = (MetadataUse::new(data), Stamp::from_u64(self.assumptions.stamp));
+        let (all, stamp) = (MetadataReadTracker::new(data), Stamp::from_u64(self.assumptions.stamp));
         let mut evaluator = Evaluator::new(stamp.ms(), &self.settings, cursors, meter);
         evaluator.finds_misses = true;
-        let (result, read) = evaluator.optimistic(&first.work, &all, stamp, all_data.memory());
+        let (result, read) = evaluator.evaluate_optimistically(&first.work, &all, stamp, all_data.memory());
         let (Outcome { reply, changes, versions_used, needs_time, messages }, staged) =
-            self.within_limits(result, &first.work, is_last_try)?;
-        let mut done = vec![to_item_result(&first.work, encoded_for(first, reply))];
-        let (ends, changes_metadata) = (read.ends(), changes.iter().any(needs_metadata_version));
+            self.map_limit_error_to_reply(result, &first.work, is_last_try)?;
+        let mut done = vec![to_item_result(&first.work, encode_large_item_replies(first, reply))];
+        let (ends, changes_metadata) = (read.key_bounds(), changes.iter().any(needs_metadata_version));
         let assumptions = Assumptions {
             versions: versions_used,
-            expires_at_ms: read.first_deadline_ms().into_iter().chain(all_data.shard_deadline_ms.get()).min(),
+            expires_at_ms: read.earliest_expiry_ms().into_iter().chain(all_data.shard_deadline_ms.get()).min(),
             // The leaders must log the timestamp, so that no later change gets a version below one that KV.WATCH has returned.
-            needs_time: needs_time || !data.spans().is_empty(),
+            needs_time: needs_time || !data.read_spans().is_empty(),
             shows_versions: meter.shown_version() >= self.assumptions.stamp,
             is_staged: !staged.is_empty(),
             changes_metadata,
@@ -243,7 +248,7 @@ impl Sources {
         let mut evaluation =
             Box::new(Evaluation { done, messages, script_calls, feed, flushes_nothing, ends, ..Evaluation::default() });
         if evaluation.feed.is_some() {
-            return Ok(Evaluated::Done(evaluation));
+            return Ok(EvaluationStatus::Done(evaluation));
         }
         evaluation.searched = all_data.searched.take();
         let mut reads = read.into_keys();
@@ -252,31 +257,33 @@ impl Sources {
         {
             reads = KeySet::default();
         }
-        data.spans().iter().for_each(|span| reads.add_span(&span.start, &span.end));
+        data.read_spans().iter().for_each(|span| reads.add_span(&span.start, &span.end));
         let forwarded = self.forwarded.as_ref().filter(|_| !changes.is_empty());
-        let removed = removed_code(&changes, all_data)?;
-        let mut shares = self.share(&reads, changes).expect(SOURCES_COVER_ALL_KEYS);
+        let removed = removed_script_and_index_keys(&changes, all_data)?;
+        let mut shares = self.partition_by_range(&reads, changes).expect(SOURCES_COVER_ALL_KEYS);
         if let Some((home, member)) = forwarded {
-            let Some(home) = self.position_of(*home) else { return Ok(Evaluated::Unavailable) };
+            let Some(home) = self.position_of(*home) else { return Ok(EvaluationStatus::Unavailable) };
             shares[home].1.forwarded_requests.extend(forwarded_request_record(member, &evaluation.done));
         }
         self.add_watched_keys(&first.work, &mut shares).expect(SOURCES_COVER_ALL_KEYS);
-        self.add_declared_key(first.work.commands().iter(), &mut shares);
-        evaluation.staged =
-            assumptions.is_staged.then(|| self.stage(staged, all_data.memory(), &mut shares)).transpose()?;
+        self.add_fallback_read_key(first.work.commands().iter(), &mut shares);
+        evaluation.staged = assumptions
+            .is_staged
+            .then(|| self.stage_large_values(staged, all_data.memory(), &mut shares))
+            .transpose()?;
         if changes_metadata {
-            self.add_metadata_parts(&removed, &assumptions, &mut shares);
+            self.add_metadata_participants(&removed, &assumptions, &mut shares);
         }
-        Ok(self.with_parts(evaluation, shares, &assumptions, all.extent(), all_data))
+        Ok(self.with_participants(evaluation, shares, &assumptions, all.lock_scope(), all_data))
     }
 
     /// Makes every range a participant of a metadata change. Ranges that are down are left out if they can catch up later.
-    fn add_metadata_parts(&self, removed: &KeySet, assumptions: &Assumptions, shares: &mut [(Locks, Part)]) {
+    fn add_metadata_participants(&self, removed: &KeySet, assumptions: &Assumptions, shares: &mut [(Locks, Part)]) {
         let skipped = if removed.is_empty() && !assumptions.shows_versions { &self.skipped[..] } else { &[] };
         for (source, share) in self.all.iter().zip(shares) {
             let is_unused = share.0 == Locks::default() && share.1.changes.is_empty();
             if !is_unused || source.range().is_none_or(|range| !skipped.contains(&range)) {
-                lock_for_change(share, removed);
+                add_metadata_change_locks(share, removed);
                 if planted!(self, HoldAllKeysForLibrary) {
                     share.1.held = None;
                 }
@@ -285,15 +292,15 @@ impl Sources {
     }
 
     /// Adds each range that the evaluation uses as a participant. `shares` has the locks and changes for each entry of `all`.
-    pub(super) fn with_parts<'a>(
+    pub(super) fn with_participants<'a>(
         &'a self,
         mut evaluation: Box<Evaluation>,
         shares: Vec<(Locks, Part)>,
         assumptions: &Assumptions,
         extent: MetadataLockScope,
         data: &ClusterView<'a>,
-    ) -> Evaluated {
-        let code = used_code(&shares.last().expect(SOURCES_COVER_ALL_KEYS).0.reads);
+    ) -> EvaluationStatus {
+        let code = used_script_and_index_keys(&shares.last().expect(SOURCES_COVER_ALL_KEYS).0.reads);
         for (source, (mut locks, mut part)) in self.all.iter().zip(shares) {
             if source.range() == Some(METADATA_RANGE) {
                 // If no other range participates, the metadata range must validate the metadata version.
@@ -309,10 +316,10 @@ impl Sources {
             }
             if locks != Locks::default() || !part.forwarded_requests.is_empty() {
                 let Some(range) = data.require_applied_state(source) else { continue };
-                if source.find_locked(&locks.reads, &mut evaluation.locked_keys) {
+                if source.collect_locked_keys(&locks.reads, &mut evaluation.locked_keys) {
                     evaluation.locked_ranges.push(range);
                 }
-                let (since, after) = (source.state().stamp, source.after());
+                let (since, after) = (source.applied_state().stamp, source.overlaid_transactions());
                 if !after.is_empty() {
                     mark!(DraftAfterBatch);
                 }
@@ -320,25 +327,25 @@ impl Sources {
                 let part = Part { assumptions: assumptions.clone(), since, after, locks: (&locks).into(), ..part };
                 if part.encoded_len() > self.limits().entry_bytes_max {
                     return if assumptions.is_batch {
-                        Evaluated::Regroup(Regroup::TooMany)
+                        EvaluationStatus::Regroup(Regroup::TooMany)
                     } else {
-                        refusal(CHANGES_TOO_LARGE)
+                        limit_error_result(CHANGES_TOO_LARGE)
                     };
                 }
                 evaluation.parts.insert(range, (locks, part));
             }
         }
         evaluation.used_code = code;
-        Evaluated::Done(evaluation)
+        EvaluationStatus::Done(evaluation)
     }
 
     /// Turns an exceeded limit into an error reply. Stale data may be the cause, so the reply is validated like any read.
-    fn within_limits(
+    fn map_limit_error_to_reply(
         &self,
-        outcome: Result<(Outcome, NewRecords), ViewError>,
+        outcome: Result<(Outcome, NewValueRecords), ViewError>,
         work: &Work,
         is_last_try: &dyn Fn() -> bool,
-    ) -> Result<(Outcome, NewRecords), ViewError> {
+    ) -> Result<(Outcome, NewValueRecords), ViewError> {
         let why = match &outcome {
             Err(ViewError::TooMuch) if is_last_try() => limit_error(work),
             Ok((outcome, _))
@@ -348,11 +355,11 @@ impl Sources {
             }
             _ => return outcome,
         };
-        Ok((Outcome::unchanged(rejection_reply(why)), NewRecords::default()))
+        Ok((Outcome::unchanged(rejection_reply(why)), NewValueRecords::default()))
     }
 
     /// The position in `all` of the range that owns an encoded key.
-    pub(super) fn owner(&self, data_key: &[u8]) -> Option<usize> {
+    pub(super) fn owner_position(&self, data_key: &[u8]) -> Option<usize> {
         let at = self.all.partition_point(|source| source.span().end[..] <= *data_key);
         (self.all.get(at)?.span().start <= data_key).then_some(at)
     }
@@ -363,17 +370,18 @@ impl Sources {
     }
 
     /// Partitions the reads and changes by range, in the order of `all`. None if no range owns a changed key.
-    pub(super) fn share(&self, reads: &KeySet, changes: Vec<Change>) -> Option<Vec<(Locks, Part)>> {
-        let spans = || self.all.iter().map(Source::span);
+    pub(super) fn partition_by_range(&self, reads: &KeySet, changes: Vec<Change>) -> Option<Vec<(Locks, Part)>> {
+        let spans = || self.all.iter().map(RangeSource::span);
         let mut shares: Vec<_> = spans().map(|span| (Locks::shared(reads.within(span)), Part::default())).collect();
         for change in changes {
             if let Some(prefix) = feeds::feed_prefix_of(&change) {
-                let covered = spans().zip(&mut shares).filter(|(span, _)| dstore_range::covers(&prefix, span));
+                let covered =
+                    spans().zip(&mut shares).filter(|(span, _)| dstore_range::prefix_overlaps_span(&prefix, span));
                 covered.for_each(|(_, (_, part))| part.feeds.push(prefix.clone()));
                 continue;
             }
             if let Change::Key { key, .. } | Change::Sub { key, .. } = &change {
-                let (locks, part) = &mut shares[self.owner(key)?];
+                let (locks, part) = &mut shares[self.owner_position(key)?];
                 locks.writes.add(key);
                 part.changes.push(change.into());
                 continue;
@@ -392,7 +400,7 @@ impl Sources {
 
     /// Counts the first declared key as read if scripts have used no key at all. Some leader must validate the metadata version, and this key's
     /// leader then does so. Otherwise the scripts would need the metadata range.
-    pub(super) fn add_declared_key<'a>(
+    pub(super) fn add_fallback_read_key<'a>(
         &self,
         commands: impl Iterator<Item = &'a Command>,
         shares: &mut [(Locks, Part)],
@@ -403,7 +411,7 @@ impl Sources {
             && let Some(key) =
                 commands.filter(|it| it.spec.group == Group::Scripting).flat_map(Command::data_keys).next()
         {
-            of_users[self.owner(&key).expect(SOURCES_COVER_ALL_KEYS)].0.reads.add_record(&key);
+            of_users[self.owner_position(&key).expect(SOURCES_COVER_ALL_KEYS)].0.reads.add_record(&key);
         }
     }
 
@@ -415,7 +423,7 @@ impl Sources {
             Work::Block { watched, .. } => watched.iter().map(|key| (key.db, &key.key, Some(key.version))).collect(),
         };
         for (db, name, version) in watched {
-            shares[self.owner(&key::encode_buf(db, name))?].1.watched.push(WatchedKey {
+            shares[self.owner_position(&key::encode_buf(db, name))?].1.watched.push(WatchedKey {
                 db: db.into(),
                 name: name.clone(),
                 version,
@@ -434,8 +442,8 @@ pub(super) fn forwarded_request_record(Member { request, ticket }: &Member, done
 }
 
 /// The result of work that exceeds a limit.
-pub(super) fn refusal(why: &str) -> Evaluated {
-    Evaluated::Refused(Done::Reply(rejection_reply(why)))
+pub(super) fn limit_error_result(why: &str) -> EvaluationStatus {
+    EvaluationStatus::Refused(Done::Reply(rejection_reply(why)))
 }
 
 /// Whether `changes` flush databases that are all empty already. Flushes come first in `changes`.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use dstore_range::Range;
-use dstore_range::blocking::destination;
+use dstore_range::blocking::move_destination_key;
 use dstore_storage::Engine;
 use dstore_transaction::messages::Subject;
 use dstore_transaction::{Member, Waiters};
@@ -14,7 +14,7 @@ use crate::commit::Coordinator;
 
 /// The clients that are blocked at the range `home` on keys that a batch may write, by key. For a key outside that
 /// range, only the clients that were forwarded to it are known.
-pub(super) fn of_batch(
+pub(super) fn waiters_for_batch(
     home: &Range<impl Engine>,
     span: &std::ops::Range<Bytes>,
     members: &[Member],
@@ -34,8 +34,11 @@ pub(super) fn of_batch(
             continue;
         }
         let is_own = span.start[..] <= key[..] && key[..] < span.end[..];
-        let waiters = if is_own { home.waiters(&key, forwarded) } else { coordinator.waiters(home.id(), &key) };
-        keys.extend(waiters.iter().flat_map(|it| &it.first).filter_map(|it| destination(&it.member.request.batch)));
+        let waiters =
+            if is_own { home.clients_blocked_on(&key, forwarded) } else { coordinator.waiters(home.id(), &key) };
+        keys.extend(
+            waiters.iter().flat_map(|it| &it.first).filter_map(|it| move_destination_key(&it.member.request.batch)),
+        );
         all.extend(waiters.map(|waiters| (Bytes::copy_from_slice(&key), waiters)));
     }
     all

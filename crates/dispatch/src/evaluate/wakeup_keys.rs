@@ -11,7 +11,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use dstore_kv::{Need, RemoteRanges, View, ViewError, Visitor};
-use dstore_range::blocking::may_serve;
+use dstore_range::blocking::may_serve_blocked_client;
 use dstore_storage::Direction;
 use dstore_storage::layout::key;
 use dstore_transaction::Waiters;
@@ -22,7 +22,7 @@ pub(super) struct WakeupKeys<'a> {
     /// The lists, sorted sets and streams that the batch has written. The flag is set if a client blocked on the key
     /// could not be served.
     keys: BTreeMap<Bytes, bool>,
-    /// The keys with known blocked clients that were written since the last `take_ready`.
+    /// The keys with known blocked clients that were written since the last `take_ready_keys`.
     ready: Vec<Bytes>,
     /// All keys that were ever in `ready`.
     served: BTreeSet<Bytes>,
@@ -42,13 +42,13 @@ impl<'a> WakeupKeys<'a> {
         WakeupKeys { waiters, keys, ready, served, reused, overtook_waiter }
     }
 
-    pub(super) fn over<'v>(&'v self, below: &'v dyn View) -> WakeupKeysView<'v> {
+    pub(super) fn tracking_view<'v>(&'v self, below: &'v dyn View) -> WakeupKeysView<'v> {
         WakeupKeysView { filled: self, below }
     }
 
     /// Records that an item has written a key's main record, or has deleted the key if `record` is none.
-    pub(super) fn note(&mut self, data_key: &Bytes, record: Option<&[u8]>) {
-        if may_serve(record) {
+    pub(super) fn record_write(&mut self, data_key: &Bytes, record: Option<&[u8]>) {
+        if may_serve_blocked_client(record) {
             self.keys.entry(data_key.clone()).or_default();
             if self.waiters.contains_key(data_key) && !self.ready.contains(data_key) {
                 self.ready.push(data_key.clone());
@@ -59,11 +59,11 @@ impl<'a> WakeupKeys<'a> {
         }
     }
 
-    pub(super) fn has(&self, data_key: &[u8]) -> bool {
+    pub(super) fn contains(&self, data_key: &[u8]) -> bool {
         self.keys.contains_key(data_key)
     }
 
-    pub(super) fn take_ready(&mut self) -> Vec<Bytes> {
+    pub(super) fn take_ready_keys(&mut self) -> Vec<Bytes> {
         std::mem::take(&mut self.ready)
     }
 
@@ -71,7 +71,7 @@ impl<'a> WakeupKeys<'a> {
         self.keys.entry(data_key).and_modify(|is_due| *is_due = true);
     }
 
-    pub(super) fn has_unserved(&self) -> bool {
+    pub(super) fn has_unserved_waiters(&self) -> bool {
         self.waiters.keys().any(|key| self.keys.get(key) == Some(&true))
     }
 
@@ -81,11 +81,11 @@ impl<'a> WakeupKeys<'a> {
     }
 
     /// Returns the keys that the batch wrote and then used again, and the written keys that known clients were blocked on.
-    pub(super) fn into_keys(self) -> (BTreeSet<Bytes>, BTreeSet<Bytes>) {
+    pub(super) fn into_reused_and_awaited_keys(self) -> (BTreeSet<Bytes>, BTreeSet<Bytes>) {
         (self.reused.into_inner(), self.served)
     }
 
-    fn note_use(&self, data_key: &Bytes, is_due: bool) {
+    fn record_access(&self, data_key: &Bytes, is_due: bool) {
         if is_due {
             self.overtook_waiter.set(true);
         } else if !self.waiters.contains_key(data_key) && !self.reused.borrow().contains(data_key) {
@@ -102,7 +102,7 @@ impl View for WakeupKeysView<'_> {
     /// Every access to a key reads its main record first, so this sees all uses.
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ViewError> {
         if let Some((key, is_due)) = self.filled.keys.get_key_value(key) {
-            self.filled.note_use(key, *is_due);
+            self.filled.record_access(key, *is_due);
         }
         self.below.get(key)
     }

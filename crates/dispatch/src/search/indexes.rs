@@ -9,12 +9,12 @@ use dstore_transaction::KeySet;
 use dstore_wire::Command;
 
 /// The cache is cleared once this many bytes have been inserted.
-const BYTES_MAX: usize = 4 << 20;
+const CACHE_BYTES_MAX: usize = 4 << 20;
 /// The memory overhead of an entry or a span, besides its name or keys.
-const ITEM_BYTES: usize = 96;
+const ENTRY_OVERHEAD_BYTES: usize = 96;
 
 /// After each conflict, this many searches of the index skip their optimistic attempt. So constant writes waste one evaluation in nine.
-const SKIPS_PER_CONFLICT: u32 = 8;
+const OPTIMISTIC_SKIPS_PER_CONFLICT: u32 = 8;
 const OPTIMISTIC_SKIPS_MAX: u32 = 1024;
 
 #[derive(Debug)]
@@ -46,23 +46,24 @@ impl IndexCache {
     }
 
     /// Stores the spans that a search of this index has read. Empty `spans` remove the entry, as after the index was dropped.
-    pub(crate) fn learn(&mut self, name: &[u8], spans: &KeySet) {
+    pub(crate) fn update_spans(&mut self, name: &[u8], spans: &KeySet) {
         if spans.is_empty() {
             self.all.remove(name);
         } else if self.spans(name) != Some(spans) {
-            if self.bytes > BYTES_MAX {
+            if self.bytes > CACHE_BYTES_MAX {
                 *self = IndexCache::default();
             }
-            let sizes = spans.spans().iter().map(|span| ITEM_BYTES + span.start.len() + span.end.len());
-            self.bytes += ITEM_BYTES + name.len() + sizes.sum::<usize>();
+            let sizes = spans.spans().iter().map(|span| ENTRY_OVERHEAD_BYTES + span.start.len() + span.end.len());
+            self.bytes += ENTRY_OVERHEAD_BYTES + name.len() + sizes.sum::<usize>();
             self.all.insert(Bytes::copy_from_slice(name), KnownIndex { spans: spans.clone(), skips: 0 });
         }
     }
 
-    /// Records the outcome of an optimistic search: a conflict adds `SKIPS_PER_CONFLICT`, and a success clears them.
-    pub(crate) fn note_attempt(&mut self, name: &[u8], met_conflict: bool) {
+    /// Records the outcome of an optimistic search: a conflict adds `OPTIMISTIC_SKIPS_PER_CONFLICT`, and a success clears them.
+    pub(crate) fn record_optimistic_attempt(&mut self, name: &[u8], met_conflict: bool) {
         if let Some(known) = self.all.get_mut(name) {
-            known.skips = if met_conflict { OPTIMISTIC_SKIPS_MAX.min(known.skips + SKIPS_PER_CONFLICT) } else { 0 };
+            known.skips =
+                if met_conflict { OPTIMISTIC_SKIPS_MAX.min(known.skips + OPTIMISTIC_SKIPS_PER_CONFLICT) } else { 0 };
         }
     }
 

@@ -1,4 +1,4 @@
-//! [`Pacers`]: rate limiters for how often the search snapshots of all nodes block the writers of an index. They affect
+//! [`SnapshotRateLimiters`]: rate limiters for how often the search snapshots of all nodes block the writers of an index. They affect
 //! only latency, never results.
 //!
 //! A pacer admits all waiting snapshots together. When they have released their locks, it admits none for a multiple of
@@ -15,11 +15,11 @@ use dstore_transaction::messages::{Pause, Subject};
 const COOLDOWN_FACTOR: u32 = 3;
 
 /// Limits on the number of active rate limiters, and on the requests that wait at each. Further requests are admitted at once.
-const PACERS_MAX: usize = 1024;
-const WAITING_MAX: usize = 1024;
+const RATE_LIMITERS_MAX: usize = 1024;
+const WAITING_SNAPSHOTS_MAX: usize = 1024;
 
 #[derive(Default)]
-struct Pacer {
+struct SnapshotRateLimiter {
     waiting: Vec<Subject>,
     pausing: Vec<Subject>,
     opened_at: Time,
@@ -27,20 +27,20 @@ struct Pacer {
 }
 
 /// This node's rate limiters for search snapshots, keyed by a checksum of the index's first key.
-pub(crate) struct Pacers {
-    shut: BTreeMap<u32, Pacer>,
+pub(crate) struct SnapshotRateLimiters {
+    shut: BTreeMap<u32, SnapshotRateLimiter>,
     admitted: VecDeque<Subject>,
     /// The longest wait for the report that a snapshot has unblocked the writers, which may be lost. Also the longest cooldown.
     patience: Duration,
 }
 
-impl Pacers {
-    pub(crate) fn new(election_timeout: Duration) -> Pacers {
-        Pacers { shut: BTreeMap::new(), admitted: VecDeque::new(), patience: election_timeout / 2 }
+impl SnapshotRateLimiters {
+    pub(crate) fn new(election_timeout: Duration) -> SnapshotRateLimiters {
+        SnapshotRateLimiters { shut: BTreeMap::new(), admitted: VecDeque::new(), patience: election_timeout / 2 }
     }
 
-    pub(crate) fn handle_pause(&mut self, now: Time, Pause { subject, pacer, has_ended }: Pause) {
-        if !has_ended && self.shut.len() < PACERS_MAX {
+    pub(crate) fn handle_writer_pause(&mut self, now: Time, Pause { subject, pacer, has_ended }: Pause) {
+        if !has_ended && self.shut.len() < RATE_LIMITERS_MAX {
             self.shut.entry(pacer).or_default();
         }
         match self.shut.get_mut(&pacer) {
@@ -50,7 +50,7 @@ impl Pacers {
                     pacer.opens_at = now + self.patience.min(now.since(pacer.opened_at) * COOLDOWN_FACTOR);
                 }
             }
-            Some(pacer) if pacer.waiting.len() < WAITING_MAX => pacer.waiting.push(subject),
+            Some(pacer) if pacer.waiting.len() < WAITING_SNAPSHOTS_MAX => pacer.waiting.push(subject),
             _ => self.admitted.extend((!has_ended).then_some(subject)),
         }
         self.handle_timeout(now);
@@ -66,11 +66,12 @@ impl Pacers {
         for pacer in self.shut.values_mut().filter(|pacer| pacer.opens_at <= now) {
             let pausing = std::mem::take(&mut pacer.waiting);
             self.admitted.extend(&pausing);
-            *pacer = Pacer { waiting: Vec::new(), pausing, opened_at: now, opens_at: now + self.patience };
+            *pacer =
+                SnapshotRateLimiter { waiting: Vec::new(), pausing, opened_at: now, opens_at: now + self.patience };
         }
     }
 
-    /// When [`Pacers::handle_timeout`] has work.
+    /// When [`SnapshotRateLimiters::handle_timeout`] has work.
     #[inline]
     pub(crate) fn deadline(&self) -> Time {
         self.shut.values().map(|pacer| pacer.opens_at).min().unwrap_or(Time::FAR_FUTURE)

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use dstore_kv::{
     Changes, Context, Cursors, Meter, Mode, ShardRequest, ShardResponse, View, ViewError, answer_shard_request,
 };
-use dstore_range::eval::{Granularity, Recorder, Settings};
+use dstore_range::eval::{Granularity, RecordingView, Settings};
 use dstore_storage::layout::Stamp;
 use prost::Message as _;
 
@@ -24,7 +24,7 @@ pub(crate) struct ShardExecutor {
 }
 
 impl ShardExecutor {
-    pub(crate) fn answer(&self, encoded: Bytes, view: &dyn View) -> Result<ShardResponse, ViewError> {
+    pub(crate) fn execute_request(&self, encoded: Bytes, view: &dyn View) -> Result<ShardResponse, ViewError> {
         mark!(RangeSurveyed);
         let (shard_request, Settings { limits, state }) =
             (ShardRequest::decode(encoded).unwrap_or_default(), &*self.settings);
@@ -42,9 +42,9 @@ impl ShardExecutor {
             user: None,
             spare: Changes::new(),
         };
-        let view = Recorder::new(view, Granularity::Key(stamp));
+        let view = RecordingView::new(view, Granularity::Key(stamp));
         let answer =
             answer_shard_request(shard_request, self.span.clone(), limits.portion_bytes_max as usize, &view, context)?;
-        Ok(ShardResponse { first_deadline_ms: view.finish().first_deadline_ms(), ..answer })
+        Ok(ShardResponse { first_deadline_ms: view.finish().earliest_expiry_ms(), ..answer })
     }
 }

@@ -15,7 +15,7 @@ const SHARED_SNAPSHOTS_MAX: usize = 8;
 
 /// The searches that wait for one shared snapshot.
 #[derive(Debug)]
-struct Group {
+struct WaitingSearches {
     snapshot: Arc<SharedSnapshot>,
     searches: Vec<TransactionName>,
     /// The work of the first search, until the snapshot's transaction begins.
@@ -27,21 +27,21 @@ struct Group {
 #[derive(Debug, Default)]
 pub(crate) struct SharedSnapshots {
     /// The pending snapshots with their searches, oldest first.
-    groups: Vec<Group>,
+    groups: Vec<WaitingSearches>,
     begun: Vec<Weak<SharedSnapshot>>,
     count: u64,
 }
 
 impl SharedSnapshots {
     /// Lets a search wait for the next snapshot of these keys. Returns the snapshot's number.
-    pub(crate) fn join(&mut self, keys: &KeySet, search: TransactionName, work: &Arc<Batch>) -> u64 {
+    pub(crate) fn join_next_snapshot(&mut self, keys: &KeySet, search: TransactionName, work: &Arc<Batch>) -> u64 {
         if let Some(group) = self.groups.iter_mut().find(|group| group.is_open && group.snapshot.keys == *keys) {
             group.searches.push(search);
             return group.snapshot.number;
         }
         self.count += 1;
         let snapshot = Arc::new(SharedSnapshot { number: self.count, keys: keys.clone() });
-        self.groups.push(Group { snapshot, searches: vec![search], work: Some(work.clone()), is_open: true });
+        self.groups.push(WaitingSearches { snapshot, searches: vec![search], work: Some(work.clone()), is_open: true });
         self.count
     }
 
@@ -65,14 +65,14 @@ impl SharedSnapshots {
     }
 
     /// Stops further searches from joining this snapshot.
-    pub(crate) fn close(&mut self, number: u64) {
+    pub(crate) fn close_to_new_searches(&mut self, number: u64) {
         if let Some(group) = self.groups.iter_mut().find(|group| group.snapshot.number == number) {
             group.is_open = false;
         }
     }
 
     /// Removes a snapshot whose transaction has ended. Returns its searches, some of which may have been cancelled.
-    pub(crate) fn end(&mut self, number: u64) -> Vec<TransactionName> {
+    pub(crate) fn finish_snapshot(&mut self, number: u64) -> Vec<TransactionName> {
         self.groups.extract_if(.., |group| group.snapshot.number == number).flat_map(|group| group.searches).collect()
     }
 }

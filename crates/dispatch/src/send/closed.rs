@@ -1,4 +1,4 @@
-//! [`ClosedLanes`]: tells leaders which connections have closed, so that they drop their deduplication records and blocked commands.
+//! [`ClosedConnections`]: tells leaders which connections have closed, so that they drop their deduplication records and blocked commands.
 
 use std::collections::BTreeMap;
 
@@ -6,15 +6,15 @@ use dstore_storage::RangeId;
 use dstore_wire::LaneId;
 use dstore_wire::messages::{FORGET, FORGET_MAX, Forget};
 
-use super::{Notice, Sender, Target};
+use super::{ClientNotice, Sender, Target};
 
 /// The maximum number of closed connections remembered for leaderless ranges, divided equally among all ranges. The
 /// deduplication records of further ones stay until this node restarts.
-const UNREPORTED_LANES_MAX: usize = 1 << 20;
+const UNREPORTED_CONNECTIONS_MAX: usize = 1 << 20;
 
 /// The closed connections that are still to be reported to leaders.
 #[derive(Default)]
-pub(super) struct ClosedLanes {
+pub(super) struct ClosedConnections {
     pub(super) new: Vec<LaneId>,
     /// Whether a newly closed connection was blocked: leaders must learn quickly that it takes no more data.
     pub(super) is_urgent: bool,
@@ -25,14 +25,15 @@ pub(super) struct ClosedLanes {
 impl Sender {
     /// Tells the leaders which connections are closed. A range without a leader is told when it has one again.
     pub fn report_closed_connections(&mut self) {
-        let ClosedLanes { mut new, mut missed, .. } = std::mem::take(&mut self.closed);
-        let (epoch, incarnation, ranges) = (self.epoch, self.incarnation.0, self.router.ranges.ids());
+        let ClosedConnections { mut new, mut missed, .. } = std::mem::take(&mut self.closed);
+        let (epoch, incarnation, ranges) = (self.epoch, self.incarnation.0, self.router.ranges.ids_in_key_order());
         // Any range may have inherited the records of a range that is gone, so tell them all.
         new.extend(missed.extract_if(.., |range, _| !ranges.contains(range)).flat_map(|(_, closed)| closed));
         for &range in ranges {
             let mut missed = missed.remove(&range).unwrap_or_default();
             let Some((leader, term)) = self.router.ranges.route(range).leader else {
-                missed.extend(new.iter().take((UNREPORTED_LANES_MAX / ranges.len()).saturating_sub(missed.len())));
+                missed
+                    .extend(new.iter().take((UNREPORTED_CONNECTIONS_MAX / ranges.len()).saturating_sub(missed.len())));
                 self.closed.missed.insert(range, missed);
                 continue;
             };
@@ -45,7 +46,7 @@ impl Sender {
                     connections: closed.iter().map(|lane| lane.encode()).collect(),
                 };
                 if leader == self.node {
-                    self.out.notify(Target::Range(range), Notice::Forget(forget));
+                    self.out.notify(Target::Range(range), ClientNotice::Forget(forget));
                 } else {
                     self.out.send(leader, FORGET.number, &forget);
                 }
@@ -61,28 +62,30 @@ mod tests {
 
     use super::*;
     use crate::cache::Route;
-    use crate::send::Sent;
+    use crate::send::SenderOutput;
 
     #[test]
     fn a_range_without_a_leader_causes_no_repetition_and_a_bounded_backlog() {
         let (mut sender, now) = (crate::send::tests::sender(), Time::default());
         let led = Route { leader: Some((dstore_raft::NodeId(0), Term(1))), ..Route::default() };
-        sender.ranges_mut().learn(RangeId(3), (&"m".into(), &"".into()), 1);
+        sender.ranges_mut().update_span(RangeId(3), (&"m".into(), &"".into()), 1);
         sender.set_route(now, RangeId(1), led);
         let close = |sender: &mut Sender, count: usize| {
             let mut told = [0, 0];
             sender.closed.new.extend((0..count as u64).map(LaneId::decode));
             sender.report_closed_connections();
-            while let Some(Sent::Notice(Target::Range(range), Notice::Forget(forget))) = sender.poll_output() {
+            while let Some(SenderOutput::Notice(Target::Range(range), ClientNotice::Forget(forget))) =
+                sender.poll_output()
+            {
                 told[usize::from(range == RangeId(3))] += forget.connections.len();
             }
             told
         };
         assert_eq!(
-            [UNREPORTED_LANES_MAX / 2, 7].map(|count| close(&mut sender, count)),
-            [[UNREPORTED_LANES_MAX / 2, 0], [7, 0]]
+            [UNREPORTED_CONNECTIONS_MAX / 2, 7].map(|count| close(&mut sender, count)),
+            [[UNREPORTED_CONNECTIONS_MAX / 2, 0], [7, 0]]
         );
         sender.set_route(now, RangeId(3), led);
-        assert_eq!([1, 1].map(|count| close(&mut sender, count)), [[1, UNREPORTED_LANES_MAX / 2 + 1], [1, 1]]);
+        assert_eq!([1, 1].map(|count| close(&mut sender, count)), [[1, UNREPORTED_CONNECTIONS_MAX / 2 + 1], [1, 1]]);
     }
 }

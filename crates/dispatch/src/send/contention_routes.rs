@@ -18,7 +18,7 @@ const CONFLICT_WINDOW: Duration = Duration::from_secs(1);
 const ROUTE_TTL: Duration = Duration::from_secs(10);
 
 /// Limits on the number and the length of the remembered keys.
-const KEYS_MAX: usize = 4096;
+const TRACKED_KEYS_MAX: usize = 4096;
 const KEY_BYTES_MAX: usize = 1024;
 
 /// Under widespread contention, a key becomes hot if this many requests write it before another key takes its slot in
@@ -47,12 +47,12 @@ pub(super) struct ContentionRoutes {
 impl ContentionRoutes {
     /// Records a conflict on `data_key` of a request with keys in `ranges`. `is_crowded` means that conflicts are
     /// frequent and spread over many keys.
-    pub(super) fn note_conflict(&mut self, now: Time, data_key: &[u8], ranges: Vec<RangeId>, is_crowded: bool) {
+    pub(super) fn record_conflict(&mut self, now: Time, data_key: &[u8], ranges: Vec<RangeId>, is_crowded: bool) {
         if self.warm.remove(data_key).is_some() || self.hot.contains_key(data_key) {
             self.hot.insert(data_key.into(), now + ROUTE_TTL);
             return;
         }
-        if self.warm.len() + self.hot.len() < KEYS_MAX && data_key.len() <= KEY_BYTES_MAX {
+        if self.warm.len() + self.hot.len() < TRACKED_KEYS_MAX && data_key.len() <= KEY_BYTES_MAX {
             self.warm.insert(data_key.into(), now + CONFLICT_WINDOW);
         }
         self.ranges.extend(ranges.into_iter().map(|range| (range, now + CONFLICT_WINDOW)));
@@ -63,7 +63,7 @@ impl ContentionRoutes {
 
     /// Counts the keys that a forwarded request writes. Under widespread contention all writes are forwarded and no
     /// longer conflict, so only counting finds the hot keys.
-    pub(super) fn note_written(&mut self, now: Time, data_keys: impl Iterator<Item = KeyBuf>) {
+    pub(super) fn record_written_keys(&mut self, now: Time, data_keys: impl Iterator<Item = KeyBuf>) {
         if self.widespread_until.is_none() {
             return;
         }
@@ -71,7 +71,7 @@ impl ContentionRoutes {
         for (hash, key) in BTreeMap::from_iter(hashed) {
             let slot = self.written.entry(hash as u8).or_default();
             *slot = (hash, if slot.0 == hash { slot.1.wrapping_add(1) } else { 1 });
-            if slot.1 == HOT_KEY_WRITES_MIN && self.hot.len() < KEYS_MAX && key.len() <= KEY_BYTES_MAX {
+            if slot.1 == HOT_KEY_WRITES_MIN && self.hot.len() < TRACKED_KEYS_MAX && key.len() <= KEY_BYTES_MAX {
                 self.hot.insert(key[..].into(), now + ROUTE_TTL);
             }
         }
@@ -79,7 +79,7 @@ impl ContentionRoutes {
 
     /// Records that clients are blocked on a key at `home`. Writes of the key go there, so that a push and its pop commit together.
     pub(super) fn record_blocked_key(&mut self, now: Time, data_key: &[u8], home: RangeId) {
-        if self.awaited.len() < KEYS_MAX && data_key.len() <= KEY_BYTES_MAX {
+        if self.awaited.len() < TRACKED_KEYS_MAX && data_key.len() <= KEY_BYTES_MAX {
             self.awaited.insert(data_key.into(), (home, now + ROUTE_TTL));
         }
     }
@@ -87,7 +87,7 @@ impl ContentionRoutes {
     /// Records that a blocking command on a key was forwarded to the range `home`. Cross-range writes of the key follow
     /// it, so that one batch serves all clients in order.
     pub(super) fn record_forwarded_key(&mut self, now: Time, data_key: &[u8], home: RangeId) {
-        if self.requested.len() < KEYS_MAX && data_key.len() <= KEY_BYTES_MAX {
+        if self.requested.len() < TRACKED_KEYS_MAX && data_key.len() <= KEY_BYTES_MAX {
             self.requested.insert(data_key.into(), (home, now + ROUTE_TTL));
         }
     }
@@ -124,7 +124,7 @@ impl ContentionRoutes {
 
     /// Under widespread contention on `range`: the one range that gets the writes of all contended ranges. With two
     /// targets, their batches would keep meeting each other's locks.
-    pub(super) fn for_contended_range(&self, range: RangeId) -> Option<RangeId> {
+    pub(super) fn target_for_contended_range(&self, range: RangeId) -> Option<RangeId> {
         self.ranges
             .keys()
             .next()
@@ -142,9 +142,9 @@ mod tests {
     #[test]
     fn under_widespread_contention_a_key_is_hot_if_many_requests_write_it() {
         let (mut homes, now) = (ContentionRoutes::default(), Time::default());
-        homes.note_conflict(now, b"any", vec![RangeId(1)], true);
+        homes.record_conflict(now, b"any", vec![RangeId(1)], true);
         for own in 0..20 {
-            homes.note_written(now, [99, own, own, own, own].into_iter().map(|name| encode_buf(0, &[name])));
+            homes.record_written_keys(now, [99, own, own, own, own].into_iter().map(|name| encode_buf(0, &[name])));
         }
         assert_eq!((homes.hot.len(), homes.is_hot(&encode_buf(0, &[99]))), (1, true));
     }

@@ -12,14 +12,14 @@ use dstore_wire::messages::{AWAITED, Awaited};
 use dstore_wire::{Done, SessionId, SessionLane, planted};
 
 use super::queue::SubBatchLocation;
-use super::{Finished, Sender, Target, send_unblock, sub_batches};
+use super::{FinishedSubBatch, Sender, Target, send_unblock, sub_batches};
 
 /// The leader is asked about a sub-batch after this long without a sign of progress, or after a quarter of a shorter timeout.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(250);
 
 impl Sender {
     /// Asks the leaders about slow sub-batches. Returns the request streams whose sub-batch is past its deadline, for
-    /// [`Sender::time_out`].
+    /// [`Sender::time_out_sub_batch`].
     pub fn check_deadlines(&mut self, now: Time, working_on: impl Fn(&Awaited) -> Awaited) -> Vec<SessionLane> {
         let interval = KEEPALIVE_INTERVAL.min(self.timeout / 4);
         self.router.homes.expire(now);
@@ -76,12 +76,12 @@ impl Sender {
             return;
         }
         for queue in self.queues.of_session(id) {
-            queue.restamp_unsent(now);
+            queue.reset_unsent_arrival_times(now);
         }
     }
 
     /// Ends a sub-batch that is past its deadline.
-    pub fn time_out(&mut self, now: Time, id: SessionLane) -> Option<Finished> {
+    pub fn time_out_sub_batch(&mut self, now: Time, id: SessionLane) -> Option<FinishedSubBatch> {
         // The requests behind this sub-batch may be for a healthy range. They then get a timeout of their own.
         let (target, queue) = (self.sub_batch(id)?.target, self.queues.get_mut(id)?);
         let is_for_other = queue.unsent().front().is_some_and(|(next, _)| self.router.target_of(&next.work) != target);
@@ -89,7 +89,7 @@ impl Sender {
             queue.answered = now;
         }
         let (sub_batch, timeout_ms) = (self.sub_batch(id)?, self.timeout.as_millis());
-        sub_batch.note_wait(now, &[]);
+        sub_batch.record_wait_time(now, &[]);
         let under_way = sub_batch.place != SubBatchLocation::Held && sub_batch.batch.writes();
         if (under_way || sub_batch.maybe_executed) && !planted!(self, CallUncertainNotExecuted) {
             mark!(BatchToldUncertain);
@@ -97,23 +97,23 @@ impl Sender {
                 "UNCERTAIN whether the command was executed is unknown: no answer within {timeout_ms} ms; the \
                  connection closes"
             );
-            self.give_up(id, &text, true)
+            self.fail_sub_batch(id, &text, true)
         } else {
             mark!(BatchToldNotExecuted);
             let nodes = match target {
-                Target::Range(range) if self.ranges().ids().len() > 1 => format!("range {range}"),
+                Target::Range(range) if self.ranges().ids_in_key_order().len() > 1 => format!("range {range}"),
                 _ => "nodes".to_owned(),
             };
             let text = format!("NOQUORUM not executed: no quorum of {nodes} answered within {timeout_ms} ms");
-            self.give_up(id, &text, false)
+            self.fail_sub_batch(id, &text, false)
         }
     }
 
     /// Gives up the next sub-batch whose range is down, or whose outcome can never be known.
-    pub fn pop_failed(&mut self, now: Time) -> Option<Finished> {
+    pub fn pop_failed(&mut self, now: Time) -> Option<FinishedSubBatch> {
         while let Some(id) = self.retries.range_down.pop_front() {
             if self.sub_batch(id).is_some_and(|sub_batch| sub_batch.deadline == Time::default()) {
-                return self.time_out(now, id);
+                return self.time_out_sub_batch(now, id);
             }
         }
         loop {
@@ -121,23 +121,28 @@ impl Sender {
             mark!(BatchInDoubtAtOnce);
             let text = "UNCERTAIN whether the command was executed is unknown, or it was and its reply is lost; \
                         the connection closes";
-            if let Some(finished) = self.give_up(id, text, true) {
+            if let Some(finished) = self.fail_sub_batch(id, text, true) {
                 return Some(finished);
             }
         }
     }
 
-    pub(super) fn give_up_unreadable(&mut self, id: SessionLane, why: &str) -> Option<Finished> {
-        self.give_up(id, &format!("UNCERTAIN the leader's answer cannot be read: {why}"), true)
+    pub(super) fn fail_on_unreadable_answer(&mut self, id: SessionLane, why: &str) -> Option<FinishedSubBatch> {
+        self.fail_sub_batch(id, &format!("UNCERTAIN the leader's answer cannot be read: {why}"), true)
     }
 
     /// Ends a sub-batch with an error: for each item, or only for the first if the connection closes.
-    pub(super) fn give_up(&mut self, id: SessionLane, text: &str, is_uncertain: bool) -> Option<Finished> {
+    pub(super) fn fail_sub_batch(
+        &mut self,
+        id: SessionLane,
+        text: &str,
+        is_uncertain: bool,
+    ) -> Option<FinishedSubBatch> {
         let uses_numbers = !planted!(self, ReuseNumbers);
-        let sub_batch = self.update(id, |queue| queue.abandon(uses_numbers))?;
-        self.leave(id, &sub_batch);
+        let sub_batch = self.update_queue(id, |queue| queue.abandon_sub_batch(uses_numbers))?;
+        self.cancel_local_sub_batch(id, &sub_batch);
         let outcomes =
             vec![Done::Reply(Reply::error(text)); if is_uncertain { 1 } else { sub_batch.batch.items.len() }];
-        Some(Finished { lane: id, batch: sub_batch.batch, outcomes, is_uncertain })
+        Some(FinishedSubBatch { lane: id, batch: sub_batch.batch, outcomes, is_uncertain })
     }
 }

@@ -26,7 +26,7 @@ pub(super) struct LastPublisher {
 
 /// The node-wide state of the barriers (fences) that keep each connection's Pub/Sub messages in order.
 #[derive(Debug, Default)]
-pub(super) struct Fences {
+pub(super) struct PubSubFences {
     /// Whether Pub/Sub ordering needs barriers now: there are subscribers and several ranges.
     pub(super) are_needed: bool,
     /// The enabled keyspace notifications; empty unless `are_needed`.
@@ -36,7 +36,7 @@ pub(super) struct Fences {
     local: VecDeque<Fence>,
 }
 
-impl Fences {
+impl PubSubFences {
     fn may_publish(&self, sub_batch: &SubBatch) -> bool {
         let publishes = |work: &Work| work.writes() && (self.events.is_any() || work.has_own_messages());
         self.events.has_misses() || sub_batch.batch.items.iter().any(|item| publishes(&item.work))
@@ -46,8 +46,8 @@ impl Fences {
 impl Sender {
     /// Sets the enabled keyspace notifications; none if the cluster has no subscriber.
     #[inline]
-    pub fn set_listeners(&mut self, events: Option<Events>) {
-        let events = events.filter(|_| self.ranges().ids().len() > 1);
+    pub fn set_keyspace_events(&mut self, events: Option<Events>) {
+        let events = events.filter(|_| self.ranges().ids_in_key_order().len() > 1);
         self.fences.are_needed = events.is_some();
         self.fences.events = events.unwrap_or_default();
     }
@@ -74,15 +74,15 @@ impl Sender {
     }
 
     /// The nodes whose messages must arrive before the gateway publishes for a session.
-    pub fn publishers(&self, id: SessionId) -> Vec<NodeId> {
-        match self.ranges().ids() {
+    pub fn pending_publisher_nodes(&self, id: SessionId) -> Vec<NodeId> {
+        match self.ranges().ids_in_key_order() {
             [only] => Vec::from_iter(self.ranges().leader(*only)),
             _ => vec![self.last_publisher(id.first_lane()).unwrap_or(self.node)],
         }
     }
 
     /// Delays a sub-batch if its Pub/Sub messages could overtake the connection's earlier ones. True if it must wait.
-    pub(super) fn waits_at_fence(&mut self, now: Time, id: SessionLane) -> bool {
+    pub(super) fn hold_for_pubsub_order(&mut self, now: Time, id: SessionLane) -> bool {
         let sub_batch = self
             .sub_batch(id)
             .filter(|sub_batch| sub_batch.place == SubBatchLocation::Held && self.fences.may_publish(sub_batch));
@@ -97,25 +97,25 @@ impl Sender {
             Some((_, until)) if until <= now => return false,
             Some(_) => Duration::ZERO,
             None => {
-                let number = self.ask_for_fence(id, &[last]);
+                let number = self.request_pubsub_fence(id, &[last]);
                 self.queues.get_or_default(id).last_publisher.fence = Some((number, now + ACK_TIMEOUT));
                 ACK_TIMEOUT
             }
         };
         let sub_batch = self.queues.get_or_default(id).sub_batch_mut().expect("it is held");
         sub_batch.deadline = sub_batch.deadline + delay;
-        self.retries.hold(id, sub_batch);
+        self.retries.hold_for_retry(id, sub_batch);
         true
     }
 
     /// Asks `nodes` to report when their earlier Pub/Sub messages are delivered, so that a session can wait for that.
     /// Returns the barrier's id.
-    pub fn fence_session(&mut self, id: SessionId, nodes: &[NodeId]) -> u64 {
+    pub fn request_session_pubsub_fence(&mut self, id: SessionId, nodes: &[NodeId]) -> u64 {
         self.queues.own.get_or_default(id).last_publisher = LastPublisher::default();
-        self.ask_for_fence(id.first_lane(), nodes)
+        self.request_pubsub_fence(id.first_lane(), nodes)
     }
 
-    fn ask_for_fence(&mut self, id: SessionLane, nodes: &[NodeId]) -> u64 {
+    fn request_pubsub_fence(&mut self, id: SessionLane, nodes: &[NodeId]) -> u64 {
         self.fences.last_number += 1;
         for &node in nodes {
             let fence = Fence {
@@ -139,7 +139,7 @@ impl Sender {
     }
 
     /// Resumes the sub-batch that waited at barrier `number`, now that the earlier Pub/Sub messages are delivered.
-    pub fn fence_opened(&mut self, id: SessionLane, number: u64) {
+    pub fn resume_after_fence(&mut self, id: SessionLane, number: u64) {
         if let Some(queue) = self.queues.get_mut(id)
             && queue.last_publisher.fence.is_some_and(|(own, _)| own == number)
         {

@@ -21,11 +21,11 @@ use dstore_wire::waits::Cause;
 use dstore_wire::{Batch, Done, Item, LaneId, PerSession, SessionId, SessionLane};
 
 use super::queue::{Queue, SubBatchLocation, Watches};
-use super::{Finished, Sender};
+use super::{FinishedSubBatch, Sender};
 
 /// The maximum number of parallel request streams of a session; further ranges share streams. Each may buffer the
 /// replies of one batch.
-const LANES_MAX: usize = 32;
+const LANES_PER_SESSION_MAX: usize = 32;
 
 /// The queues of all sessions and of their request streams.
 #[derive(Debug, Default)]
@@ -132,50 +132,56 @@ fn lane_mut(lanes: &mut PerSession<Lanes>, id: SessionLane) -> Option<&mut Lane>
 
 impl Sender {
     /// Sets whether a session's further commands keep their order only for each key; none to follow the default of its user.
-    pub fn order_by_key(&mut self, id: SessionId, is_on: Option<bool>) {
+    pub fn set_per_key_ordering(&mut self, id: SessionId, is_on: Option<bool>) {
         let queue = self.queues.own.get_or_default(id);
         queue.has_own_order = is_on.is_some();
-        queue.order_by_key(is_on.unwrap_or(false));
+        queue.set_per_key_ordering(is_on.unwrap_or(false));
     }
 
     /// Applies the setting `order-by-key`, a list of users. Called once a second.
-    pub fn set_default_order(&mut self, users: &str) {
+    pub fn set_per_key_ordering_users(&mut self, users: &str) {
         if self.queues.by_key_users != users {
             users.clone_into(&mut self.queues.by_key_users);
-            self.queues.own.iter_mut().filter(|(_, it)| !it.has_own_order).for_each(|(_, it)| it.order_by_key(false));
+            self.queues
+                .own
+                .iter_mut()
+                .filter(|(_, it)| !it.has_own_order)
+                .for_each(|(_, it)| it.set_per_key_ordering(false));
         }
     }
 
     /// Applies the user's default ordering to a session, unless the session has chosen one with KV.ORDER.
     #[inline]
-    pub fn follow_default_order(&mut self, id: SessionId, user: &[u8]) {
+    pub fn apply_user_default_ordering(&mut self, id: SessionId, user: &[u8]) {
         if !self.queues.by_key_users.is_empty() {
             let is_on = self.queues.by_key_users.split(' ').any(|name| name == "*" || name.as_bytes() == user);
             Some(self.queues.own.get_or_default(id))
                 .filter(|it| !it.has_own_order)
                 .into_iter()
-                .for_each(|it| it.order_by_key(is_on));
+                .for_each(|it| it.set_per_key_ordering(is_on));
         }
     }
 
-    /// [`Sender::form`] for a session with per-key ordering. Returns one request stream with a new sub-batch, and
+    /// [`Sender::form_sub_batch`] for a session with per-key ordering. Returns one request stream with a new sub-batch, and
     /// queues the others as retries.
-    pub(super) fn form_by_key(&mut self, id: SessionId, watches: &mut Watches) -> Option<SessionLane> {
+    pub(super) fn form_parallel_sub_batches(&mut self, id: SessionId, watches: &mut Watches) -> Option<SessionLane> {
         let (queue, lanes) = (self.queues.own.get_mut(id)?, self.queues.lanes.get_or_default(id));
         // Send nothing in parallel while keyspace notifications are on: a connection's events must stay in order, and
         // each leader sends its own.
         if lanes.parallel_run.is_empty() && !self.fences.events.is_any() {
             for at in queue.next_parallel_run(&self.router) {
-                let number = (1 + at % LANES_MAX) as u8;
+                let number = (1 + at % LANES_PER_SESSION_MAX) as u8;
                 queue.move_to_lane(&mut lanes.all.entry(number).or_default().queue);
                 lanes.parallel_run.push_back(number);
             }
         }
         if lanes.parallel_run.is_empty() {
-            return queue.form(&self.router, self.timeout, self.late_after_ns, watches).then_some(id.first_lane());
+            return queue
+                .form_sub_batch(&self.router, self.timeout, self.late_after_ns, watches)
+                .then_some(id.first_lane());
         }
         let mut formed = lanes.all.iter_mut().filter_map(|(number, Lane { queue, answered })| {
-            (answered.is_empty() && queue.form(&self.router, self.timeout, self.late_after_ns, watches))
+            (answered.is_empty() && queue.form_sub_batch(&self.router, self.timeout, self.late_after_ns, watches))
                 .then_some(id.lane(*number))
         });
         let first = formed.next();
@@ -183,15 +189,15 @@ impl Sender {
         first
     }
 
-    /// Keeps the outcomes of a sub-batch for [`Sender::pop_answered`].
-    pub fn keep_answered(&mut self, Finished { lane, batch, outcomes, is_uncertain }: Finished) {
+    /// Keeps the outcomes of a sub-batch for [`Sender::pop_outcome_in_order`].
+    pub fn buffer_outcomes(&mut self, FinishedSubBatch { lane, batch, outcomes, is_uncertain }: FinishedSubBatch) {
         let Some(lane) = lane_mut(&mut self.queues.lanes, lane) else { return };
         let answered = |(at, outcome)| LaneOutcome { batch: batch.clone(), at, outcome, is_uncertain };
         lane.answered.extend(outcomes.into_iter().enumerate().map(answered));
     }
 
     /// The session's next outcome in request order, if its request stream has it yet.
-    pub fn pop_answered(&mut self, now: Time, id: SessionId) -> Option<LaneOutcome> {
+    pub fn pop_outcome_in_order(&mut self, now: Time, id: SessionId) -> Option<LaneOutcome> {
         let (queue, lanes) = self.queues.own.get_mut(id).zip(self.queues.lanes.get_mut(id))?;
         let lane = lanes.all.get_mut(lanes.parallel_run.front()?)?;
         let answered = lane.answered.pop_front()?;
@@ -202,7 +208,7 @@ impl Sender {
     }
 
     /// A session's items that may have been executed, but whose outcomes it has not taken. Each comes with its outcome, if that is known.
-    pub fn unanswered(&self, id: SessionId) -> impl Iterator<Item = (&Item, Option<&Done>)> {
+    pub fn unanswered_items(&self, id: SessionId) -> impl Iterator<Item = (&Item, Option<&Done>)> {
         let lanes = self.queues.lanes.get(id).into_iter().flat_map(|lanes| lanes.all.values());
         let queues = self.queues.own.get(id).into_iter().chain(lanes.clone().map(|lane| &lane.queue));
         let sent =
@@ -213,7 +219,7 @@ impl Sender {
     }
 
     /// Memory of the replies that wait in a session's request streams.
-    pub fn answered_bytes(&self, id: SessionId) -> usize {
+    pub fn buffered_reply_bytes(&self, id: SessionId) -> usize {
         let lanes = self.queues.lanes.get(id).into_iter().flat_map(|lanes| lanes.all.values());
         lanes.flat_map(|lane| &lane.answered).map(|answered| answered.outcome.bytes()).sum()
     }
@@ -234,13 +240,14 @@ mod tests {
             sender.submit(id, item("DEL a"), None, item("DEL a").work.bytes());
             let queue = &mut sender.queues.lanes.get_or_default(id).all.entry(number).or_default().queue;
             sender.queues.own.get_or_default(id).move_to_lane(queue);
-            assert!(queue.form(&sender.router, sender.timeout, 0, &mut Watches::new()));
+            assert!(queue.form_sub_batch(&sender.router, sender.timeout, 0, &mut Watches::new()));
             queue.sub_batch_mut().unwrap().place = place;
         }
-        let finished = sender.complete(Time::from_millis(1), id.lane(2), 1, vec![Done::Reply(Reply::Integer(1))]);
-        sender.keep_answered(finished.unwrap());
-        assert_eq!(Vec::from_iter(sender.unanswered(id).map(|(_, outcome)| outcome.is_some())), [true, false]);
-        sender.cancel(id);
-        assert_eq!(sender.unanswered(id).count(), 0);
+        let finished =
+            sender.complete_sub_batch(Time::from_millis(1), id.lane(2), 1, vec![Done::Reply(Reply::Integer(1))]);
+        sender.buffer_outcomes(finished.unwrap());
+        assert_eq!(Vec::from_iter(sender.unanswered_items(id).map(|(_, outcome)| outcome.is_some())), [true, false]);
+        sender.cancel_session_work(id);
+        assert_eq!(sender.unanswered_items(id).count(), 0);
     }
 }

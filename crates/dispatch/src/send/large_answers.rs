@@ -10,7 +10,7 @@ use dstore_wire::{Claim, Executed, RefusalCode, SessionLane, bytes_of, planted};
 use prost::Message as _;
 
 use super::queue::{SubBatch, SubBatchLocation};
-use super::{Finished, Sender};
+use super::{FinishedSubBatch, Sender};
 
 /// The most chunks in flight. More would fill the connection to the leader, which then refuses answers.
 const CHUNKS_IN_FLIGHT_MAX: usize = 4;
@@ -47,7 +47,7 @@ impl LargeAnswers {
     }
 
     /// Removes the fetch that a call belongs to.
-    pub(super) fn take_running(&mut self, token: u64) -> Option<LargeAnswer> {
+    pub(super) fn take_in_flight_fetch(&mut self, token: u64) -> Option<LargeAnswer> {
         self.running.remove(&token)
     }
 }
@@ -55,18 +55,18 @@ impl LargeAnswers {
 impl Sender {
     /// Resumes the downloads of large answers that waited for memory or a free slot. Returns the sub-batches that this completes.
     #[inline]
-    pub fn resume_fetches(&mut self, now: Time) -> Vec<Finished> {
+    pub fn resume_fetches(&mut self, now: Time) -> Vec<FinishedSubBatch> {
         let mut finished = Vec::new();
         if self.large_answers.is_any_waiting() {
             for fetching in std::mem::take(&mut self.large_answers.waiting) {
-                finished.extend(self.fetch(now, fetching));
+                finished.extend(self.fetch_next_chunk(now, fetching));
             }
         }
         finished
     }
 
     /// Asks for the next chunk if there is memory for the answer, or completes the sub-batch.
-    fn fetch(&mut self, now: Time, fetching: LargeAnswer) -> Option<Finished> {
+    fn fetch_next_chunk(&mut self, now: Time, fetching: LargeAnswer) -> Option<FinishedSubBatch> {
         let (timeout, answer) = (self.timeout, fetching.answer);
         let Some(sub_batch) = self.sub_batch_of(&fetching) else {
             self.out.send(NodeId(answer.node), DISCARD.number, &answer);
@@ -83,31 +83,35 @@ impl Sender {
                 .running
                 .insert(self.out.call(NodeId(answer.node), FETCH.number, &fetch, timeout), fetching);
         } else {
-            return self.take_answer(now, fetching.lane, fetching.executed.done_with(fetching.pieces));
+            return self.complete_with_remote_outcomes(
+                now,
+                fetching.lane,
+                fetching.executed.done_with(fetching.pieces),
+            );
         }
         None
     }
 
     /// The call for a chunk has ended. An empty chunk means that the leader no longer has the answer.
-    pub(super) fn handle_fetched(
+    pub(super) fn handle_fetched_chunk(
         &mut self,
         now: Time,
         mut fetching: LargeAnswer,
         result: Result<Bytes, Status>,
-    ) -> Option<Finished> {
+    ) -> Option<FinishedSubBatch> {
         let chunk = result.ok().and_then(|body| Fetched::decode(body).ok()).unwrap_or_default();
         if let bytes @ 1.. = bytes_of(&chunk.pieces) {
             fetching.fetched_bytes += bytes;
             fetching.pieces.extend(chunk.pieces);
-            return self.fetch(now, fetching);
+            return self.fetch_next_chunk(now, fetching);
         }
         mark!(AnswerNotFetched);
         self.out.send(NodeId(fetching.answer.node), DISCARD.number, &fetching.answer);
         let first = self.sub_batch_of(&fetching)?.batch.first;
         if planted!(self, CallUnfetchedNotExecuted) {
-            return self.give_up(fetching.lane, "NOQUORUM not executed", false);
+            return self.fail_sub_batch(fetching.lane, "NOQUORUM not executed", false);
         }
-        self.take_back(now, fetching.lane, first, RefusalCode::Lost);
+        self.handle_refusal(now, fetching.lane, first, RefusalCode::Lost);
         None
     }
 

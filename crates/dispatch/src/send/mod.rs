@@ -40,14 +40,14 @@ use dstore_wire::{
 };
 use prost::Message as _;
 
-use self::closed::ClosedLanes;
-use self::fences::Fences;
+use self::closed::ClosedConnections;
+use self::fences::PubSubFences;
 pub use self::lanes::LaneOutcome;
 use self::lanes::Queues;
 use self::large_answers::LargeAnswers;
-pub use self::output::Notice;
+pub use self::output::ClientNotice;
 use self::output::Outputs;
-pub(crate) use self::output::Sent;
+pub(crate) use self::output::SenderOutput;
 pub use self::queue::Watches;
 use self::queue::{Queue, SubBatch, SubBatchLocation};
 use self::router::Router;
@@ -59,7 +59,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 /// The timeout of a call to a leader, after which the sub-batch is sent again. The sub-batch's own deadline may move.
 const CALL_TIMEOUT: Duration = Duration::from_secs(3600);
 /// A completed sub-batch, with the results for its session.
-pub struct Finished {
+pub struct FinishedSubBatch {
     /// The request stream of the sub-batch.
     pub lane: SessionLane,
     /// The sub-batch's work.
@@ -84,7 +84,7 @@ struct Retries {
 }
 
 impl Retries {
-    fn hold(&mut self, id: SessionLane, sub_batch: &mut SubBatch) {
+    fn hold_for_retry(&mut self, id: SessionLane, sub_batch: &mut SubBatch) {
         sub_batch.place = SubBatchLocation::Held;
         self.held.push(id);
     }
@@ -110,10 +110,10 @@ pub struct Sender {
     calls: BTreeMap<u64, SessionLane>,
     retries: Retries,
     large_answers: LargeAnswers,
-    fences: Fences,
+    fences: PubSubFences,
     /// The commands that scripts have called, as reported in the last answer of another node.
     called: Option<(SessionLane, Box<ScriptCalls>)>,
-    closed: ClosedLanes,
+    closed: ClosedConnections,
     out: Outputs,
     #[cfg(feature = "planted")]
     pub(crate) planted: Option<dstore_wire::Planted>,
@@ -141,9 +141,9 @@ impl Sender {
             calls: BTreeMap::new(),
             retries: Retries::default(),
             large_answers: LargeAnswers::default(),
-            fences: Fences::default(),
+            fences: PubSubFences::default(),
             called: None,
-            closed: ClosedLanes::default(),
+            closed: ClosedConnections::default(),
             out: Outputs::new(budget),
             #[cfg(feature = "planted")]
             planted: None,
@@ -167,7 +167,7 @@ impl Sender {
         !self.out.queue.is_empty()
     }
 
-    pub(crate) fn poll_output(&mut self) -> Option<Sent> {
+    pub(crate) fn poll_output(&mut self) -> Option<SenderOutput> {
         self.out.queue.pop_front()
     }
 
@@ -182,18 +182,18 @@ impl Sender {
 
     /// Builds a session's next sub-batch, if there is one. Returns its request stream, which the caller must then route.
     #[inline]
-    pub fn form(&mut self, id: SessionId, watches: &mut Watches) -> Option<SessionLane> {
+    pub fn form_sub_batch(&mut self, id: SessionId, watches: &mut Watches) -> Option<SessionLane> {
         let queue = self.queues.own.get_mut(id)?;
-        if queue.may_have_lanes() {
-            return self.form_by_key(id, watches);
+        if queue.has_per_key_ordering() {
+            return self.form_parallel_sub_batches(id, watches);
         }
-        queue.form(&self.router, self.timeout, self.late_after_ns, watches).then_some(id.first_lane())
+        queue.form_sub_batch(&self.router, self.timeout, self.late_after_ns, watches).then_some(id.first_lane())
     }
 
     /// Sends a sub-batch to the leader, or holds it until there is one. Returns it if this node executes it.
     #[inline]
-    pub(crate) fn route(&mut self, now: Time, id: SessionLane) -> Option<(Target, Request)> {
-        if self.fences.are_needed && self.waits_at_fence(now, id) {
+    pub(crate) fn route_sub_batch(&mut self, now: Time, id: SessionLane) -> Option<(Target, Request)> {
+        if self.fences.are_needed && self.hold_for_pubsub_order(now, id) {
             return None;
         }
         let origin = self.origin(id);
@@ -202,7 +202,7 @@ impl Sender {
         let Target::Range(range) = sub_batch.target else { return Some(local_request(id, origin, sub_batch)) };
         let Route { leader, is_served_here, is_remote, is_down } = self.router.ranges.route(range);
         if sub_batch.routing == Routing::ToHome {
-            self.router.note_forwarded(now, &sub_batch.batch, range);
+            self.router.record_forwarded_keys(now, &sub_batch.batch, range);
         }
         let may_follow = self.follower_reads
             && !is_remote
@@ -216,7 +216,7 @@ impl Sender {
         let is_earlier = |term| sub_batch.sent_to.is_some_and(|(to, last)| to == range && term < last);
         let leader = leader.filter(|(leader, term)| *leader != self.node && !is_earlier(*term));
         let Some((leader, term)) = leader.filter(|_| sub_batch.deadline > now) else {
-            self.retries.hold(id, sub_batch);
+            self.retries.hold_for_retry(id, sub_batch);
             if is_down && !sub_batch.maybe_executed && sub_batch.batch.waiting_command().is_none() {
                 sub_batch.deadline = Time::default();
                 self.retries.range_down.push_back(id);
@@ -247,16 +247,22 @@ impl Sender {
 
     /// Completes the sub-batch that begins with sequence number `first`. Items beyond `outcomes` are queued again.
     #[inline]
-    pub fn complete(&mut self, now: Time, id: SessionLane, first: u64, mut outcomes: Vec<Done>) -> Option<Finished> {
+    pub fn complete_sub_batch(
+        &mut self,
+        now: Time,
+        id: SessionLane,
+        first: u64,
+        mut outcomes: Vec<Done>,
+    ) -> Option<FinishedSubBatch> {
         if self.fences.are_needed {
             self.record_publisher(id);
         }
-        let batch = self.update(id, |queue| queue.complete(now, first, &mut outcomes))?;
-        Some(Finished { lane: id, batch, outcomes, is_uncertain: false })
+        let batch = self.update_queue(id, |queue| queue.complete_sub_batch(now, first, &mut outcomes))?;
+        Some(FinishedSubBatch { lane: id, batch, outcomes, is_uncertain: false })
     }
 
     /// A sub-batch was refused or its outcome is unknown: retries it if that is safe.
-    pub fn take_back(&mut self, now: Time, id: SessionLane, first: u64, why: RefusalCode) {
+    pub fn handle_refusal(&mut self, now: Time, id: SessionLane, first: u64, why: RefusalCode) {
         let sub_batch = self.queues.get_mut(id).and_then(Queue::sub_batch_mut);
         let Some(sub_batch) = sub_batch.filter(|sub_batch| sub_batch.batch.first == first) else { return };
         sub_batch.needs_leader |= sub_batch.place == SubBatchLocation::Here;
@@ -266,7 +272,7 @@ impl Sender {
                 return self.retries.due.push_back(id);
             }
             RefusalCode::Contended => {
-                self.queues.get_or_default(id).forward_to_home_range(&self.router);
+                self.queues.get_or_default(id).forward_to_contended_range(&self.router);
                 return self.retries.due.push_back(id);
             }
             RefusalCode::Lost if sub_batch.is_recorded => sub_batch.maybe_executed |= sub_batch.batch.writes(),
@@ -276,17 +282,17 @@ impl Sender {
             }
             _ => {}
         }
-        self.retries.hold(id, sub_batch);
+        self.retries.hold_for_retry(id, sub_batch);
     }
 
     /// A call to a leader has ended.
-    pub fn handle_reply(&mut self, now: Time, token: u64, result: Result<Bytes, Status>) -> Option<Finished> {
-        if let Some(fetching) = self.large_answers.take_running(token) {
-            return self.handle_fetched(now, fetching, result);
+    pub fn handle_reply(&mut self, now: Time, token: u64, result: Result<Bytes, Status>) -> Option<FinishedSubBatch> {
+        if let Some(fetching) = self.large_answers.take_in_flight_fetch(token) {
+            return self.handle_fetched_chunk(now, fetching, result);
         }
         let mut result = result.map(Executed::decode);
         if let Ok(Ok(executed)) = &result {
-            self.note_stamp(executed.stamp);
+            self.observe_commit_timestamp(executed.stamp);
         }
         let waiting = self.calls.remove(&token).and_then(|id| Some((id, self.queues.get_mut(id)?.sub_batch_mut()?)));
         let is_current = |place| matches!(place, SubBatchLocation::Sent { token: current, .. } if current == token);
@@ -299,7 +305,7 @@ impl Sender {
         };
         let first = sub_batch.batch.first;
         if sub_batch.batch.stopwatch.is_late(now) {
-            sub_batch.note_wait(now, if let Ok(Ok(executed)) = &result { &executed.waits } else { &[] });
+            sub_batch.record_wait_time(now, if let Ok(Ok(executed)) = &result { &executed.waits } else { &[] });
         }
         if let Ok(Ok(executed)) = &mut result {
             self.called = executed.take_calls().map(|calls| (id, calls));
@@ -310,21 +316,21 @@ impl Sender {
                 self.large_answers.add(id, answer, executed, self.out.budget.claim_for_fetch());
             }
             Ok(Ok(executed)) if executed.refused() == RefusalCode::No => {
-                return self.take_answer(now, id, executed.done());
+                return self.complete_with_remote_outcomes(now, id, executed.done());
             }
             Ok(Ok(executed)) => {
-                executed.hint.iter().for_each(|hint| self.note_hint(now, id, hint));
-                self.take_back(now, id, first, executed.refused());
+                executed.hint.iter().for_each(|hint| self.apply_routing_hint(now, id, hint));
+                self.handle_refusal(now, id, first, executed.refused());
             }
-            Ok(Err(error)) => return self.give_up_unreadable(id, &error.to_string()),
+            Ok(Err(error)) => return self.fail_on_unreadable_answer(id, &error.to_string()),
             // Resending the sub-batch would not help.
             Err(status @ Status { code: Code::InvalidRequest | Code::InvalidReply, .. }) => {
                 if status.execution != Execution::NotExecuted {
-                    return self.give_up_unreadable(id, &status.message);
+                    return self.fail_on_unreadable_answer(id, &status.message);
                 }
                 if sub_batch.maybe_executed {
                     let text = "UNCERTAIN the leader does not take it, but an earlier attempt may have been executed";
-                    return self.give_up(id, text, true);
+                    return self.fail_sub_batch(id, text, true);
                 }
                 let why = if status.failure_cause() == Some(Cause::BodyTooLarge) {
                     "the command or MULTI is larger than half of log_segment_bytes; send less at once"
@@ -332,11 +338,11 @@ impl Sender {
                     &status.message
                 };
                 let text = format!("ERR not executed: the leader does not take it: {why}");
-                return self.give_up(id, &text, false);
+                return self.fail_sub_batch(id, &text, false);
             }
             Err(status) => {
                 sub_batch.maybe_executed |= status.execution != Execution::NotExecuted && sub_batch.batch.writes();
-                self.retries.hold(id, sub_batch);
+                self.retries.hold_for_retry(id, sub_batch);
             }
         }
         None
@@ -355,14 +361,19 @@ impl Sender {
     }
 
     /// Completes a sub-batch with the outcomes from another node; `None` if they cannot be read.
-    fn take_answer(&mut self, now: Time, id: SessionLane, done: Option<Vec<Done>>) -> Option<Finished> {
+    fn complete_with_remote_outcomes(
+        &mut self,
+        now: Time,
+        id: SessionLane,
+        done: Option<Vec<Done>>,
+    ) -> Option<FinishedSubBatch> {
         let sub_batch @ SubBatch { batch, place, .. } = self.sub_batch(id)?;
         if matches!(place, SubBatchLocation::Kept(_)) {
-            sub_batch.note_wait(now, &[]);
+            sub_batch.record_wait_time(now, &[]);
         }
         match done.filter(|done| (1..=batch.items.len()).contains(&done.len())) {
-            Some(done) => self.complete(now, id, batch.first, done),
-            None => self.give_up_unreadable(id, "it makes no sense"),
+            Some(done) => self.complete_sub_batch(now, id, batch.first, done),
+            None => self.fail_on_unreadable_answer(id, "it makes no sense"),
         }
     }
 
@@ -377,7 +388,7 @@ impl Sender {
                 mark!(BatchRerouted);
                 self.calls.remove(&token);
                 sub_batch.maybe_executed |= sub_batch.batch.writes();
-                self.retries.hold(id, sub_batch);
+                self.retries.hold_for_retry(id, sub_batch);
             }
         }
         self.retry_pending(now);
@@ -387,7 +398,7 @@ impl Sender {
     pub(crate) fn set_route(&mut self, now: Time, range: RangeId, route: Route) -> Route {
         let before = self.router.ranges.set_route(range, route);
         if route.leader != before.leader {
-            self.note_leader_change(now, range, before.leader.is_some());
+            self.record_leader_change_waits(now, range, before.leader.is_some());
         }
         if let Some((_, current)) = route.leader.filter(|_| route.leader != before.leader) {
             self.calls.retain(|call, id| {
@@ -396,7 +407,7 @@ impl Sender {
                 if token == *call && sub_batch.target == Target::Range(range) && term != current {
                     mark!(BatchRerouted);
                     sub_batch.maybe_executed |= sub_batch.batch.writes();
-                    self.retries.hold(*id, sub_batch);
+                    self.retries.hold_for_retry(*id, sub_batch);
                     return false;
                 }
                 token == *call
@@ -409,7 +420,7 @@ impl Sender {
     }
 
     /// Advances the connection epoch. Call it when a connection to a peer is established.
-    pub fn next_epoch(&mut self) {
+    pub fn advance_connection_epoch(&mut self) {
         self.epoch += 1;
     }
 
@@ -435,7 +446,7 @@ impl Sender {
         held.dedup();
         held.retain(|id| self.sub_batch(*id).is_some_and(|sub_batch| sub_batch.place == SubBatchLocation::Held));
         for sub_batch in held.iter().filter_map(|id| self.sub_batch(*id)) {
-            sub_batch.note_wait(now, &[]);
+            sub_batch.record_wait_time(now, &[]);
         }
         // Resend blocking commands first and in arrival order, so that they rejoin their wait queues before others write their keys.
         held.sort_by_key(|id| {
@@ -453,17 +464,17 @@ impl Sender {
     }
 
     /// Cancels a sub-batch at the local range or coordinator, if one of them has it.
-    fn leave(&mut self, id: SessionLane, sub_batch: &SubBatch) {
+    fn cancel_local_sub_batch(&mut self, id: SessionLane, sub_batch: &SubBatch) {
         if sub_batch.place == SubBatchLocation::Here {
-            self.out.notify(sub_batch.target, Notice::Leave(self.origin(id)));
+            self.out.notify(sub_batch.target, ClientNotice::Leave(self.origin(id)));
         }
     }
 
     /// Drops a session's work. Its sub-batches in flight may still take effect.
-    pub fn cancel(&mut self, session: SessionId) {
+    pub fn cancel_session_work(&mut self, session: SessionId) {
         for id in self.queues.end_parallel_run(session).into_iter().chain([session.first_lane()]) {
-            let Some(sub_batch) = self.update(id, Queue::clear) else { continue };
-            self.leave(id, &sub_batch);
+            let Some(sub_batch) = self.update_queue(id, Queue::clear) else { continue };
+            self.cancel_local_sub_batch(id, &sub_batch);
             if sub_batch.batch.waiting_command().is_some() {
                 // Tell the remote leader at once, before it pops an element for the cancelled blocking command.
                 self.closed.is_urgent = true;
@@ -475,14 +486,14 @@ impl Sender {
     }
 
     /// Drops a closed session, and queues its request streams for cleanup at the leaders.
-    pub fn remove(&mut self, id: SessionId) {
-        self.cancel(id);
+    pub fn remove_session(&mut self, id: SessionId) {
+        self.cancel_session_work(id);
         self.closed.new.extend(self.queues.remove(id));
     }
 
     /// Tells the leaders at once of blocked clients that have left.
     #[inline]
-    pub fn begin_turn(&mut self) {
+    pub fn report_closed_blocked_clients(&mut self) {
         if self.closed.is_urgent {
             self.report_closed_connections();
         }
@@ -499,7 +510,7 @@ impl Sender {
     }
 
     /// Applies `change` to a session's queue, and updates `waiting_bytes`.
-    fn update<T>(&mut self, id: SessionLane, change: impl FnOnce(&mut Queue) -> Option<T>) -> Option<T> {
+    fn update_queue<T>(&mut self, id: SessionLane, change: impl FnOnce(&mut Queue) -> Option<T>) -> Option<T> {
         let queue = self.queues.get_mut(id)?;
         let others = self.waiting_bytes - queue.bytes();
         let result = change(queue);
@@ -512,19 +523,19 @@ impl Sender {
     }
 
     /// Applies the routing hint that came with the refusal of a sub-batch.
-    pub fn note_hint(&mut self, now: Time, id: SessionLane, hint: &Hint) {
+    pub fn apply_routing_hint(&mut self, now: Time, id: SessionLane, hint: &Hint) {
         if let Some(sub_batch) = self.queues.get_mut(id).and_then(Queue::sub_batch_mut) {
-            sub_batch.note_hint(now, hint, &mut self.router);
+            sub_batch.apply_routing_hint(now, hint, &mut self.router);
         }
     }
 
     /// Records a timestamp that a range has committed. Call it before delivering the outcomes that depend on the timestamp.
-    pub fn note_stamp(&mut self, stamp: u64) {
+    pub fn observe_commit_timestamp(&mut self, stamp: u64) {
         self.stamp = self.stamp.max(stamp);
     }
 
     /// The highest timestamp that any range is known to have committed, or 0. Writes get versions above it, so versions rise along each connection.
-    pub fn stamp(&self) -> u64 {
+    pub fn highest_commit_timestamp(&self) -> u64 {
         self.stamp
     }
 
@@ -535,11 +546,10 @@ impl Sender {
 
     /// Whether `form` may yield a sub-batch: the session has unsent work and nothing in flight, or has items in parallel request streams.
     #[inline]
-    pub fn can_form(&self, id: SessionId) -> bool {
-        self.queues
-            .own
-            .get(id)
-            .is_some_and(|queue| queue.can_form() || (queue.may_have_lanes() && self.queues.has_parallel_run(id)))
+    pub fn can_form_sub_batch(&self, id: SessionId) -> bool {
+        self.queues.own.get(id).is_some_and(|queue| {
+            queue.can_form_sub_batch() || (queue.has_per_key_ordering() && self.queues.has_parallel_run(id))
+        })
     }
 
     /// The blocking command that a session has in flight.
@@ -550,7 +560,7 @@ impl Sender {
 
     /// A session's unsent command, if there is exactly one and it would execute on this node.
     #[inline]
-    pub fn single_work(&self, id: SessionId) -> Option<&Work> {
+    pub fn sole_unsent_local_work(&self, id: SessionId) -> Option<&Work> {
         let (item, _) = Some(self.queues.own.get(id)?.unsent()).filter(|unsent| unsent.len() == 1)?.front()?;
         let is_here = match self.router.target_of(&item.work) {
             Target::Range(range) => self.ranges().route(range).is_served_here,
@@ -560,7 +570,7 @@ impl Sender {
     }
 
     /// Whether a session's transaction with this number is still to be sent.
-    pub fn is_unsent(&self, id: SessionId, transaction: u64) -> bool {
+    pub fn is_transaction_unsent(&self, id: SessionId, transaction: u64) -> bool {
         self.queues.own.get(id).is_some_and(|queue| queue.unsent().iter().any(|(_, of)| *of == Some(transaction)))
     }
 
@@ -580,7 +590,7 @@ impl Sender {
     }
 
     /// The bytes of all unanswered items.
-    pub fn waiting_bytes(&self) -> usize {
+    pub fn unanswered_bytes(&self) -> usize {
         self.waiting_bytes
     }
 }
@@ -609,7 +619,7 @@ fn send_unblock((node, id): (NodeId, SessionLane), sub_batch: &SubBatch, ranges:
             let Some(leader) = ranges.leader(range) else { return };
             out.send(leader, UNBLOCK.number, &Unblock { range: range.0, connection: id.id().encode(), with_error });
         }
-        here => out.notify(here, Notice::Unblock { lane: id.id(), with_error }),
+        here => out.notify(here, ClientNotice::Unblock { lane: id.id(), with_error }),
     }
 }
 
@@ -637,7 +647,10 @@ mod tests {
         sender.set_route(NOW, RangeId(1), Route { leader, ..Route::default() });
         sender.submit(session, item.clone(), None, item.work.bytes());
         let id = session.first_lane();
-        assert!(sender.form(session, &mut Watches::new()) == Some(id) && sender.route(NOW, id).is_none());
+        assert!(
+            sender.form_sub_batch(session, &mut Watches::new()) == Some(id)
+                && sender.route_sub_batch(NOW, id).is_none()
+        );
         (sender, id)
     }
 
@@ -646,7 +659,10 @@ mod tests {
         for (line, has_leader, is_uncertain) in [("DEL a", true, true), ("DEL a", false, false), ("GET a", true, false)]
         {
             let (mut sender, id) = routed(line, has_leader);
-            assert_eq!((sender.time_out(NOW, id).unwrap().is_uncertain, sender.waiting_bytes()), (is_uncertain, 0));
+            assert_eq!(
+                (sender.time_out_sub_batch(NOW, id).unwrap().is_uncertain, sender.unanswered_bytes()),
+                (is_uncertain, 0)
+            );
         }
     }
 
@@ -659,7 +675,7 @@ mod tests {
             Route { leader: Some((NodeId(0), dstore_storage::Term(2))), is_served_here: true, ..Route::default() },
         );
         assert_eq!(sender.pop_retry(), Some(id));
-        let (_, request) = sender.route(NOW, id).unwrap();
+        let (_, request) = sender.route_sub_batch(NOW, id).unwrap();
         assert_eq!((request.batch.first, request.is_remembered), (1, true));
     }
 }

@@ -12,7 +12,7 @@ use super::router::Target;
 
 /// A node's notice to a leader or coordinator about its clients.
 #[derive(Debug)]
-pub enum Notice {
+pub enum ClientNotice {
     /// Cancel this connection's pending request: its client no longer waits.
     Leave(Origin),
     /// End a client's wait early.
@@ -27,18 +27,18 @@ pub enum Notice {
 }
 
 #[derive(Debug)]
-pub(crate) enum Sent {
+pub(crate) enum SenderOutput {
     /// A one-way message to a peer.
     Message { to: NodeId, method: u32, body: Bytes },
     /// A call to a peer.
     Call { to: NodeId, token: u64, method: u32, body: Bytes, timeout: Duration },
     /// A notice to a receiver on this node.
-    Notice(Target, Notice),
+    Notice(Target, ClientNotice),
 }
 
 /// The outputs that the dispatcher has not taken yet.
 pub(super) struct Outputs {
-    pub(super) queue: VecDeque<Sent>,
+    pub(super) queue: VecDeque<SenderOutput>,
     pub(super) budget: ReplyBudget,
     last_token: u64,
 }
@@ -48,18 +48,18 @@ impl Outputs {
         Outputs { queue: VecDeque::new(), budget, last_token: 0 }
     }
 
-    pub(super) fn notify(&mut self, target: Target, notice: Notice) {
-        self.queue.push_back(Sent::Notice(target, notice));
+    pub(super) fn notify(&mut self, target: Target, notice: ClientNotice) {
+        self.queue.push_back(SenderOutput::Notice(target, notice));
     }
 
     pub(super) fn send(&mut self, to: NodeId, method: u32, message: &impl prost::Message) {
-        self.queue.push_back(Sent::Message { to, method, body: message.encode_to_vec().into() });
+        self.queue.push_back(SenderOutput::Message { to, method, body: message.encode_to_vec().into() });
     }
 
     /// Queues a call to a peer. Returns the token that identifies its reply.
     pub(super) fn call(&mut self, to: NodeId, method: u32, request: &impl prost::Message, timeout: Duration) -> u64 {
         self.last_token += 1;
-        self.queue.push_back(Sent::Call {
+        self.queue.push_back(SenderOutput::Call {
             to,
             token: self.last_token,
             method,

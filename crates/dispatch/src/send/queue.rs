@@ -51,25 +51,25 @@ pub(super) struct SubBatch {
     /// The range to forward the sub-batch to, as suggested by its last conflict.
     contended: Option<RangeId>,
     bytes: usize,
-    /// The original XREAD, while this sub-batch resolves its `$` ids: see [`resolve_last_ids`].
+    /// The original XREAD, while this sub-batch resolves its `$` ids: see [`substitute_last_id_lookup`].
     xread: Option<Box<Item>>,
 }
 
 impl SubBatch {
     /// Applies the routing hint of a refusal: records the contended key, the range to forward to, and whether a
     /// blocking command has already waited.
-    pub(super) fn note_hint(&mut self, now: Time, hint: &Hint, router: &mut Router) {
+    pub(super) fn apply_routing_hint(&mut self, now: Time, hint: &Hint, router: &mut Router) {
         if hint.has_waited && self.batch.waiting_command().is_some() {
             let items = vec![Item { has_waited: true, ..self.batch.items[0].clone() }];
             self.batch = self.batch.with_items(items);
         }
         let Some(data_key) = &hint.contended else { return };
-        self.contended = Some(hint.home.map_or_else(|| router.ranges.range_at(data_key), RangeId));
+        self.contended = Some(hint.home.map_or_else(|| router.ranges.target_range_for_key(data_key), RangeId));
         match hint.home {
             Some(home) => router.homes.record_blocked_key(now, data_key, RangeId(home)),
             None => {
-                let ranges = Vec::from_iter(self.batch.data_keys().map(|key| router.ranges.range_at(&key)));
-                router.homes.note_conflict(now, data_key, ranges, hint.is_crowded);
+                let ranges = Vec::from_iter(self.batch.data_keys().map(|key| router.ranges.target_range_for_key(&key)));
+                router.homes.record_conflict(now, data_key, ranges, hint.is_crowded);
             }
         }
     }
@@ -137,7 +137,7 @@ impl Queue {
         self.bytes
     }
 
-    pub(super) fn can_form(&self) -> bool {
+    pub(super) fn can_form_sub_batch(&self) -> bool {
         self.sub_batch.is_none() && !self.unsent.is_empty()
     }
 
@@ -157,14 +157,14 @@ impl Queue {
     }
 
     /// Lets the unsent items count as having arrived at `now`.
-    pub(super) fn restamp_unsent(&mut self, now: Time) {
+    pub(super) fn reset_unsent_arrival_times(&mut self, now: Time) {
         for (item, _) in &mut self.unsent {
             item.arrived = now;
         }
     }
 
     /// Sets whether the items that are pushed from now on keep their order only for each key.
-    pub(super) fn order_by_key(&mut self, is_on: bool) {
+    pub(super) fn set_per_key_ordering(&mut self, is_on: bool) {
         let waiting = self.unsent.len() + self.sub_batch.as_ref().map_or(0, |sub_batch| sub_batch.batch.items.len());
         self.by_key_after = match is_on {
             true => Some(self.by_key_after.unwrap_or(u64::MAX).min(self.last_number + waiting as u64)),
@@ -172,7 +172,7 @@ impl Queue {
         };
     }
 
-    pub(super) fn may_have_lanes(&self) -> bool {
+    pub(super) fn has_per_key_ordering(&self) -> bool {
         self.by_key_after.is_some()
     }
 
@@ -181,12 +181,14 @@ impl Queue {
         // Commands up to `by_runs_until` stay in this stream: a range would not find their deduplication record under
         // another stream's id.
         let behind = self.by_key_after.unwrap_or(u64::MAX).max(self.by_runs_until);
-        if router.ranges.ids().len() == 1 || self.sub_batch.is_some() || self.last_number < behind {
+        if router.ranges.ids_in_key_order().len() == 1 || self.sub_batch.is_some() || self.last_number < behind {
             return Vec::new();
         }
         let works = self.unsent.iter().take(BATCH_ITEMS_MAX).map(|(item, _)| &item.work);
-        let places: Vec<usize> =
-            works.take_while(|work| names_all_keys(work)).map_while(|work| router.position_of(work)).collect();
+        let places: Vec<usize> = works
+            .take_while(|work| is_nonblocking_with_known_keys(work))
+            .map_while(|work| router.owner_position(work))
+            .collect();
         if places.iter().all(|at| *at == places[0]) { Vec::new() } else { places }
     }
 
@@ -200,7 +202,7 @@ impl Queue {
 
     /// Forms the next sub-batch: the longest run of items for one range that may travel together. False if there is no work, or
     /// a sub-batch in flight.
-    pub(super) fn form(
+    pub(super) fn form_sub_batch(
         &mut self,
         router: &Router,
         timeout: Duration,
@@ -239,7 +241,7 @@ impl Queue {
             if let Some(wait) = wait {
                 // A blocking command travels alone. Its own timeout starts when the requests before it are answered.
                 (items[0].arrived, deadline) = (start, deadline + wait);
-                xread = resolve_last_ids(&mut items[0]);
+                xread = substitute_last_id_lookup(&mut items[0]);
                 break;
             }
         }
@@ -269,7 +271,10 @@ impl Queue {
     /// How many of the next pipelined commands should run as one cross-range transaction; 0 if they are sent range by range.
     #[inline]
     fn cross_range_item_count(&self, router: &Router, watches: &Watches) -> usize {
-        if router.ranges.ids().len() == 1 || self.unsent.len() == 1 || self.last_number < self.by_runs_until {
+        if router.ranges.ids_in_key_order().len() == 1
+            || self.unsent.len() == 1
+            || self.last_number < self.by_runs_until
+        {
             return 0;
         }
         let unwatched = self
@@ -316,7 +321,7 @@ impl Queue {
 
     /// Reroutes a sub-batch that has [met a conflict](dstore_wire::RefusalCode::Contended) to the leader that batches
     /// the key's contenders, or else to the local coordinator.
-    pub(super) fn forward_to_home_range(&mut self, router: &Router) {
+    pub(super) fn forward_to_contended_range(&mut self, router: &Router) {
         let Some(sub_batch) = &mut self.sub_batch else { return };
         let home = router.forward_target(&sub_batch.batch, sub_batch.contended.take());
         (sub_batch.target, sub_batch.routing) =
@@ -326,7 +331,7 @@ impl Queue {
 
     /// Completes the sub-batch that begins with sequence number `first`. Returns the commands that `outcomes` answer,
     /// and requeues the rest.
-    pub(super) fn complete(&mut self, now: Time, first: u64, outcomes: &mut Vec<Done>) -> Option<Arc<Batch>> {
+    pub(super) fn complete_sub_batch(&mut self, now: Time, first: u64, outcomes: &mut Vec<Done>) -> Option<Arc<Batch>> {
         let SubBatch { mut batch, bytes, xread, unblocked, .. } =
             self.sub_batch.take_if(|sub_batch| sub_batch.batch.first == first)?;
         assert!((1..=batch.items.len()).contains(&outcomes.len()), "{} outcomes", outcomes.len());
@@ -334,7 +339,7 @@ impl Queue {
         self.bytes -= bytes;
         batch.items[outcomes.len()..].iter().rev().for_each(|item| self.requeue(item.clone()));
         if let Some(mut item) = xread {
-            if let (Some(ids), Work::One(command)) = (ids_of(&outcomes[0]), &mut item.work) {
+            if let (Some(ids), Work::One(command)) = (stream_ids_from_reply(&outcomes[0]), &mut item.work) {
                 command.args = dstore_kv::with_last_ids(command.spec, &command.args, ids);
                 self.requeue(*item);
                 self.unblocked = unblocked;
@@ -355,7 +360,7 @@ impl Queue {
 
     /// Abandons the sub-batch in flight. Its sequence numbers are skipped, so that a late result is not mistaken for
     /// the next sub-batch's.
-    pub(super) fn abandon(&mut self, uses_numbers: bool) -> Option<SubBatch> {
+    pub(super) fn abandon_sub_batch(&mut self, uses_numbers: bool) -> Option<SubBatch> {
         let sub_batch = self.sub_batch.take()?;
         self.bytes -= sub_batch.bytes;
         self.last_number += if uses_numbers { sub_batch.batch.items.len() as u64 } else { 0 };
@@ -366,7 +371,7 @@ impl Queue {
     pub(super) fn clear(&mut self) -> Option<SubBatch> {
         self.bytes -= self.unsent.drain(..).map(|(item, _)| item.work.bytes()).sum::<usize>();
         self.unblocked = None;
-        self.abandon(true)
+        self.abandon_sub_batch(true)
     }
 }
 
@@ -377,7 +382,7 @@ fn blocking_timeout(work: &Work) -> Option<Duration> {
 }
 
 /// Whether the work is a single command that does not block, and whose arguments show all its keys.
-fn names_all_keys(work: &Work) -> bool {
+fn is_nonblocking_with_known_keys(work: &Work) -> bool {
     // Only the replicas of the key's range know the answer to these commands.
     let asks_for_uses = |id| matches!(id, CommandId::ObjectFreq | CommandId::ObjectIdleTime);
     let Work::One(command) = work else { return false };
@@ -393,7 +398,7 @@ fn names_all_keys(work: &Work) -> bool {
 /// ```text
 ///  XREAD BLOCK 0 STREAMS key $ ── KV.LASTID key ──> 7-0 ──> XREAD BLOCK 0 STREAMS key 7-0 ──> waits
 /// ```
-fn resolve_last_ids(item: &mut Item) -> Option<Box<Item>> {
+fn substitute_last_id_lookup(item: &mut Item) -> Option<Box<Item>> {
     let Work::One(command) = &item.work else { return None };
     let args = dstore_kv::last_ids_wanted(command.spec, &command.args)?;
     let question = Command::new(CommandSpec::of(CommandId::KvLastId), args, command.db);
@@ -401,7 +406,7 @@ fn resolve_last_ids(item: &mut Item) -> Option<Box<Item>> {
 }
 
 /// The stream ids in the reply to KV.LASTID; none if the reply is an error.
-fn ids_of(outcome: &Done) -> Option<Vec<Bytes>> {
+fn stream_ids_from_reply(outcome: &Done) -> Option<Vec<Bytes>> {
     let Done::Reply(reply) = outcome else { return None };
     array_of(reply)?.into_iter().map(|id| if let Reply::Bulk(id) = id { Some(id) } else { None }).collect()
 }
@@ -433,15 +438,15 @@ pub(super) mod tests {
         let mut router = Router { ranges: crate::cache::RangeCache::new(RangeId(1)), homes: Default::default() };
         let (mut queue, mut sub_batches) = (Queue::default(), Vec::new());
         for (range, name) in [(2, b"h"), (3, b"p")] {
-            router.ranges.learn(RangeId(range), (&key::encode(0, name), &Bytes::new()), range);
+            router.ranges.update_span(RangeId(range), (&key::encode(0, name), &Bytes::new()), range);
         }
         lines.iter().for_each(|line| queue.push(item(line), None, item(line).work.bytes()));
-        while queue.form(&router, Duration::ZERO, 0, &mut Watches::default()) {
-            assert!(!queue.can_form(), "one sub-batch at a time");
+        while queue.form_sub_batch(&router, Duration::ZERO, 0, &mut Watches::default()) {
+            assert!(!queue.can_form_sub_batch(), "one sub-batch at a time");
             let SubBatch { target, batch, .. } = queue.sub_batch().unwrap();
             let (first, len) = (batch.first, batch.items.len());
             sub_batches.push((if let Target::Range(range) = target { range.0 } else { COORDINATOR }, first, len));
-            queue.complete(Time::default(), first, &mut vec![Done::Reply(Reply::OK); len.min(outcomes_max)]);
+            queue.complete_sub_batch(Time::default(), first, &mut vec![Done::Reply(Reply::OK); len.min(outcomes_max)]);
         }
         assert_eq!(queue.bytes(), 0);
         sub_batches

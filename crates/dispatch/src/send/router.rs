@@ -37,7 +37,7 @@ impl Router {
     /// prefixes of its index, and KV.SIZES by its start key. Other commands without keys go to the coordinator.
     #[inline]
     pub(super) fn target_of(&self, work: &Work) -> Target {
-        if let [only] = self.ranges.ids()[..] {
+        if let [only] = self.ranges.ids_in_key_order()[..] {
             Target::Range(only)
         } else {
             self.owner_of(work).map_or(Target::Coordinator, Target::Range)
@@ -47,7 +47,7 @@ impl Router {
     /// How many leading items of a pipeline should join a batch across ranges, instead of being sent range by range; may be 0.
     pub(super) fn cross_range_prefix_len<'a>(&self, items: impl Iterator<Item = &'a Item>) -> usize {
         let (mut count, mut runs, mut last) = (0, 0, None);
-        for place in joining(items).map(|item| self.position_of(&item.work)) {
+        for place in joining(items).map(|item| self.owner_position(&item.work)) {
             // An item that needs several ranges would be a transaction anyway.
             runs += if place.is_none() { 2 } else { usize::from(place != last) };
             (count, last) = (count + 1, place);
@@ -57,7 +57,7 @@ impl Router {
 
     /// Whether the work is a MULTI that watches a key outside of this range.
     pub(super) fn watches_other_range(&self, work: &Work, range: RangeId) -> bool {
-        matches!(work, Work::Block { watched, .. } if watched.iter().any(|it| self.ranges.range_at(&key::encode_buf(it.db, &it.key)) != range))
+        matches!(work, Work::Block { watched, .. } if watched.iter().any(|it| self.ranges.target_range_for_key(&key::encode_buf(it.db, &it.key)) != range))
     }
 
     /// The range whose leader should coordinate a new cross-range request; none if this node should.
@@ -67,7 +67,8 @@ impl Router {
             // Send all consumers of the same keys to the lowest of their ranges. A push can then serve one without
             // asking other nodes.
             let names = Wait::of(taker.spec, &taker.args)?.keys;
-            let home = names.iter().map(|name| self.ranges.range_at(&key::encode_buf(taker.db, name))).min();
+            let home =
+                names.iter().map(|name| self.ranges.target_range_for_key(&key::encode_buf(taker.db, name))).min();
             return home.filter(|home| !self.ranges.route(*home).is_down);
         }
 
@@ -76,8 +77,9 @@ impl Router {
 
     /// Records the keys that a batch writes or may block on, when it is forwarded to `home`.
     #[inline(never)]
-    pub(super) fn note_forwarded(&mut self, now: Time, batch: &Batch, home: RangeId) {
-        self.homes.note_written(now, batch.commands().filter(|it| it.spec.writes()).flat_map(Command::data_keys));
+    pub(super) fn record_forwarded_keys(&mut self, now: Time, batch: &Batch, home: RangeId) {
+        self.homes
+            .record_written_keys(now, batch.commands().filter(|it| it.spec.writes()).flat_map(Command::data_keys));
         if let Some(taker) = batch.blocking_pop()
             && let Some(wait) = Wait::of(taker.spec, &taker.args)
         {
@@ -94,28 +96,33 @@ impl Router {
         let home_for = |data_key: &[u8]| {
             let of_writes =
                 self.homes.target_for_forwarded_key(data_key).or_else(|| self.homes.target_for_blocked_key(data_key));
-            of_writes.filter(|_| writes).or_else(|| self.homes.is_hot(data_key).then(|| self.ranges.range_at(data_key)))
+            of_writes
+                .filter(|_| writes)
+                .or_else(|| self.homes.is_hot(data_key).then(|| self.ranges.target_range_for_key(data_key)))
         };
         let keys = || (!self.homes.is_empty()).then(|| batch.data_keys()).into_iter().flatten();
         // Prefer a hot key's range: all nodes agree on it, while only some may have detected widespread contention.
-        let crowded =
-            || keys().filter(|_| writes).find_map(|key| self.homes.for_contended_range(self.ranges.range_at(&key)));
+        let crowded = || {
+            keys()
+                .filter(|_| writes)
+                .find_map(|key| self.homes.target_for_contended_range(self.ranges.target_range_for_key(&key)))
+        };
         let homes = keys().filter_map(|key| home_for(&key)).min().or_else(crowded).into_iter().chain(contended);
         let may_join = || batch.may_join() || batch.blocking_pop().is_some();
-        homes
-            .min()
-            .filter(|home| self.ranges.ids().contains(home) && self.ranges.route(*home).leader.is_some() && may_join())
+        homes.min().filter(|home| {
+            self.ranges.ids_in_key_order().contains(home) && self.ranges.route(*home).leader.is_some() && may_join()
+        })
     }
 
     fn owner_of(&self, work: &Work) -> Option<RangeId> {
-        self.position_of(work).map(|at| self.ranges.ids()[at])
+        self.owner_position(work).map(|at| self.ranges.ids_in_key_order()[at])
     }
 
-    /// The position in `RangeCache::ids` of the one range that can do the work; none if the work needs a coordinator.
-    pub(super) fn position_of(&self, work: &Work) -> Option<usize> {
+    /// The position in `RangeCache::ids_in_key_order` of the one range that can do the work; none if the work needs a coordinator.
+    pub(super) fn owner_position(&self, work: &Work) -> Option<usize> {
         let mut owner = None;
         let mut is_with_others = |at: usize| *owner.get_or_insert(at) == at;
-        let place = |db: u8, name: &Bytes| self.ranges.position_at(&key::encode_buf(db, name));
+        let place = |db: u8, name: &Bytes| self.ranges.position_for_key(&key::encode_buf(db, name));
         let are_together = match work {
             Work::Watch { db, keys } => keys.iter().all(|name| is_with_others(place(*db, name))),
             Work::One(_) | Work::Block { .. } => {
@@ -128,7 +135,7 @@ impl Router {
                         return is_with_others(place(command.db, start));
                     }
                     searched_index(command)
-                        .and_then(|name| self.ranges.position_of_index(name))
+                        .and_then(|name| self.ranges.position_for_search_index(name))
                         .is_some_and(&mut is_with_others)
                 })
             }

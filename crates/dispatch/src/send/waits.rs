@@ -12,7 +12,7 @@ use super::{Sender, Target};
 impl SubBatch {
     /// Adds the time since the sub-batch was sent or delayed to its latency breakdown. `told` is the leader's own
     /// breakdown of that time.
-    pub(super) fn note_wait(&self, now: Time, told: &[Wait]) {
+    pub(super) fn record_wait_time(&self, now: Time, told: &[Wait]) {
         let stopwatch = &self.batch.stopwatch;
         match self.place {
             // A range on this node notes its waits by itself, unless it has lost its leadership or its quorum.
@@ -25,7 +25,7 @@ impl SubBatch {
 
 impl Sender {
     /// Sets the threshold for slow requests. With none, no request counts as slow.
-    pub fn set_slow_after(&mut self, slow_after: Option<Duration>) {
+    pub fn set_slow_request_threshold(&mut self, slow_after: Option<Duration>) {
         // Use half the threshold, because a leader on another node cannot know how long the network takes.
         self.late_after_ns = slow_after.and_then(|after| u64::try_from(after.as_nanos() / 2).ok()).unwrap_or(u64::MAX);
     }
@@ -37,11 +37,11 @@ impl Sender {
     }
 
     /// Records the waits of the sub-batches sent to a range whose leader has changed: they waited for the old leader, or for an election.
-    pub(super) fn note_leader_change(&self, now: Time, range: RangeId, had_leader: bool) {
+    pub(super) fn record_leader_change_waits(&self, now: Time, range: RangeId, had_leader: bool) {
         let sent = self.calls.values().filter_map(|id| self.sub_batch(*id));
         for sub_batch in sent.filter(|sub_batch| sub_batch.target == Target::Range(range)) {
             if had_leader {
-                sub_batch.note_wait(now, &[]);
+                sub_batch.record_wait_time(now, &[]);
             } else {
                 sub_batch.batch.stopwatch.note(sub_batch.sent_at..now, Cause::Leader, None);
             }

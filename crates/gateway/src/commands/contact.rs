@@ -36,7 +36,7 @@ pub(crate) struct CutOff {
 impl Contact {
     /// Looks at the leaders and the connections. True once for each loss of contact, when it has lasted longer than an election.
     pub(crate) fn check(&mut self, env: Env<'_>, settings: &Settings, map: &RangeCache, pubsub: &PubSub) -> bool {
-        let (now, me, ranges) = (env.now.mono, settings.identity().node.0, map.ids());
+        let (now, me, ranges) = (env.now.mono, settings.identity().node.0, map.ids_in_key_order());
         if let Some((_, NodeId(leader))) = map.leaders().next().filter(|(range, _)| Some(range) == ranges.first()) {
             self.last_primary = Some(leader);
         }

@@ -14,8 +14,12 @@ pub(crate) fn is_kill(command: CommandId) -> bool {
 /// Ends the scripts, or the functions, that run on this node, and counts them.
 pub(crate) fn kill(env: Env<'_>, dispatcher: &Dispatcher, command: CommandId) -> ClientsTold {
     let mut told = ClientsTold::default();
-    for running in
-        env.node.long_work().into_iter().chain(dispatcher.long_work()).flat_map(|batch| batch.items[0].work.commands())
+    for running in env
+        .node
+        .long_work()
+        .into_iter()
+        .chain(dispatcher.background_batches())
+        .flat_map(|batch| batch.items[0].work.commands())
     {
         let is_function = matches!(running.spec.id, CommandId::FCall | CommandId::FCallRo);
         if let Some(caller) = running.caller.as_ref().filter(|_| is_function == (command == CommandId::FunctionKill)) {

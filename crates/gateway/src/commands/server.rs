@@ -96,7 +96,7 @@ pub(crate) fn back_up(
     if !session.user().may_read_all(command.spec, &command.args) {
         return fail("NOPERM a backup has all keys, and this user may not read all of them");
     }
-    let is_split = map.ids().len() > 1;
+    let is_split = map.ids_in_key_order().len() > 1;
     let number = |text| String::from_utf8_lossy(text).parse::<u64>().or_else(|_| fail(NOT_AN_INTEGER));
     let step = match (command.args[1].to_ascii_uppercase().as_slice(), &command.args[2..]) {
         (b"RANGES" | b"BEGIN" | b"LOG", _) if is_split => return fail(SEVERAL_RANGES),
@@ -118,7 +118,8 @@ pub(crate) fn back_up(
             BackupStep::Tip(RangeId(number(range)?), Position::new(number(index)?, number(term)?))
         }
         (b"RANGES", []) => {
-            let pairs = map.starts().map(|(start, range)| [range.0.to_string().into(), start.clone()].map(Reply::Bulk));
+            let pairs =
+                map.start_keys().map(|(start, range)| [range.0.to_string().into(), start.clone()].map(Reply::Bulk));
             return Ok(BackupAnswer::Here(Reply::Array(pairs.map(|pair| Reply::Array(pair.into())).collect())));
         }
         (b"BEGIN", [range, stamp]) => BackupStep::Begin(RangeId(number(range)?), Stamp::from_u64(number(stamp)?)),

@@ -76,7 +76,7 @@ impl Gateway {
             }
             CommandId::ClientReply => return session.set_reply_mode(&args[2]),
             CommandId::KvOrder => {
-                self.dispatcher.sender.order_by_key(id, Some(either(&args[1], "KEY", "ALL")?));
+                self.dispatcher.sender.set_per_key_ordering(id, Some(either(&args[1], "KEY", "ALL")?));
                 return Ok(Some(Reply::OK));
             }
             CommandId::Wait | CommandId::WaitAof => {
@@ -150,7 +150,7 @@ impl Gateway {
             CommandId::Reset => {
                 session.reset(self.auth.default_user());
                 self.auth.begin_session(env.now.mono, session);
-                self.dispatcher.sender.order_by_key(id, None);
+                self.dispatcher.sender.set_per_key_ordering(id, None);
                 self.stop_messages(id);
                 Reply::Simple("RESET")
             }
@@ -201,7 +201,7 @@ impl Gateway {
         if spec.parent == Some(CommandId::Sentinel) {
             self.publish_topology(env);
         }
-        let (settings, ranges) = (&self.settings, self.dispatcher.ranges().ids());
+        let (settings, ranges) = (&self.settings, self.dispatcher.ranges().ids_in_key_order());
         let Some(session @ Session { client, .. }) = self.sessions.get(id) else { return Ok(Reply::Null) };
         let topology = Topology::new(env, settings, &self.pubsub, &self.primary, self.cut_off());
         let redis_version = connection::redis_version(env);

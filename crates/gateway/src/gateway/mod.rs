@@ -145,10 +145,10 @@ impl Gateway {
     /// A client disconnected. Its requests in flight are still executed, but a large deletion sends no further chunk.
     pub fn disconnect(&mut self, id: SessionId) {
         if let Some(session) = self.sessions.get(id) {
-            self.erasures.note_unanswered(session, self.dispatcher.sender.unanswered(id));
+            self.erasures.note_unanswered(session, self.dispatcher.sender.unanswered_items(id));
         }
         self.sessions.remove(id);
-        self.dispatcher.sender.remove(id);
+        self.dispatcher.sender.remove_session(id);
         self.auth.remove(id);
         self.queries.finish(id);
         self.inquiries.take(id);
@@ -168,8 +168,8 @@ impl Gateway {
     fn abort(&mut self, ids: impl IntoIterator<Item = SessionId>) {
         for id in ids {
             let Some(session) = self.sessions.get_mut(id) else { continue };
-            self.erasures.note_unanswered(session, self.dispatcher.sender.unanswered(id));
-            self.dispatcher.sender.cancel(id);
+            self.erasures.note_unanswered(session, self.dispatcher.sender.unanswered_items(id));
+            self.dispatcher.sender.cancel_session_work(id);
             self.monitors.set(id, false);
             session.abort(&mut self.out);
             self.permits.void_all();
@@ -222,7 +222,7 @@ impl Gateway {
     /// The client has closed its sending side, perhaps behind requests that are not read yet. A client that is blocked is
     /// probably gone: its wait ends, so that it takes no data from others. So it does when it would begin to wait later.
     pub fn announce_end_of_input(&mut self, id: SessionId) {
-        self.dispatcher.note_end_of_input(id);
+        self.dispatcher.handle_client_half_close(id);
         let Some(session) = self.sessions.get_mut(id) else { return };
         session.client.is_half_closed = true;
         if self.dispatcher.sender.blocking_command(id).is_some() {
@@ -257,8 +257,8 @@ impl Gateway {
             self.invalidate(evicted);
         }
         self.publish_deferred();
-        self.dispatcher.sender.set_listeners(self.fences.listened_events(env, &self.pubsub));
-        self.dispatcher.sender.begin_turn();
+        self.dispatcher.sender.set_keyspace_events(self.fences.listened_events(env, &self.pubsub));
+        self.dispatcher.sender.report_closed_blocked_clients();
         self.finish_failed(env);
     }
 
@@ -287,7 +287,7 @@ impl Gateway {
         if env.now.mono >= self.next_check {
             self.next_check = env.now.mono + CHECK_INTERVAL;
             self.collect_from_threads();
-            self.dispatcher.sender.set_slow_after(self.settings.config().slow_after());
+            self.dispatcher.sender.set_slow_request_threshold(self.settings.config().slow_after());
             self.check_contact(env);
             self.check_primary(env);
             self.hot_keys.handle_timeout(env);
@@ -297,7 +297,7 @@ impl Gateway {
             for id in
                 self.dispatcher.sender.check_deadlines(env.now.mono, |awaited| env.node.working_on(env.now, awaited))
             {
-                let finished = self.dispatcher.sender.time_out(env.now.mono, id);
+                let finished = self.dispatcher.sender.time_out_sub_batch(env.now.mono, id);
                 self.finish(env, finished);
             }
             self.publish_topology(env);
@@ -312,7 +312,7 @@ impl Gateway {
     /// Housekeeping, once per second. Returns the current sample of the clients' commands.
     pub fn tick(&mut self, env: Env<'_>) -> Sample {
         let now = env.now;
-        self.dispatcher.sender.set_default_order(&env.node.shared().order_by_key);
+        self.dispatcher.sender.set_per_key_ordering_users(&env.node.shared().order_by_key);
         self.collect_from_threads();
         let sample = self.stats.sample(now);
         self.cursors.expire(now.mono);
@@ -354,7 +354,7 @@ impl Gateway {
     /// The connection to a peer is up or down.
     pub fn handle_link(&mut self, now: Now, peer: NodeId, is_up: bool) {
         if is_up {
-            self.dispatcher.sender.next_epoch();
+            self.dispatcher.sender.advance_connection_epoch();
         } else {
             let redirecting = self.tracking.lose_node(peer, &self.sessions, &self.pubsub, &mut self.out);
             self.abort(redirecting);
@@ -403,7 +403,9 @@ impl Gateway {
                 self.publish_deferred();
             }
             Told::FlushedNothing => self.hear_changes(Touched { all: true, ..Touched::default() }),
-            Told::Hint(ReplyTo::Session(id), hint) => self.dispatcher.sender.note_hint(env.now.mono, id, &hint),
+            Told::Hint(ReplyTo::Session(id), hint) => {
+                self.dispatcher.sender.apply_routing_hint(env.now.mono, id, &hint)
+            }
             Told::ScriptCalls(ReplyTo::Session(id), called) => self.hear_calls(env.now, id.session(), called),
             // The node passes these on to other nodes.
             Told::ScriptCalls(ReplyTo::Peer { .. }, _)
@@ -484,12 +486,14 @@ impl Gateway {
     pub fn client_bytes(&self, id: SessionId) -> usize {
         let own =
             self.sessions.get(id).map_or(0, |session| session.memory_bytes(self.dispatcher.sender.unsent_len(id)));
-        own + self.dispatcher.sender.answered_bytes(id) + self.pubsub.memory_bytes(id) + self.tracking.memory_bytes(id)
+        own + self.dispatcher.sender.buffered_reply_bytes(id)
+            + self.pubsub.memory_bytes(id)
+            + self.tracking.memory_bytes(id)
     }
 
     /// Bytes of unanswered requests.
     pub fn waiting_bytes(&self) -> usize {
-        self.dispatcher.sender.waiting_bytes()
+        self.dispatcher.sender.unanswered_bytes()
     }
 
     /// Requests that wait for a leader.
@@ -561,7 +565,7 @@ impl Gateway {
     /// Plants a bug for the simulator to find.
     #[cfg(feature = "planted")]
     pub fn plant(&mut self, bug: dstore_wire::Planted) {
-        self.dispatcher.plant(bug);
+        self.dispatcher.inject_bug(bug);
         (self.fences.planted, self.tracking.planted) = (Some(bug), Some(bug));
         self.permits.planted = Some(bug);
         self.auth.plant(bug);

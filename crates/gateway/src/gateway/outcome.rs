@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use dstore_dispatch::{Finished, LaneOutcome};
+use dstore_dispatch::{FinishedSubBatch, LaneOutcome};
 use dstore_raft::Time;
 use dstore_resp::{ProtocolVersion, Reply};
 use dstore_rpc::Status;
@@ -27,10 +27,10 @@ impl Gateway {
     pub fn handle_outcome(&mut self, env: Env<'_>, id: SessionLane, first: u64, result: Result<Vec<Done>, Refused>) {
         match result {
             Ok(outcomes) => {
-                let finished = self.dispatcher.sender.complete(env.now.mono, id, first, outcomes);
+                let finished = self.dispatcher.sender.complete_sub_batch(env.now.mono, id, first, outcomes);
                 self.finish(env, finished);
             }
-            Err(why) => self.dispatcher.sender.take_back(env.now.mono, id, first, why.code()),
+            Err(why) => self.dispatcher.sender.handle_refusal(env.now.mono, id, first, why.code()),
         }
     }
 
@@ -87,7 +87,7 @@ impl Gateway {
     }
 
     /// Sends the replies of a sub-batch, if one has ended, and those that waited behind them.
-    pub(super) fn finish(&mut self, env: Env<'_>, finished: Option<Finished>) {
+    pub(super) fn finish(&mut self, env: Env<'_>, finished: Option<FinishedSubBatch>) {
         let Some(finished) = finished else { return };
         if finished.is_uncertain
             && let Some(session) = self.sessions.get(finished.lane.session())
@@ -99,7 +99,7 @@ impl Gateway {
         if finished.lane.number() != 0 {
             return self.finish_in_lane(env, finished);
         }
-        let Finished { lane, batch, mut outcomes, is_uncertain } = finished;
+        let FinishedSubBatch { lane, batch, mut outcomes, is_uncertain } = finished;
         let id = lane.session();
         if let Some(Done::Question(question)) = outcomes.pop_if(|done| matches!(done, Done::Question(_))) {
             self.answer_script(env, id, batch.items[outcomes.len()].clone(), &question);
@@ -126,11 +126,11 @@ impl Gateway {
 
     /// The same for the sub-batch of a lane. Its replies may have to wait for those of other lanes.
     #[inline(never)]
-    fn finish_in_lane(&mut self, env: Env<'_>, finished: Finished) {
+    fn finish_in_lane(&mut self, env: Env<'_>, finished: FinishedSubBatch) {
         let id = finished.lane.session();
-        self.dispatcher.sender.keep_answered(finished);
+        self.dispatcher.sender.buffer_outcomes(finished);
         while let Some(LaneOutcome { batch, at, outcome, is_uncertain }) =
-            self.dispatcher.sender.pop_answered(env.now.mono, id)
+            self.dispatcher.sender.pop_outcome_in_order(env.now.mono, id)
         {
             self.finish_item(env, id, (&batch.items[at], &batch.stopwatch), outcome, is_uncertain);
             if is_uncertain {
@@ -212,7 +212,7 @@ impl Gateway {
                 .unwrap_or_else(|error| error),
             (Expects::Versions { transaction }, outcome) => session.transaction.end_watch(
                 transaction,
-                || self.dispatcher.sender.is_unsent(id, transaction),
+                || self.dispatcher.sender.is_transaction_unsent(id, transaction),
                 work,
                 outcome,
             ),
@@ -341,7 +341,7 @@ impl Gateway {
 
     /// The reply to a WAIT if it is over. Else the session is blocked, and looked at again soon.
     pub(super) fn poll_wait(&mut self, env: Env<'_>, id: SessionId, mut wait: Box<Wait>) -> Option<Reply> {
-        let ranges = self.dispatcher.ranges().ids();
+        let ranges = self.dispatcher.ranges().ids_in_key_order();
         let is_first = self.sessions.get(id)?.replies_owed() == 0;
         let polled = wait.poll(
             env,

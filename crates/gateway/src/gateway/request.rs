@@ -196,7 +196,7 @@ impl Gateway {
             let db = session.next_db();
             self.dispatcher
                 .ranges()
-                .ids()
+                .ids_in_key_order()
                 .iter()
                 .find_map(|range| env.node.refuses(*range, spec, db))
                 .map_or(Ok(()), fail)?;
@@ -274,7 +274,7 @@ impl Gateway {
         if session.replies_owed() > 0 {
             return Some((Blocked::EarlierReplies, now + ACK_TIMEOUT));
         }
-        let fence = self.dispatcher.sender.fence_session(id, &senders);
+        let fence = self.dispatcher.sender.request_session_pubsub_fence(id, &senders);
         self.sessions.get_mut(id)?.paths = MessagePaths::behind_fence(fence, senders.len());
         Some((Blocked::Fence, now + ACK_TIMEOUT))
     }
@@ -292,7 +292,7 @@ impl Gateway {
         let (bytes, version) = (work.bytes(), session.client.resp);
         session.paths.note_work(&work);
         session.expect(expects, bytes, &mut self.out);
-        self.dispatcher.sender.follow_default_order(id, session.user().name());
+        self.dispatcher.sender.apply_user_default_ordering(id, session.user().name());
         let (no_touch, tracks) = (session.client.no_touch, self.tracking.tracks(id));
         let item = Item { work, version, no_touch, tracks, has_waited: false, arrived: env.now.mono };
         if self.dispatcher.sender.submit(id, item, transaction, bytes) {
@@ -302,7 +302,7 @@ impl Gateway {
 
     /// Schedules a session if its next sub-batch can be formed.
     pub(super) fn schedule(&mut self, id: SessionId) {
-        if self.dispatcher.sender.can_form(id) {
+        if self.dispatcher.sender.can_form_sub_batch(id) {
             self.sessions.schedule(id, self.out.turn());
         }
     }
@@ -314,7 +314,7 @@ impl Gateway {
                 Some(id) => id,
                 None => self.form_next()?,
             };
-            if let Some(request) = self.dispatcher.send(now.mono, id) {
+            if let Some(request) = self.dispatcher.send_sub_batch(now.mono, id) {
                 return Some(request);
             }
         }
@@ -325,7 +325,7 @@ impl Gateway {
         loop {
             let session = self.sessions.pop_ready(self.out.turn_reply_bytes())?;
             let id = session.id();
-            if let Some(lane) = self.dispatcher.sender.form(id, &mut session.transaction.watched) {
+            if let Some(lane) = self.dispatcher.sender.form_sub_batch(id, &mut session.transaction.watched) {
                 if !session.client.is_half_closed || self.dispatcher.sender.blocking_command(id).is_none() {
                     return Some(lane);
                 }
@@ -337,7 +337,7 @@ impl Gateway {
     /// The commands for ranges led by this node that will be alone in their batches, if there are several such batches.
     pub fn single_commands(&self) -> impl Iterator<Item = &Command> {
         let ready = if self.sessions.ready().len() > 1 { self.sessions.ready().iter() } else { Default::default() };
-        ready.filter_map(|id| self.dispatcher.sender.single_work(*id)).flat_map(Work::commands)
+        ready.filter_map(|id| self.dispatcher.sender.sole_unsent_local_work(*id)).flat_map(Work::commands)
     }
 
     /// Shows a session's command to the monitors.

@@ -262,7 +262,7 @@ impl Stats {
             channels: pubsub.counts(),
             tracking: tracking.counts(),
             client_bytes: sessions.iter().map(|session| session.waiting_bytes() + size_of::<Session>()).sum(),
-            waiting_bytes: dispatcher.sender.waiting_bytes(),
+            waiting_bytes: dispatcher.sender.unanswered_bytes(),
             dispatcher,
             counts: totals,
             per_second,

@@ -70,7 +70,7 @@ pub(super) struct Contents {
 
 impl Contents {
     pub(super) fn open(reader: &Reader<'_, '_>, rights: &Rights<'_>, role: Role<'_>) -> Result<Contents, Error> {
-        let (id, restriction) = (reader.index.id(), rights.restriction(reader.index));
+        let (id, restriction) = (reader.index.fingerprint(), rights.restriction(reader.index));
         let mut opening =
             Opening { reader, rights, restriction, id, contents: Contents::default(), next_deadline: None };
         spans_of(reader.index).try_for_each(|span| match role {
@@ -157,12 +157,12 @@ impl Opening<'_, '_> {
         self.contents.journaled += reader.or_stop(self.read_journal(section, &manifest, &mut keys))?;
         let (mut uncertain, end) = (Vec::new(), manifest.hidden_from());
         for mut segment in reader.open(section, manifest.segments, end)? {
-            segment.hide_keys(keys.iter().map(Vec::as_slice), reader)?;
+            segment.mark_keys_deleted(keys.iter().map(Vec::as_slice), reader)?;
             if let Some(restriction) = &self.restriction {
-                segment.hide_forbidden(restriction, |key| rights.may_read(key), reader)?;
+                segment.hide_acl_denied_rows(restriction, |key| rights.may_read(key), reader)?;
             }
             let keep = |key: &[u8]| reader.hold(KEY_BYTES + key.len()).map(|()| uncertain.push(key.to_vec()));
-            let next = segment.hide_uncertain(reader.evaluation.time_ms(), keep, reader)?;
+            let next = segment.hide_oversized_and_expired(reader.evaluation.time_ms(), keep, reader)?;
             self.next_deadline = self.next_deadline.take().into_iter().chain(next).min();
             self.contents.segments.extend(Some(segment).filter(|segment| !segment.is_empty()));
         }

@@ -62,7 +62,7 @@ fn dividing_version(evaluation: &mut Evaluation<'_>) -> u64 {
 
 fn store(evaluation: &mut Evaluation<'_>, mut index: IndexDefinition) -> Result<Reply, Stop> {
     if evaluation.context.state.features.has_sections {
-        index.skip_older(|| dividing_version(evaluation)).map_err(refusal)?;
+        index.set_initial_scan_cutoff(|| dividing_version(evaluation)).map_err(refusal)?;
     } else if index.has_shapes_or_chinese() {
         return Err(Stop::error(errors::NO_REDIS_8));
     }

@@ -37,8 +37,8 @@ pub(super) fn change(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> R
     evaluation.spend(terms.iter().map(Bytes::len).sum::<usize>() * SORTING_WORK)?;
     let before = find(evaluation, name)?;
     let after = match command.spec.id {
-        CommandId::FtDictAdd => before.with(terms).map_err(refusal)?,
-        _ => before.without(terms),
+        CommandId::FtDictAdd => before.with_terms(terms).map_err(refusal)?,
+        _ => before.without_terms(terms),
     };
     let changed = after.terms().count().abs_diff(before.terms().count());
     if changed > 0 {

@@ -5,8 +5,8 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use dstore_search::{
-    Backlog, Budget, CorpusStatistics, Documents, Error, Fields, INDEXED_BYTES_MAX, IndexDefinition, Pages,
-    PartialResult, Segment, SegmentCache, Visitor,
+    Budget, CorpusStatistics, Documents, Error, FieldsToLoad, INDEXED_BYTES_MAX, IndexDefinition, IndexingBacklog,
+    PageSource, PartialResult, Segment, SegmentCache, Visitor,
 };
 
 use super::contents::{Contents, Role, Unindexed};
@@ -92,7 +92,7 @@ impl<'a, 'e> StoredDocuments<'a, 'e> {
     }
 
     /// Shows these fields of a document, or else the covered ones.
-    fn show(&self, key: &[u8], slot: Slot, fields: Option<&Fields>, each: &mut Visitor<'_>) -> Result<(), Error> {
+    fn show(&self, key: &[u8], slot: Slot, fields: Option<&FieldsToLoad>, each: &mut Visitor<'_>) -> Result<(), Error> {
         let reader = &self.reader;
         let (remote, meter) = (reader.evaluation.view.remote(), reader.evaluation.context.meter);
         let (missed_before, spent_before) = (remote.map(RemoteRanges::missed_bytes), meter.spent());
@@ -120,7 +120,7 @@ impl<'a, 'e> StoredDocuments<'a, 'e> {
         shown
     }
 
-    fn show_key(&self, key: &[u8], fields: Option<&Fields>, each: &mut Visitor<'_>) -> Result<(), Error> {
+    fn show_key(&self, key: &[u8], fields: Option<&FieldsToLoad>, each: &mut Visitor<'_>) -> Result<(), Error> {
         if !self.reader.index.prefixes().iter().any(|prefix| key.starts_with(prefix)) || !self.is_visible(key) {
             return Ok(());
         }
@@ -152,7 +152,7 @@ impl Budget for StoredDocuments<'_, '_> {
     }
 }
 
-impl Pages for StoredDocuments<'_, '_> {
+impl PageSource for StoredDocuments<'_, '_> {
     fn cache(&self) -> &SegmentCache {
         self.reader.cache()
     }
@@ -179,7 +179,7 @@ impl Documents for StoredDocuments<'_, '_> {
         self.show_key(key, None, each)
     }
 
-    fn load_fields(&self, key: &[u8], fields: &Fields, each: &mut Visitor<'_>) -> Result<(), Error> {
+    fn load_fields(&self, key: &[u8], fields: &FieldsToLoad, each: &mut Visitor<'_>) -> Result<(), Error> {
         self.show_key(key, Some(fields), each)
     }
 
@@ -207,7 +207,10 @@ impl Documents for StoredDocuments<'_, '_> {
         }
     }
 
-    fn backlog(&self) -> Backlog {
-        Backlog { changed: self.contents.get().map_or(0, |contents| contents.journaled), unscanned: self.scanned.get() }
+    fn backlog(&self) -> IndexingBacklog {
+        IndexingBacklog {
+            changed: self.contents.get().map_or(0, |contents| contents.journaled),
+            unscanned: self.scanned.get(),
+        }
     }
 }

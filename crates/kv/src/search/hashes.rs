@@ -3,7 +3,7 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use dstore_search::Fields;
+use dstore_search::FieldsToLoad;
 use dstore_storage::layout::head::Head;
 
 use crate::eval::evaluation::{Evaluation, Slot};
@@ -25,7 +25,7 @@ pub(super) fn read(
     evaluation: &Evaluation<'_>,
     slot: Slot,
     head: &Head,
-    fields: &Fields,
+    fields: &FieldsToLoad,
     hold: Hold<'_>,
 ) -> Result<Option<Pairs>, Stop> {
     let (hash, named) = (Hash::of(evaluation, slot)?, fields.names().len() as u64);
@@ -51,7 +51,7 @@ pub(super) fn read(
 fn scan(
     evaluation: &Evaluation<'_>,
     hash: &Hash<'_>,
-    fields: &Fields,
+    fields: &FieldsToLoad,
     skipped_bytes_max: u64,
     hold: Hold<'_>,
 ) -> Result<Option<Pairs>, Stop> {
@@ -69,7 +69,7 @@ fn scan(
     Ok((skipped_bytes <= skipped_bytes_max).then_some(pairs))
 }
 
-fn look_up(evaluation: &Evaluation<'_>, hash: &Hash<'_>, fields: &Fields, hold: Hold<'_>) -> Result<Pairs, Stop> {
+fn look_up(evaluation: &Evaluation<'_>, hash: &Hash<'_>, fields: &FieldsToLoad, hold: Hold<'_>) -> Result<Pairs, Stop> {
     let (mut pairs, mut bytes) = (Vec::new(), 0);
     for name in fields.names() {
         if let Some(field) = hash.get(evaluation, name)? {

@@ -1,7 +1,7 @@
 //! FT.ADD, FT.DEL, FT.GET and FT.MGET. Redis has deprecated them, but clients still offer them.
 
 use dstore_resp::{CommandId, Reply};
-use dstore_search::{AddArguments, indexed_fields};
+use dstore_search::{AddArguments, get_indexed_document};
 
 use super::definitions;
 use super::documents::StoredDocuments;
@@ -44,7 +44,7 @@ pub(super) fn delete(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> R
 pub(super) fn get(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
     let index = definitions::find(evaluation, command)?;
     let documents = StoredDocuments::new(evaluation, command, &index);
-    let found = command.args[2..].iter().map(|key| indexed_fields(&index, key, &documents)).collect();
+    let found = command.args[2..].iter().map(|key| get_indexed_document(&index, key, &documents)).collect();
     let mut found: Vec<Reply> = documents.conclude(found)?;
     Ok(if command.spec.id == CommandId::FtGet { found.remove(0) } else { Reply::Array(found) })
 }

@@ -6,8 +6,8 @@ use std::ops::{ControlFlow, Range};
 use bytes::Bytes;
 use dstore_resp::Reply;
 use dstore_search::{
-    Budget, COVERED_BYTES_MAX, Content, Document, Error, Fields, IndexDefinition, Pages, Segment, SegmentCache,
-    Selections, Source, StoredSegment,
+    Budget, Content, Document, DocumentType, Error, FIELD_VALUES_BYTES_MAX, FieldsToLoad, IndexDefinition,
+    JsonSelections, PageSource, Segment, SegmentCache, StoredSegment,
 };
 use dstore_storage::Direction;
 use dstore_storage::layout::head::{Head, Kind};
@@ -53,7 +53,7 @@ pub(super) struct Loaded {
 
 enum Owned {
     Hash(Pairs),
-    Json(Selections),
+    Json(JsonSelections),
     /// See [`Document::exceeds_limits`].
     ExceedsLimits,
 }
@@ -85,7 +85,7 @@ pub(super) struct Reader<'a, 'e> {
     pub(super) index: &'a IndexDefinition,
     kind: Kind,
     /// The fields that the index covers, from their first use on.
-    covered: OnceCell<Fields>,
+    covered: OnceCell<FieldsToLoad>,
     /// The sections whose segments it has opened.
     sections: RefCell<Vec<SectionId>>,
     rows: Cell<u64>,
@@ -101,9 +101,9 @@ pub(super) struct Reader<'a, 'e> {
 
 impl<'a, 'e> Reader<'a, 'e> {
     pub(super) fn new(evaluation: &'a Evaluation<'e>, index: &'a IndexDefinition) -> Reader<'a, 'e> {
-        let kind = match index.source() {
-            Source::Hash => Kind::Hash,
-            Source::Json => Kind::Json,
+        let kind = match index.document_type() {
+            DocumentType::Hash => Kind::Hash,
+            DocumentType::Json => Kind::Json,
         };
         let (sections, rows, held_bytes, work, stopped_by) = Default::default();
         Reader {
@@ -159,7 +159,7 @@ impl<'a, 'e> Reader<'a, 'e> {
         let open = |stored: StoredSegment| {
             self.rows.update(|rows| rows + u64::from(stored.rows));
             let mut segment = Segment::open(stored, place, self)?;
-            end.iter().try_for_each(|end| segment.hide_from(end, self)).map(|()| segment)
+            end.iter().try_for_each(|end| segment.mark_deleted_from_key(end, self)).map(|()| segment)
         };
         stored.into_iter().map(open).collect()
     }
@@ -189,14 +189,14 @@ impl<'a, 'e> Reader<'a, 'e> {
     }
 
     /// The covered fields of the document in a slot, if there is one. Their limits do not depend on what the search has used.
-    /// They are the same on all nodes, unless a node allows a reply less than [`COVERED_BYTES_MAX`].
+    /// They are the same on all nodes, unless a node allows a reply less than [`FIELD_VALUES_BYTES_MAX`].
     pub(super) fn load_covered(&self, slot: Slot) -> Result<Option<Loaded>, Stop> {
         let Some(record) = slot.live().filter(|record| record.head.kind == self.kind) else { return Ok(None) };
-        let (head, fields) = (record.head, self.covered.get_or_init(|| dstore_search::covered_fields(self.index)));
+        let (head, fields) = (record.head, self.covered.get_or_init(|| dstore_search::fields_for_indexing(self.index)));
         let content = if self.kind == Kind::Json {
             json::select_covered(self.evaluation, record, fields).map(|selections| Some(Owned::Json(selections)))
         } else {
-            let hold = |bytes| self.check_document(bytes, COVERED_BYTES_MAX);
+            let hold = |bytes| self.check_document(bytes, FIELD_VALUES_BYTES_MAX);
             hashes::read(self.evaluation, slot, &head, fields, &hold).map(|pairs| pairs.map(Owned::Hash))
         };
         let content = if let Err(Stop::Reply(_)) = content { Some(Owned::ExceedsLimits) } else { content? };
@@ -204,7 +204,7 @@ impl<'a, 'e> Reader<'a, 'e> {
     }
 
     /// These fields of the document in a slot, if there is one.
-    pub(super) fn load(&self, slot: Slot, fields: &Fields) -> Result<Option<Loaded>, Stop> {
+    pub(super) fn load(&self, slot: Slot, fields: &FieldsToLoad) -> Result<Option<Loaded>, Stop> {
         let Some(record) = slot.live().filter(|record| record.head.kind == self.kind) else { return Ok(None) };
         let head = record.head;
         let content = if self.kind == Kind::Json {
@@ -266,7 +266,7 @@ impl Budget for Reader<'_, '_> {
     }
 }
 
-impl Pages for Reader<'_, '_> {
+impl PageSource for Reader<'_, '_> {
     fn cache(&self) -> &SegmentCache {
         &self.evaluation.context.state.segments
     }

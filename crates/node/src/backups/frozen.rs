@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dstore_raft::{NodeId, Time};
-use dstore_range::{Applied, backup_spans_of};
+use dstore_range::{AppliedState, backup_spans_of};
 use dstore_storage::snapshot::Export;
 use dstore_storage::{Engine, RangeId};
 
@@ -24,7 +24,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(30);
 #[derive(Debug)]
 pub(crate) struct FrozenRange {
     range: RangeId,
-    applied: Applied,
+    applied: AppliedState,
     /// None while another thread reads from it, and behind its last chunk.
     export: Option<Export>,
 }
@@ -33,7 +33,7 @@ impl FrozenRange {
     /// Freezes the applied state of a replica; none if the engine does not have that.
     pub(crate) fn of<E: Engine>(ranges: &Ranges<E>, range: RangeId) -> Option<FrozenRange> {
         let replica = ranges.get(range).filter(|replica| !replica.is_receiving_snapshot())?;
-        let export = Export::begin(ranges.engine(), 0, backup_spans_of(range, Some(replica.shape()?)));
+        let export = Export::begin(ranges.engine(), 0, backup_spans_of(range, Some(replica.descriptor()?)));
         Some(FrozenRange { range, applied: replica.applied(), export: Some(export) })
     }
 }
@@ -77,7 +77,7 @@ impl FrozenRanges {
         frozen?.iter_mut().find(|frozen| frozen.applied.position.index.0 == wanted.index)
     }
 
-    pub(super) fn applied(&mut self, wanted: &Wanted) -> Option<Applied> {
+    pub(super) fn applied(&mut self, wanted: &Wanted) -> Option<AppliedState> {
         self.get(wanted).map(|frozen| frozen.applied)
     }
 
@@ -112,7 +112,7 @@ mod tests {
     fn a_range_is_kept_at_its_last_evaluations_while_its_backup_is_renewed() {
         let at = |seconds| Time::default() + Duration::from_secs(seconds);
         let frozen = |index| {
-            let applied = Applied { position: Position::new(index, 1), ..Applied::default() };
+            let applied = AppliedState { position: Position::new(index, 1), ..AppliedState::default() };
             [FrozenRange { range: RangeId(3), applied, export: None }]
         };
         let mut all = FrozenRanges::default();

@@ -1,6 +1,6 @@
 //! What this node's log of a range adds to a client's archive.
 
-use dstore_range::{SYSTEM_RANGE, departed_at, position};
+use dstore_range::{SYSTEM_RANGE, departed_at, to_storage_position};
 use dstore_storage::{Engine, LogIndex, Position, RangeId, Term};
 
 use crate::backup_pieces::PieceSource;
@@ -47,7 +47,7 @@ pub(super) fn look_up<E: Engine>(wanted: &Wanted, ranges: &Ranges<E>, piece: &mu
         Relation::Diverged => piece.has_diverged = true,
         Relation::Outdated => piece.is_behind = false,
         Relation::Agrees if wanted.kind() == Kind::Tip => {
-            piece.is_found = ranges.get(range).is_some_and(|replica| replica.serving().is_some());
+            piece.is_found = ranges.get(range).is_some_and(|replica| replica.serving_term().is_some());
             piece.committed = Some(last.0);
         }
         Relation::Agrees => {
@@ -63,7 +63,7 @@ fn committed_in_log<E: Engine>(range: RangeId, ranges: &Ranges<E>) -> Option<Log
     let known = match ranges.get(range).filter(|replica| replica.has_data()) {
         Some(replica) => replica.applied().position,
         None => match departed_at(ranges.engine(), range).ok()? {
-            Some(entry) => position(entry),
+            Some(entry) => to_storage_position(entry),
             None => return ranges.retired_log_end(range),
         },
     };

@@ -14,7 +14,8 @@ use bytes::Bytes;
 use dstore_gateway::{BackupStep, Gateway};
 use dstore_raft::Time;
 use dstore_range::{
-    Applied, ISOLATION, METADATA_RANGE, RECOVERY_TERM_LEAP, SYSTEM_RANGE, backup_spans_of, decode_level,
+    AppliedState, METADATA_RANGE, RANGE_FAULT_ISOLATION, RECOVERY_TERM_LEAP, SYSTEM_RANGE, backup_spans_of,
+    decode_level,
 };
 use dstore_resp::Reply;
 use dstore_rpc::{NodeId, RequestId};
@@ -117,7 +118,7 @@ impl Backups {
             BackupStep::EntriesAfter(range, last) => {
                 return Ok(self.search_logs(now, session, behind(Kind::Entries, range, last), ranges, out));
             }
-            BackupStep::Tip(..) if level(ranges)? < ISOLATION => Reply::error(NO_TIPS),
+            BackupStep::Tip(..) if level(ranges)? < RANGE_FAULT_ISOLATION => Reply::error(NO_TIPS),
             BackupStep::Tip(range, last) => {
                 return Ok(self.search_logs(now, session, behind(Kind::Tip, range, last), ranges, out));
             }
@@ -143,7 +144,7 @@ impl Backups {
         let is_behind = replica.is_receiving_snapshot() || applied.stamp < stamp || applied.position.index.0 == 0;
         let is_recovering = epoch(applied.position.term) < epoch(replica.raft_status().term);
 
-        if is_behind || is_recovering || !ranges.key_space().is_whole(replica.shape()) {
+        if is_behind || is_recovering || !ranges.key_space().is_whole(replica.descriptor()) {
             return Ok(Reply::error("TRYAGAIN this node does not have all data yet"));
         } else if !self.open.make_room(session, gateway) {
             return Ok(Reply::error(NO_ROOM));
@@ -357,7 +358,7 @@ fn only_log<E: Engine>(
 ) -> Result<PieceSource, Reply> {
     let replica = ranges.get(range).filter(|_| range != SYSTEM_RANGE).ok_or_else(|| missing(range))?;
     let (applied, archived_epoch) = (replica.applied().position, term.map_or(0, epoch));
-    if !ranges.key_space().is_whole(replica.shape()) {
+    if !ranges.key_space().is_whole(replica.descriptor()) {
         // Behind the first split, this log lacks writes. The gateway is about to refuse it.
         Err(Reply::error("TRYAGAIN the range is being split"))
     } else if epoch(replica.raft_status().term) > archived_epoch {
@@ -388,7 +389,7 @@ fn missing(range: RangeId) -> Reply {
 }
 
 /// Logs where the backup of a range is taken. Returns index, term and stamp.
-fn announce(range: RangeId, Applied { position, stamp }: Applied) -> [u64; 3] {
+fn announce(range: RangeId, AppliedState { position, stamp }: AppliedState) -> [u64; 3] {
     tracing::info!("range {range}: a client takes a backup at entry {position}");
     [position.index.0, position.term.0, stamp.as_u64()]
 }

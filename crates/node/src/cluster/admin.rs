@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use dstore_range::{CheckStatus, IndexVerdict, RangeCommand, SYSTEM_RANGE, TransferLeaderError, metadata_span};
+use dstore_range::{
+    ConsistencyCheckStatus, IndexVerdict, RangeCommand, SYSTEM_RANGE, TransferLeaderError, metadata_span,
+};
 use dstore_rpc::NodeId;
 use dstore_storage::RangeId;
 use dstore_storage::layout::{key, system};
@@ -270,13 +272,14 @@ fn check(now: Now, wanted: &Check, ranges: &mut impl Store) -> Answer {
         return Ok(Administered { check, ..pending(format!("range {range}: replicas compute their checksums")) });
     }
     // Leadership or the key may have moved in the meantime.
-    let is_wanted =
-        |check: &&CheckStatus| check.id == wanted.id && (wanted.key.is_empty() || has_key(check.span.as_ref()));
+    let is_wanted = |check: &&ConsistencyCheckStatus| {
+        check.id == wanted.id && (wanted.key.is_empty() || has_key(check.span.as_ref()))
+    };
     let Some(check) = ranges.status(range).and_then(|it| it.check).filter(is_wanted) else { return Ok(pending("")) };
     let next_key = check.span.as_ref().and_then(|span| key_behind(&span.end));
     let text = check.describe(range);
     let rebuilds_indexes = matches!(check.indexes, Some(IndexVerdict::Differ(_)));
-    let answer = match (check.has_ended(), check.differing().is_empty()) {
+    let answer = match (check.has_ended(), check.diverged_nodes().is_empty()) {
         (false, _) => pending(text),
         (true, true) if rebuilds_indexes => error(format!("INDEXES DIFFER: {text}"), ""),
         (true, true) => done(text),

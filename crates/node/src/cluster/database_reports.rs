@@ -9,7 +9,7 @@ use std::time::Duration;
 use dstore_gateway::Lookups;
 use dstore_kv::PerDatabase;
 use dstore_raft::{NodeId, Time};
-use dstore_range::{QUOTAS, Removals};
+use dstore_range::{QUOTAS, RemovedKeyCounts};
 use dstore_wire::DATABASES;
 use dstore_wire::databases::{DATABASE_REPORT, DatabaseCounts, DatabaseReport};
 use dstore_wire::indexes::IndexOverview;
@@ -77,7 +77,7 @@ impl DatabaseReports {
 }
 
 /// This node's counters, by database.
-pub(crate) fn own_counts(lookups: &Lookups, removals: &Removals) -> [DatabaseCounts; DATABASES as usize] {
+pub(crate) fn own_counts(lookups: &Lookups, removals: &RemovedKeyCounts) -> [DatabaseCounts; DATABASES as usize] {
     std::array::from_fn(|db| DatabaseCounts {
         hits: lookups.hits[db],
         misses: lookups.misses[db],

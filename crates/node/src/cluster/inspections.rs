@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dstore_raft::{NodeId, Time};
-use dstore_range::ISOLATION;
+use dstore_range::RANGE_FAULT_ISOLATION;
 use dstore_rpc::Status;
 use dstore_wire::Now;
 use dstore_wire::operations::{INSPECT, Inspect, Inspected};
@@ -95,7 +95,7 @@ impl Controller {
             ..Inspection::default()
         };
         for to in self.registry().peers() {
-            if self.level() < ISOLATION && !self.registry().all_support(ISOLATION) {
+            if self.level() < RANGE_FAULT_ISOLATION && !self.registry().all_support(RANGE_FAULT_ISOLATION) {
                 round.silent.push(to);
                 continue;
             }

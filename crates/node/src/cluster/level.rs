@@ -1,7 +1,7 @@
 //! [`FeatureLevel`]: which record formats the cluster may write, as this node knows it.
 //!
 //! A node stops when it reads a record format that its build does not know. So a new format is written only after the leader of the
-//! system range has [raised](super::upgrade) the cluster's level. The level never falls. Before it rises above [`AUTOMATIC_MAX`], each
+//! system range has [raised](super::upgrade) the cluster's level. The level never falls. Before it rises above [`AUTO_UPGRADE_LEVEL_MAX`], each
 //! node *fences* its data directory: it durably marks it so that older programs refuse to open it.
 //!
 //! Each range also stores a level, which its leader writes before it uses a new format. So a later leader with an old
@@ -9,7 +9,7 @@
 //!
 //! `docs/internals/node.md` lists the levels.
 
-use dstore_range::{AUTOMATIC_MAX, LEVEL, SYSTEM_RANGE, decode_level};
+use dstore_range::{AUTO_UPGRADE_LEVEL_MAX, LEVEL_MAX, SYSTEM_RANGE, decode_level};
 use dstore_storage::layout::{local, system};
 use dstore_wire::upgrade::{FENCED, Fenced, UpgradeRecord, UpgradeState, UpgradeStatus};
 use dstore_wire::{NodeLimits, Now};
@@ -23,7 +23,7 @@ use crate::output::{Outbox, Output};
 
 /// The highest level that this node supports.
 pub(crate) fn supported(limits: &NodeLimits) -> u32 {
-    limits.level_max.min(LEVEL)
+    limits.level_max.min(LEVEL_MAX)
 }
 
 /// See the [module](self).
@@ -47,9 +47,9 @@ impl FeatureLevel {
         let restored = ranges.data().get(&local::level_key(USER_RANGE))?.filter(|_| founders == 1);
         let assumed = match (founders, &restored) {
             (0, _) => 0,
-            (_, Some(stored)) => decode_level(stored).max(AUTOMATIC_MAX),
+            (_, Some(stored)) => decode_level(stored).max(AUTO_UPGRADE_LEVEL_MAX),
             (1, None) if !has_taken_part(ranges.log()) => supported(ranges.limits()),
-            (_, None) => AUTOMATIC_MAX,
+            (_, None) => AUTO_UPGRADE_LEVEL_MAX,
         };
         let mut level = FeatureLevel { assumed, is_restored: restored.is_some(), ..FeatureLevel::default() };
         level.refresh(ranges)?;

@@ -4,7 +4,9 @@
 
 use bytes::Bytes;
 use dstore_raft::NodeId;
-use dstore_range::{ISOLATION, METADATA_RANGE, PLACEMENT, RangeCommand, SYSTEM_RANGE, Shape, metadata_span};
+use dstore_range::{
+    LocalDescriptor, METADATA_RANGE, PLACEMENT, RANGE_FAULT_ISOLATION, RangeCommand, SYSTEM_RANGE, metadata_span,
+};
 use dstore_storage::layout::{key, system, tag};
 use dstore_storage::{RangeId, WriteOp};
 use dstore_wire::messages::{Administered, Descriptor};
@@ -161,7 +163,7 @@ impl Controller {
     pub(super) fn may_begin_plan(&self, ranges: &impl Store) -> bool {
         let open = || ranges.descriptors().open_plans();
         open().count() < OPEN_PLANS_MAX
-            && open().all(|plan| self.level() >= ISOLATION && self.timers.may_pass(plan, ranges))
+            && open().all(|plan| self.level() >= RANGE_FAULT_ISOLATION && self.timers.may_pass(plan, ranges))
     }
 }
 
@@ -269,7 +271,10 @@ pub(super) fn advance(now: Now, plan: &Plan, ranges: &mut impl Store) -> Result<
 /// removed it there.
 pub(super) fn hand_over_sealed(now: Now, ranges: &mut impl Store) {
     for right in Vec::from_iter(ranges.descriptors().open_plans().map(|plan| RangeId(plan.right))) {
-        if ranges.status(right).is_some_and(|range| range.leads && range.shape.is_some_and(Shape::is_sealed)) {
+        if ranges
+            .status(right)
+            .is_some_and(|range| range.leads && range.shape.is_some_and(LocalDescriptor::is_frozen_for_merge))
+        {
             _ = ranges.hand_over(now, right, None);
         }
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dstore_placement::{Cluster, NodeState, RangeState, Step};
 use dstore_raft::{NodeId, Time};
-use dstore_range::{PLACEMENT, RangeCommand, SYSTEM_RANGE, group_of};
+use dstore_range::{PLACEMENT, RangeCommand, SYSTEM_RANGE, unsplittable_span};
 use dstore_storage::RangeId;
 use dstore_storage::layout::system;
 use dstore_wire::Now;
@@ -196,7 +196,7 @@ impl Controller {
         let traffic = self.traffic.of_cluster();
         let Some(Crossing { first, last, commands, load, .. }) = traffic.between(plan.left, plan.right) else { return };
         if *load >= dstore_placement::CROSSING_MIN {
-            let (mut policy, group) = (policy(ranges), group_of(&(first.clone(), last.clone())));
+            let (mut policy, group) = (policy(ranges), unsplittable_span(&(first.clone(), last.clone())));
             // The keys are shortened, and the span must still have the cut inside.
             let behind = |key: &Bytes| Bytes::from([key, &[0xff][..]].concat());
             policy.learn(now.wall_ms(), group.start..group.end.max(behind(last)).max(behind(&plan.split_key)));

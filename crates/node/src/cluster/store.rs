@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use dstore_raft::{Change, EntryId, NodeId, ProposalDropped, Status, Time};
-use dstore_range::{NodeError, RangeCommand, ReplicaStatus, SYSTEM_RANGE, Shape, TransferLeaderError};
+use dstore_range::{LocalDescriptor, NodeError, RangeCommand, ReplicaStatus, SYSTEM_RANGE, TransferLeaderError};
 use dstore_storage::snapshot::Export;
 use dstore_storage::{Log, RangeId, Reader, WriteOp};
 use dstore_wire::messages::SnapshotOpening;
@@ -54,7 +54,7 @@ pub(crate) trait Store {
     /// A range's leader, according to the local replica or else to the last report.
     fn leader(&self, id: RangeId) -> Option<NodeId>;
     /// The newest known shape that a range has applied.
-    fn shape(&self, id: RangeId) -> Option<&Shape>;
+    fn shape(&self, id: RangeId) -> Option<&LocalDescriptor>;
     /// For how many seconds a range has had no leader.
     fn leaderless_s(&self, id: RangeId) -> u64;
 

@@ -1,6 +1,6 @@
 //! Raises the cluster's [feature level](super::level), at the leader of the system range.
 //!
-//! Up to [`AUTOMATIC_MAX`], the level rises as soon as all nodes support it. A higher level needs a *finalization*:
+//! Up to [`AUTO_UPGRADE_LEVEL_MAX`], the level rises as soon as all nodes support it. A higher level needs a *finalization*:
 //!
 //! ```text
 //!  open ──the operator, or the end of a delay──> finalizing ──every node has fenced its directory──> the level rises
@@ -12,7 +12,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dstore_raft::NodeId;
-use dstore_range::{AUTOMATIC_MAX, SYSTEM_RANGE, decode_level, encode_level};
+use dstore_range::{AUTO_UPGRADE_LEVEL_MAX, SYSTEM_RANGE, decode_level, encode_level};
 use dstore_storage::WriteOp;
 use dstore_storage::layout::system;
 use dstore_wire::Now;
@@ -34,7 +34,7 @@ impl Controller {
     /// Writes the level of a new cluster: the lowest of its founders. If one of them is not known yet, the level rises later.
     pub(super) fn write_first_level(&self, now: Now, ranges: &mut impl Store) {
         let lowest = self.lowest_level(&self.founders);
-        let level = if self.level.is_restored() { self.level() } else { lowest.max(AUTOMATIC_MAX) };
+        let level = if self.level.is_restored() { self.level() } else { lowest.max(AUTO_UPGRADE_LEVEL_MAX) };
         ranges.write_system(now, encode_level(system::level_key(), level));
         if lowest == 0 && level < supported(ranges.limits()) {
             store(now, UpgradeRecord { is_founding: true, ..UpgradeRecord::default() }, ranges);
@@ -62,8 +62,8 @@ impl Controller {
         let nodes = self.participants(records, ranges);
         // A node's new program counts only once it is recorded, and `handle_program_change` has run.
         let lowest = self.lowest_level(&nodes).min(recorded);
-        if recorded.min(AUTOMATIC_MAX) > level {
-            raise(now, recorded.min(AUTOMATIC_MAX), ranges);
+        if recorded.min(AUTO_UPGRADE_LEVEL_MAX) > level {
+            raise(now, recorded.min(AUTO_UPGRADE_LEVEL_MAX), ranges);
         } else if upgrade.target > level {
             // Nodes fence once the target is applied. By then, `records` has every node that was let in without it.
             if self.unfenced(&nodes, upgrade.target).is_empty() {
@@ -91,7 +91,7 @@ impl Controller {
     pub(super) fn finalize(&self, now: Now, wanted: Finalize, ranges: &mut impl Store) -> Answer {
         // A leader below level 15 would not know the request.
         if let Some(leader) = ranges.leader(SYSTEM_RANGE)
-            && (1..=AUTOMATIC_MAX).contains(&self.level_of(leader))
+            && (1..=AUTO_UPGRADE_LEVEL_MAX).contains(&self.level_of(leader))
         {
             let name = self.registry().name_for_operators(leader);
             return refuse(format!("{name} runs an older version: upgrade all nodes first"));
@@ -209,7 +209,7 @@ pub(super) fn handle_program_change(now: Now, ranges: &mut impl Store) -> Result
 
 /// The date according to most voters, so that one wrong clock does not end the delay.
 fn agreed_date_ms(now: Now, ranges: &impl Store) -> u64 {
-    ranges.status(SYSTEM_RANGE).map_or(0, |system| system.verdict.date_ms(now, system.applied.stamp))
+    ranges.status(SYSTEM_RANGE).map_or(0, |system| system.verdict.corrected_wall_clock_ms(now, system.applied.stamp))
 }
 
 fn begin(now: Now, target: u32, ranges: &mut impl Store) {

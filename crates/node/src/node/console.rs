@@ -30,7 +30,7 @@ impl<E: Engine> Node<E> {
     /// Where a key belongs. It need not exist.
     pub fn locate(&self, db: u8, name: &[u8]) -> KeyLocation {
         let ranges = self.gateway.dispatcher.ranges();
-        let range = ranges.range_at(&key::encode_buf(db, name));
+        let range = ranges.target_range_for_key(&key::encode_buf(db, name));
         let bound = ranges.span(range).map(|span| key::named_like(&span.end));
         let end = bound.as_ref().and_then(|bound| key::decode(bound).ok());
         let end = end.filter(|end| end.db == db && end.key[..] > *name).map(|end| end.key);

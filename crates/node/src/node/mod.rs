@@ -30,7 +30,7 @@ use dstore_cache::{Cached, WriteBufferLimits};
 use dstore_dispatch::{Dispatcher, Event as FromDispatcher};
 use dstore_gateway::{BackupStep, Gateway, GatewayParts, ServerInfo};
 use dstore_raft::Time;
-use dstore_range::{Event, HOMES, NodePool, RangeCommand, SHARED_HISTORY, SYSTEM_RANGE};
+use dstore_range::{Event, FORWARDED_REQUESTS, NodeResources, REPLICATED_METRICS, RangeCommand, SYSTEM_RANGE};
 use dstore_rpc::{Identity, PublicKey, RequestId};
 use dstore_storage::{Engine, Log, RangeId};
 use dstore_transaction::messages::Answer;
@@ -142,7 +142,7 @@ impl<E: Engine> Node<E> {
         let engine = Cached::new(engine, limits.cache_bytes_max, buffer_limits, parts.cache_seed);
         engine.keep_warm(limits.warm_up_records);
         let replies = ReplyBudget::new(&limits);
-        let pool = NodePool::new(&limits, replies.clone()).with_scratch(parts.host.scratch());
+        let pool = NodeResources::new(&limits, replies.clone()).with_spill_files(parts.host.scratch());
         let is_restart = rollback::has_taken_part(&*log);
         let resources = Resources { identity, engine, log, limits: limits.clone(), pool, seed };
         let voters: Vec<_> = founders.iter().map(|member| member.node).collect();
@@ -204,7 +204,7 @@ impl<E: Engine> Node<E> {
             self.drain_range(now, range);
         }
         loop {
-            dstore_range::preload_for(self.ranges.engine(), self.gateway.single_commands());
+            dstore_range::warm_cpu_caches(self.ranges.engine(), self.gateway.single_commands());
             while let Some((range, request)) = self.gateway.poll_request(now) {
                 self.submit(now, range, request)?;
             }
@@ -214,9 +214,9 @@ impl<E: Engine> Node<E> {
                 self.update_route(now, range);
             }
             self.follow_ranges(now)?;
-            self.gateway.dispatcher.take_answers(now.mono);
+            self.gateway.dispatcher.deliver_buffered_answers(now.mono);
             self.drain_transactions(now)?;
-            while self.gateway.dispatcher.begin_batches(now.mono, self.cluster.level() >= HOMES) {
+            while self.gateway.dispatcher.begin_batches(now.mono, self.cluster.level() >= FORWARDED_REQUESTS) {
                 self.drain_transactions(now)?;
             }
             let has_more = self.gateway.end_turn(at!(self, now));
@@ -232,7 +232,7 @@ impl<E: Engine> Node<E> {
                 break;
             }
         }
-        self.gateway.dispatcher.end_turn(&mut self.outputs);
+        self.gateway.dispatcher.flush_peer_buffers(&mut self.outputs);
         if let Some(batch) = self.ranges.poll_write_back(now.mono) {
             self.outputs.push_back(Output::WriteBack(batch));
         }
@@ -264,7 +264,7 @@ impl<E: Engine> Node<E> {
 
     /// Passes a request to a range of this node.
     fn submit(&mut self, now: Now, range: RangeId, request: Request) -> Result<(), NodeError> {
-        let stamp = self.gateway.dispatcher.sender.stamp();
+        let stamp = self.gateway.dispatcher.sender.highest_commit_timestamp();
         match self.ranges.get_mut(range) {
             Some(replica) => {
                 if stamp > 0 && request.batch.writes() {
@@ -288,7 +288,7 @@ impl<E: Engine> Node<E> {
             && let Some(replica) = self.ranges.get(range).filter(|_| range != SYSTEM_RANGE)
         {
             applied = replica.applied().stamp.as_u64();
-            self.gateway.dispatcher.sender.note_stamp(applied);
+            self.gateway.dispatcher.sender.observe_commit_timestamp(applied);
         }
         let mut notes = Notes::default();
         while let Some(output) = self.ranges.poll_output(range) {
@@ -310,7 +310,11 @@ impl<E: Engine> Node<E> {
                     continue;
                 }
                 FromRange::Answer(to, answer) => {
-                    self.gateway.dispatcher.handle_answer(to, Answer { applied, ..*answer }, &mut self.outputs);
+                    self.gateway.dispatcher.route_answer_to_coordinator(
+                        to,
+                        Answer { applied, ..*answer },
+                        &mut self.outputs,
+                    );
                     continue;
                 }
                 FromRange::Overdue(overdue) => {
@@ -321,7 +325,7 @@ impl<E: Engine> Node<E> {
                             self.process.fail(error);
                             false
                         });
-                    self.gateway.dispatcher.recover(now.mono, overdue, is_orphan);
+                    self.gateway.dispatcher.recover_transaction(now.mono, overdue, is_orphan);
                     continue;
                 }
                 FromRange::Write { ticket, ops } => Output::Write { range, ticket, ops },
@@ -353,9 +357,9 @@ impl<E: Engine> Node<E> {
             match event {
                 FromDispatcher::Outcome(outcome) => self.pass_outcome(now, outcome, &mut notes),
                 FromDispatcher::Asked(range) => {
-                    let count = self.gateway.dispatcher.answer_count();
+                    let count = self.gateway.dispatcher.buffered_answer_count();
                     self.drain_range(now, range);
-                    self.gateway.dispatcher.take_answers_after(now.mono, count);
+                    self.gateway.dispatcher.deliver_answers_after(now.mono, count);
                 }
                 FromDispatcher::Point(origin) => self.backups.freeze(origin.lane.client(), &self.ranges),
                 FromDispatcher::PointOf(origin, range) => {
@@ -382,7 +386,7 @@ impl<E: Engine> Node<E> {
         let answer = self.answers.encode(now.mono, outcome, std::mem::take(notes), fetches);
         self.outputs.push_back(Output::Answer {
             request,
-            result: Ok(Executed::with_stamp(answer, self.gateway.dispatcher.sender.stamp())),
+            result: Ok(Executed::with_stamp(answer, self.gateway.dispatcher.sender.highest_commit_timestamp())),
         });
     }
 
@@ -425,14 +429,14 @@ impl<E: Engine> Node<E> {
                 }
                 FromGateway::ResetStats => {
                     self.ranges.send_all(now, &RangeCommand::ResetCounts);
-                    *self.ranges.resources().pool.removals() = dstore_range::Removals::default();
+                    *self.ranges.resources().pool.removed_key_counts() = dstore_range::RemovedKeyCounts::default();
                     continue;
                 }
             };
             self.outputs.push_back(output);
         }
         if self.gateway.dispatcher.has_sender_output()
-            && let Err(error) = self.gateway.dispatcher.flush(now, &mut self.ranges, &mut self.outputs)
+            && let Err(error) = self.gateway.dispatcher.flush_sender_output(now, &mut self.ranges, &mut self.outputs)
         {
             self.process.fail(error);
         }
@@ -485,11 +489,11 @@ impl<E: Engine> Node<E> {
             self.ranges.grow_use_table()?;
             let sample = self.gateway.tick(at!(self, now));
             let peers =
-                if self.cluster.level() >= SHARED_HISTORY { self.cluster.registry().peers() } else { Vec::new() };
+                if self.cluster.level() >= REPLICATED_METRICS { self.cluster.registry().peers() } else { Vec::new() };
             self.history.tick(now, sample, &peers, &mut self.outputs);
             self.sync_times.tick(now.mono, &self.process.host().log().sync_us);
-            self.gateway.dispatcher.renew_tickets(now, &mut self.ranges);
-            let counts = own_counts(&self.gateway.counts().lookups, &self.ranges.resources().pool.removals());
+            self.gateway.dispatcher.renew_commit_permits(now, &mut self.ranges);
+            let counts = own_counts(&self.gateway.counts().lookups, &self.ranges.resources().pool.removed_key_counts());
             let indexes = reporting::led_indexes(&self.ranges);
             self.cluster.report_databases(now.mono, &counts, indexes, &self.ranges, &mut self.outputs);
             let (commands, busy) = (self.gateway.counts().commands, self.process.host().busy_time());

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use dstore_gateway::{Attempt, ClientCounts, LogIn, OperatorRequest, Viewer};
-use dstore_range::{Applied, SYSTEM_RANGE};
+use dstore_range::{AppliedState, SYSTEM_RANGE};
 use dstore_resp::Reply;
 use dstore_rpc::{NodeId, Status};
 use dstore_storage::{Engine, LogIndex, RangeId};
@@ -198,7 +198,7 @@ impl<E: Engine> Node<E> {
     }
 
     /// How far a range is applied.
-    pub fn applied(&self, range: RangeId) -> Option<Applied> {
+    pub fn applied(&self, range: RangeId) -> Option<AppliedState> {
         self.ranges.get(range).map(|replica| replica.applied())
     }
 
@@ -247,7 +247,7 @@ impl<E: Engine> Node<E> {
         overview.sync_us = self.sync_times.median_us();
         // A few nodes are enough to tell of all ranges.
         let system = self.ranges.get(SYSTEM_RANGE).filter(|system| system.leader().is_some());
-        if system.is_none_or(|system| system.leads() || system.status().members.is_voter(self.ranges.me())) {
+        if system.is_none_or(|system| system.is_leader() || system.status().members.is_voter(self.ranges.me())) {
             overview.placement = self.placement(now)?;
         }
         Ok(overview)

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dstore_dispatch::Notice;
+use dstore_dispatch::ClientNotice;
 use dstore_raft::Body;
 use dstore_range::{RangeCommand, SYSTEM_RANGE};
 use dstore_rpc::{Code, Execution, Identity, NodeId, RequestId, Status};
@@ -79,8 +79,10 @@ impl<E: Engine> Node<E> {
             }
             number if number == messages::UNBLOCK.number => {
                 if let Ok(unblock) = messages::Unblock::decode(body) {
-                    let notice =
-                        Notice::Unblock { lane: LaneId::decode(unblock.connection), with_error: unblock.with_error };
+                    let notice = ClientNotice::Unblock {
+                        lane: LaneId::decode(unblock.connection),
+                        with_error: unblock.with_error,
+                    };
                     let range = RangeId(unblock.range);
                     self.gateway.dispatcher.handle_notice(now, from, range, &notice, &mut self.ranges)?;
                 }
@@ -89,7 +91,7 @@ impl<E: Engine> Node<E> {
                 if let Ok(forget) = messages::Forget::decode(body)
                     && forget.is_own(peer)
                 {
-                    let (range, notice) = (RangeId(forget.range), Notice::Forget(forget));
+                    let (range, notice) = (RangeId(forget.range), ClientNotice::Forget(forget));
                     self.gateway.dispatcher.handle_notice(now, from, range, &notice, &mut self.ranges)?;
                 }
             }
@@ -188,8 +190,8 @@ impl<E: Engine> Node<E> {
     fn handle_awaited(&mut self, now: Now, from: NodeId, awaited: &Awaited) {
         self.answers.renew(now.mono, from, awaited);
         let Some(replica) = self.ranges.get_mut(RangeId(awaited.range)) else { return };
-        replica.renew(now, from, awaited);
-        let working = replica.working_on(now, from, awaited);
+        replica.extend_read_deadlines(now, from, awaited);
+        let working = replica.batches_in_progress(now, from, awaited);
         if !working.connections.is_empty() {
             let body = working.encode_to_vec().into();
             self.outputs.push_back(Output::Send { to: from, method: WORKING.number, body });

@@ -4,7 +4,7 @@
 //! of a client is routed by a source itself.
 
 use dstore_dispatch::Route;
-use dstore_range::{ISOLATION, METADATA_RANGE, RangeCommand, SYSTEM_RANGE, Shape};
+use dstore_range::{LocalDescriptor, METADATA_RANGE, RANGE_FAULT_ISOLATION, RangeCommand, SYSTEM_RANGE};
 use dstore_rpc::Identity;
 use dstore_storage::{Engine, Position, RangeId};
 use dstore_wire::messages::Descriptor;
@@ -25,13 +25,13 @@ impl<E: Engine> Node<E> {
         }
         let local = self.ranges.local(range);
         let leader = local.map_or_else(|| self.ranges.leadership(range), |replica| replica.leader());
-        let is_served_here = local.is_some_and(|it| it.serving().is_some());
+        let is_served_here = local.is_some_and(|it| it.serving_term().is_some());
         if !self.ranges.key_space().has_split() {
             return self.set_route(now, range, Route { leader, is_served_here, ..Route::default() });
         }
         self.subscribers.note_split();
-        if let Some(Shape { span, generation, .. }) = self.ranges.shape(range) {
-            self.gateway.dispatcher.sender.ranges_mut().learn(range, (&span.start, &span.end), *generation);
+        if let Some(LocalDescriptor { span, generation, .. }) = self.ranges.shape(range) {
+            self.gateway.dispatcher.sender.ranges_mut().update_span(range, (&span.start, &span.end), *generation);
         }
         let generation = self.gateway.dispatcher.ranges().generation(range);
         let remote = if local.is_none() { self.gateway.dispatcher.ranges().span(range) } else { None };
@@ -52,14 +52,14 @@ impl<E: Engine> Node<E> {
         match (self.ranges.local(range), &remote) {
             (Some(replica), _) => {
                 if let Some(span) = replica.span() {
-                    self.gateway.dispatcher.set_state(now.mono, range, span, Some(replica.applied().stamp));
+                    self.gateway.dispatcher.set_range_read_state(now.mono, range, span, Some(replica.applied().stamp));
                 }
                 if reporting::is_report_due(replica, &self.ranges) {
                     self.cluster.gossip.hurry(range);
                 }
             }
-            (None, Some(span)) => self.gateway.dispatcher.set_state(now.mono, range, span, None),
-            (None, None) => self.gateway.dispatcher.forget(now.mono, range),
+            (None, Some(span)) => self.gateway.dispatcher.set_range_read_state(now.mono, range, span, None),
+            (None, None) => self.gateway.dispatcher.forget_range(now.mono, range),
         }
         let all = range != METADATA_RANGE && self.streams.set_source(now.mono, range, remote.map(|_| leader));
         self.drop_caches_if(all);
@@ -68,7 +68,7 @@ impl<E: Engine> Node<E> {
     /// Once a second: passes on which ranges are down, and hands over those that this node cannot serve.
     pub(super) fn tick_outages(&mut self, now: Now) {
         let hears_majority = metadata_replicas::hears_majority(now.mono, &self.ranges);
-        self.gateway.dispatcher.set_cluster(self.cluster.level() >= ISOLATION, hears_majority);
+        self.gateway.dispatcher.set_isolation_and_quorum(self.cluster.level() >= RANGE_FAULT_ISOLATION, hears_majority);
         self.ranges.leaderless().into_iter().for_each(|range| self.update_route(now, range));
         if let Err(error) = metadata_replicas::use_unfinished_change(now, &mut self.ranges) {
             self.process.fail(error);
@@ -103,10 +103,10 @@ impl<E: Engine> Node<E> {
         if self.ranges.refresh_descriptors()? {
             self.cluster.handle_descriptors(now, &mut self.ranges, &mut self.outputs)?;
             for (range, Descriptor { start, end, generation, .. }) in &self.ranges.descriptors().ranges {
-                self.gateway.dispatcher.sender.ranges_mut().learn(*range, (start, end), *generation);
+                self.gateway.dispatcher.sender.ranges_mut().update_span(*range, (start, end), *generation);
             }
         }
-        while let Some(changed) = self.gateway.dispatcher.sender.ranges_mut().take_changed() {
+        while let Some(changed) = self.gateway.dispatcher.sender.ranges_mut().take_changed_ranges() {
             // The generations first: a batch must not reach a range that lacks the records of one that it has absorbed.
             changed.into_iter().for_each(|range| self.update_route(now, range));
             self.gateway.dispatcher.sender.reroute_removed_ranges(now.mono);

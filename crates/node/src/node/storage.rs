@@ -58,13 +58,13 @@ impl<E: Engine> Node<E> {
             ReadDone::Range(done) => {
                 let range = done.range();
                 if let Some(replica) = self.ranges.end_job(range) {
-                    replica.handle_read(now, done)?;
+                    replica.handle_job_result(now, done)?;
                 }
                 self.drain_range(now, range);
             }
             ReadDone::Dispatcher(done) => {
                 self.drain_transactions(now)?;
-                self.gateway.dispatcher.handle_job(now, done, &mut self.ranges)?;
+                self.gateway.dispatcher.handle_job_done(now, done, &mut self.ranges)?;
             }
         }
         self.process.take_failure()
@@ -77,7 +77,7 @@ impl<E: Engine> Node<E> {
 
     /// A staged snapshot has replaced the data of a range.
     pub fn handle_installed(&mut self, range: RangeId, result: Result<(), EngineError>) -> Result<(), NodeError> {
-        self.ranges.get_mut(range).map_or(Ok(()), |replica| replica.handle_installed(result))
+        self.ranges.get_mut(range).map_or(Ok(()), |replica| replica.handle_snapshot_installed(result))
     }
 
     /// The batch that [`Output::WriteBack`] handed to the engine is written, or has failed.

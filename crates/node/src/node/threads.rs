@@ -74,7 +74,7 @@ impl<E: Engine> Node<E> {
     pub fn count_read(&mut self, now: Now, read: SampledRead) {
         let (range, command) = *read.0;
         if let Some(replica) = self.ranges.get_mut(range) {
-            replica.count_read(now, command);
+            replica.record_lease_read(now, command);
         }
     }
 

@@ -1,7 +1,7 @@
 //! [`Inventory`]: the replicas of one survivor at the ends of its logs. It has no values of clients, and of their keys only the cuts.
 
 use bytes::Bytes;
-use dstore_range::{SYSTEM_RANGE, Shape};
+use dstore_range::{LocalDescriptor, SYSTEM_RANGE};
 use dstore_storage::{Log, Position, Reader};
 use dstore_wire::messages::MemberAddress;
 
@@ -71,7 +71,7 @@ impl Inventory {
         for found in &own.ranges {
             let replica = Replica {
                 range: found.range.0,
-                shape: found.shape.as_ref().map(Shape::encode).unwrap_or_default(),
+                shape: found.shape.as_ref().map(LocalDescriptor::encode).unwrap_or_default(),
                 index: found.last.index.0,
                 term: found.last.term.0,
                 stamp: found.stamp.as_u64(),

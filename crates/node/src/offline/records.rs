@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use dstore_kv::{has_size, size_of_record};
-use dstore_range::{AUTOMATIC_MAX, METADATA_RANGE, SYSTEM_RANGE, Shape, encode_level};
+use dstore_range::{AUTO_UPGRADE_LEVEL_MAX, LocalDescriptor, METADATA_RANGE, SYSTEM_RANGE, encode_level};
 use dstore_storage::layout::{Stamp, key, local, system};
 use dstore_storage::{EngineError, RangeId, Reader, WriteOp};
 use dstore_wire::DATABASES;
@@ -24,7 +24,7 @@ pub struct NewRange {
     /// Its id.
     pub range: RangeId,
     /// Its keys.
-    pub shape: Shape,
+    pub shape: LocalDescriptor,
     /// Its only member.
     pub node: u64,
 }
@@ -36,7 +36,7 @@ impl NewRange {
         ops.push(WriteOp::Put { key: local::span_key(self.range), value: self.shape.encode() });
         ops.push(put_number(local::library_version_key(self.range), metadata_version));
         // Its first leader raises it to the cluster's level.
-        ops.push(encode_level(local::level_key(self.range), AUTOMATIC_MAX));
+        ops.push(encode_level(local::level_key(self.range), AUTO_UPGRADE_LEVEL_MAX));
         ops
     }
 
@@ -85,7 +85,7 @@ pub fn begin_system(
 /// Replaces all descriptors, and ends the plan. No later range gets an id up to `id_max`.
 pub(super) fn describe(data: &dyn Reader, ranges: &[NewRange], id_max: u64) -> Result<Vec<WriteOp>, EngineError> {
     let mut ops = vec![delete(system::descriptors_span())];
-    for NewRange { range, shape: Shape { span, generation, .. }, node } in ranges.iter().cloned() {
+    for NewRange { range, shape: LocalDescriptor { span, generation, .. }, node } in ranges.iter().cloned() {
         let key = system::descriptor_key(range);
         let known: Option<Descriptor> = metadata::decode(data.get(&key)?);
         let descriptor = Descriptor {

@@ -24,7 +24,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use dstore_raft::{Configuration, NodeId};
-use dstore_range::{Phase, Shape, UNSHARDED, boundary_ops, tombstone_ops};
+use dstore_range::{LocalDescriptor, SplitMergePhase, UNSPLIT_FEEDS_RANGE, boundary_ops, tombstone_ops};
 use dstore_storage::layout::{Stamp, local, system};
 use dstore_storage::log::HardState;
 use dstore_storage::{EngineError, Log, LogError, LogIndex, LogOp, Position, RangeId, Reader, Term, WriteOp};
@@ -36,7 +36,7 @@ use super::state::{Content, NodeInfo};
 use super::survey::{Coverage, Survey, follow};
 use super::transactions::Ledger;
 use crate::metadata::{self, BOOTSTRAP_RANGES, USER_RANGE};
-use crate::{Applied, NodeError};
+use crate::{AppliedState, NodeError};
 
 /// Why a node cannot continue alone.
 #[derive(Debug, thiserror::Error)]
@@ -124,7 +124,7 @@ pub struct RangeRecovery {
     /// The members of the range at `applied`.
     pub(super) members_applied: Configuration,
     /// Its shape at `last`.
-    pub(super) shape: Option<Shape>,
+    pub(super) shape: Option<LocalDescriptor>,
     /// Its last stamp then.
     pub(super) stamp: Stamp,
 }
@@ -214,13 +214,14 @@ impl Recovery {
     ) -> Result<(), RecoveryError> {
         let put_members =
             |range, members: &Configuration| WriteOp::Put { key: local::members_key(range), value: members.encode() };
-        let put = |range, applied: Applied| WriteOp::Put { key: Applied::key(range), value: applied.encode() };
+        let put =
+            |range, applied: AppliedState| WriteOp::Put { key: AppliedState::key(range), value: applied.encode() };
         for range in &self.replaced {
             write(&tombstone_ops(*range, None, data)?)?;
         }
         // A founder may have no data yet: write the bootstrap state.
         for found in self.ranges.iter().filter(|found| BOOTSTRAP_RANGES.contains(&found.range)) {
-            let applied = Applied { position: found.applied, ..metadata::applied(data, found.range)? };
+            let applied = AppliedState { position: found.applied, ..metadata::applied(data, found.range)? };
             write(&[put_members(found.range, &found.members_applied), put(found.range, applied)])?;
         }
         for &(range, last) in &self.steps {
@@ -231,7 +232,7 @@ impl Recovery {
                     Content::Configuration(changed) => vec![put_members(range, &changed)],
                     Content::Effects(mut effects) => {
                         applied.stamp = effects.last_stamp;
-                        if let Some(shape) = effects.ops.last().and_then(Shape::written_by) {
+                        if let Some(shape) = effects.ops.last().and_then(LocalDescriptor::from_write_op) {
                             effects.ops.extend(boundary_ops(range, &shape, applied.stamp, data)?);
                         }
                         effects.ops
@@ -251,7 +252,7 @@ pub(super) struct Kept {
     pub(super) range: RangeId,
     /// The end of its log. The data is applied up to there.
     pub(super) last: Position,
-    pub(super) shape: Option<Shape>,
+    pub(super) shape: Option<LocalDescriptor>,
 }
 
 /// Makes `node` the only member of the kept ranges, and removes the records and logs of all others, and those of the old cluster's nodes.
@@ -275,9 +276,9 @@ pub(super) fn leave_cluster(
         log_ops.extend([LogOp::Reset { range, begin: last }, LogOp::SetHardState { range, state }]);
         gone.remove(&range);
     }
-    let annexes = BTreeSet::from_iter(kept.iter().filter_map(|kept| kept.shape.as_ref()?.annex()));
+    let annexes = BTreeSet::from_iter(kept.iter().filter_map(|kept| kept.shape.as_ref()?.split_merge_partner()));
     for range in gone {
-        if annexes.contains(&range) && range != UNSHARDED {
+        if annexes.contains(&range) && range != UNSPLIT_FEEDS_RANGE {
             ops.extend([delete(local::request_span(range)), WriteOp::Delete { key: local::retired_key(range) }]);
         } else {
             ops.push(delete(local::span(range)));
@@ -301,11 +302,15 @@ fn describe_anew(data: &dyn Reader, node: u64, kept: Vec<Kept>, id_max: u64) -> 
 }
 
 /// A range's shape in the new cluster. A sealed range opens as if the merge were declined.
-pub(super) fn settled(shape: &Shape) -> Shape {
+pub(super) fn settled(shape: &LocalDescriptor) -> LocalDescriptor {
     match &shape.phase {
-        Some(Phase::Sealed(sealed)) => Shape { generation: sealed.plan, phase: None, ..shape.clone() },
-        Some(Phase::Dividing(_)) => Shape { phase: None, ..shape.clone() },
-        Some(Phase::Divided(_) | Phase::Sharded(()) | Phase::Absorbed(_)) | None => shape.clone(),
+        Some(SplitMergePhase::Sealed(sealed)) => {
+            LocalDescriptor { generation: sealed.plan, phase: None, ..shape.clone() }
+        }
+        Some(SplitMergePhase::Dividing(_)) => LocalDescriptor { phase: None, ..shape.clone() },
+        Some(SplitMergePhase::Divided(_) | SplitMergePhase::Sharded(()) | SplitMergePhase::Absorbed(_)) | None => {
+            shape.clone()
+        }
     }
 }
 
@@ -384,9 +389,9 @@ mod tests {
     }
 
     fn apply(engine: &MemoryEngine, range: RangeId, position: Position, members: &Configuration) {
-        let applied = Applied { position, ..Applied::default() };
+        let applied = AppliedState { position, ..AppliedState::default() };
         engine
-            .write(&[put(Applied::key(range), applied.encode()), put(local::members_key(range), members.encode())])
+            .write(&[put(AppliedState::key(range), applied.encode()), put(local::members_key(range), members.encode())])
             .unwrap();
     }
 

@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use dstore_raft::{Configuration, EntryKind, Restored};
-use dstore_range::{Tombstone, check_log_continues, departed_at, position};
+use dstore_range::{Tombstone, check_no_log_gap, departed_at, to_storage_position};
 use dstore_storage::layout::{Stamp, local};
 use dstore_storage::{Log, Position, RangeId, Reader, WriteOp};
 use dstore_wire::kind_of;
 use dstore_wire::messages::NodeRecord;
 use prost::Message as _;
 
-use crate::{Applied, Entry, NodeError, SYSTEM_RANGE, all_ranges, metadata};
+use crate::{AppliedState, Entry, NodeError, SYSTEM_RANGE, all_ranges, metadata};
 
 /// The content of a log entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -60,7 +60,7 @@ impl Content {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RangeState {
     /// The last applied position.
-    pub applied: Applied,
+    pub applied: AppliedState,
     /// The members at that position; none before anything was applied.
     pub members: Option<Configuration>,
 }
@@ -95,7 +95,7 @@ pub fn dropped_ranges(data: &dyn Reader) -> Result<BTreeSet<RangeId>, NodeError>
 ///
 /// Entries are missing, or the data cannot be read.
 pub fn check_log(data: &dyn Reader, log: &dyn Log) -> Result<(), NodeError> {
-    let founded = position(Restored::bootstrap(Configuration::default()).applied);
+    let founded = to_storage_position(Restored::bootstrap(Configuration::default()).applied);
     for range in all_ranges(data, log)? {
         // The log of a removed replica is not needed, however much of it is left.
         if Tombstone::read(data, range)?.is_some() {
@@ -103,7 +103,7 @@ pub fn check_log(data: &dyn Reader, log: &dyn Log) -> Result<(), NodeError> {
         }
         let applied = RangeState::read(data, range)?.applied.position;
         // A founder writes its first state again if that was never flushed.
-        check_log_continues(log, range, if applied == Position::default() { founded } else { applied })?;
+        check_no_log_gap(log, range, if applied == Position::default() { founded } else { applied })?;
     }
     Ok(())
 }
@@ -128,10 +128,10 @@ pub fn is_known_by_another_key(data: &dyn Reader, log: &dyn Log, node: u64, key:
 #[must_use]
 pub fn begin_restored(range: RangeId, node: u64, last: Stamp) -> Vec<WriteOp> {
     let first = Restored::bootstrap(Configuration::new([dstore_raft::NodeId(node)], []));
-    let applied = Applied { position: position(first.applied), stamp: last };
+    let applied = AppliedState { position: to_storage_position(first.applied), stamp: last };
     vec![
         WriteOp::Put { key: local::members_key(range), value: first.configuration.encode() },
-        WriteOp::Put { key: Applied::key(range), value: applied.encode() },
+        WriteOp::Put { key: AppliedState::key(range), value: applied.encode() },
     ]
 }
 

@@ -5,7 +5,9 @@
 use std::collections::BTreeMap;
 
 use dstore_raft::{Configuration, NodeId, Restored};
-use dstore_range::{Phase, Shape, departed_at, metadata_span, position, stored_shape};
+use dstore_range::{
+    LocalDescriptor, SplitMergePhase, departed_at, metadata_span, stored_descriptor, to_storage_position,
+};
 use dstore_storage::layout::{Stamp, tag};
 use dstore_storage::{Log, LogIndex, Position, RangeId, Reader, Term};
 use dstore_wire::messages::NodeRecord;
@@ -46,7 +48,7 @@ pub(super) struct Survey {
 
 /// The position at which every range begins. It was never in a log.
 pub(super) fn founding() -> Position {
-    position(Restored::bootstrap(Configuration::default()).applied)
+    to_storage_position(Restored::bootstrap(Configuration::default()).applied)
 }
 
 impl Survey {
@@ -60,14 +62,15 @@ impl Survey {
         let nodes = metadata::nodes(data)?.into_iter().map(|record| (record.node, record)).collect();
         let (mut survey, mut shapes) = (Survey { coverage, nodes, ..Survey::default() }, BTreeMap::new());
         for range in ranges_in(data)? {
-            shapes.insert(range, stored_shape(data, range)?);
+            shapes.insert(range, stored_descriptor(data, range)?);
         }
         // Once the key space is cut, range 1 is like any other: it may be dropped, or may never have come.
         let is_split = shapes.values().any(Option::is_some) || departed_at(data, USER_RANGE)?.is_some();
         if is_split && metadata::applied(data, USER_RANGE)?.position == Position::default() {
             shapes.remove(&USER_RANGE);
         }
-        let replaces = |new: &Shape, old: &Shape| new.overlaps(old) && new.generation > old.generation;
+        let replaces =
+            |new: &LocalDescriptor, old: &LocalDescriptor| new.overlaps(old) && new.generation > old.generation;
         for (&range, shape) in &shapes {
             if shape.as_ref().is_some_and(|old| shapes.values().flatten().any(|new| replaces(new, old))) {
                 survey.replaced.push(range);
@@ -99,7 +102,7 @@ impl Survey {
         log: &dyn Log,
         (range, applied, stamp): (RangeId, Position, Stamp),
         members: Configuration,
-        shape: Option<Shape>,
+        shape: Option<LocalDescriptor>,
     ) -> Result<(), RecoveryError> {
         let (last, seen) = end_of(log, range, applied)?;
         let (term, members_applied) = (seen.max(last.term).max(applied.term), members.clone());
@@ -137,16 +140,17 @@ impl Survey {
         (found, previous): (&mut RangeRecovery, LogIndex),
         entry: &Entry,
     ) -> Result<Option<RangeId>, RecoveryError> {
-        if let Some(shape) = entry.ops.last().and_then(Shape::written_by) {
-            if let Some((child, first)) = shape.child() {
+        if let Some(shape) = entry.ops.last().and_then(LocalDescriptor::from_write_op) {
+            if let Some((child, first)) = shape.split_child() {
                 self.add(log, (child, founding(), entry.last_stamp), found.members.clone(), Some(first))?;
                 self.ledger.split(found.range, child);
-            } else if let Some(Phase::Absorbed(absorbed)) = shape.phase {
+            } else if let Some(SplitMergePhase::Absorbed(absorbed)) = shape.phase {
                 let right = RangeId(absorbed.range);
                 self.steps.push((found.range, previous));
                 self.follow_range(log, right)?;
                 match self.ranges.get(&right).and_then(|right| right.shape.as_ref()) {
-                    Some(Shape { phase: Some(Phase::Sealed(sealed)), .. }) if sealed.plan == shape.generation => {}
+                    Some(LocalDescriptor { phase: Some(SplitMergePhase::Sealed(sealed)), .. })
+                        if sealed.plan == shape.generation => {}
                     Some(own) if own.generation >= shape.generation => return Ok(Some(right)),
                     _ if self.coverage == Coverage::Some => return Ok(Some(right)),
                     _ => return Err(RecoveryError::Merge { left: found.range, right }),

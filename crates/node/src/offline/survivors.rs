@@ -9,7 +9,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use dstore_raft::EntryId;
-use dstore_range::{METADATA_RANGE, SYSTEM_RANGE, Shape, Tombstone, spans_of};
+use dstore_range::{LocalDescriptor, METADATA_RANGE, SYSTEM_RANGE, Tombstone, spans_of};
 use dstore_storage::layout::{Stamp, local, tag};
 use dstore_storage::{Log, LogOp, Position, RangeId, Reader, WriteOp};
 
@@ -47,7 +47,7 @@ pub struct Chosen {
 struct Candidate<'a> {
     survivor: &'a Inventory,
     replica: &'a Replica,
-    shape: Shape,
+    shape: LocalDescriptor,
 }
 
 impl JointRecovery {
@@ -60,7 +60,7 @@ impl JointRecovery {
         let replicas =
             inventories.iter().flat_map(|survivor| survivor.replicas.iter().map(move |replica| (survivor, replica)));
         let candidates = Vec::from_iter(replicas.filter_map(|(survivor, replica)| {
-            Some(Candidate { survivor, replica, shape: Shape::decode(&replica.shape)? })
+            Some(Candidate { survivor, replica, shape: LocalDescriptor::decode(&replica.shape)? })
         }));
         let numbers = candidates.iter().map(|it| it.replica.range.max(settled(&it.shape).generation));
         let id_max = numbers.max().unwrap_or(0);
@@ -81,7 +81,7 @@ impl JointRecovery {
             let generation = id_max.saturating_add(1 + lost.len() as u64);
             let range = if span.start == [tag::USER][..] { USER_RANGE } else { RangeId(generation) };
             ledger.split(METADATA_RANGE, range);
-            lost.push(NewRange { range, shape: Shape { span, generation, phase: None }, node: first });
+            lost.push(NewRange { range, shape: LocalDescriptor { span, generation, phase: None }, node: first });
         }
         Ok(JointRecovery { chosen, lost, first, ledger, id_max })
     }
@@ -147,7 +147,7 @@ impl JointRecovery {
             ops.extend(self.lost.iter().flat_map(|new| new.begin(last, self.ledger.metadata_version(new.range))));
             ops.extend(describe(data, &all, self.id_max)?);
             // A founder would begin it anew.
-            ops.extend((!is_own(USER_RANGE)).then(|| Tombstone::Departed(EntryId::default()).put(USER_RANGE)));
+            ops.extend((!is_own(USER_RANGE)).then(|| Tombstone::Departed(EntryId::default()).to_write_op(USER_RANGE)));
         }
         let is_of_own = |op: &WriteOp| op.key().and_then(|key| local::range_of(key)).is_some_and(is_own);
         ops.extend(self.ledger.close().into_iter().filter(is_of_own));
@@ -170,11 +170,14 @@ fn choose(mut candidates: Vec<Candidate<'_>>) -> Vec<Candidate<'_>> {
         newest.entry(candidate.replica.range).or_insert_with(|| candidate.shape.clone());
     }
     // A range that has declined a merge has that plan's generation too, and begins further right.
-    let is_later = |new: &Shape, old: &Shape| (new.generation, &new.span.start) > (old.generation, &old.span.start);
+    let is_later = |new: &LocalDescriptor, old: &LocalDescriptor| {
+        (new.generation, &new.span.start) > (old.generation, &old.span.start)
+    };
     let mut end = Bytes::new();
     candidates.retain(|Candidate { replica, shape, .. }| {
-        let outdates =
-            |(range, new): (&u64, &Shape)| *range != replica.range && new.overlaps(shape) && is_later(new, shape);
+        let outdates = |(range, new): (&u64, &LocalDescriptor)| {
+            *range != replica.range && new.overlaps(shape) && is_later(new, shape)
+        };
         let is_chosen = end <= shape.span.start && !newest.iter().any(outdates);
         if is_chosen {
             end = shape.span.end.clone();
@@ -216,7 +219,7 @@ mod tests {
             let span = if range == METADATA_RANGE.0 { metadata_span() } else { split_key(start)..split_key(end) };
             Replica {
                 range,
-                shape: Shape { span, generation, phase: None }.encode(),
+                shape: LocalDescriptor { span, generation, phase: None }.encode(),
                 term,
                 index,
                 ..Replica::default()

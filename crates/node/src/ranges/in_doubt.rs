@@ -19,7 +19,7 @@ const KEY_BYTES_MAX: usize = 256;
 
 /// The oldest parts in doubt in the ranges that this node leads, with their keys.
 pub(super) fn parts_in_doubt(now: Time, ranges: &Ranges<impl Engine>) -> Inspected {
-    let prepared = ranges.iter().flat_map(|range| range.prepared().map(|part| (range.id(), part)));
+    let prepared = ranges.iter().flat_map(|range| range.prepared_transactions().map(|part| (range.id(), part)));
     let mut overdue = Vec::from_iter(prepared.filter(|(_, part)| part.overdue_at <= now));
     overdue.sort_by_key(|(_, part)| part.overdue_at);
     let mut report = Inspected { in_doubt_count: overdue.len() as u64, ..Inspected::default() };

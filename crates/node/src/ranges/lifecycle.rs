@@ -17,8 +17,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use dstore_raft::{Body, EntryId, Message};
 use dstore_range::{
-    METADATA_RANGE, NodeError, Output, Phase, Range, RangeCommand, SYSTEM_RANGE, Shape, Tombstone, departed_at,
-    stored_shape, tombstone_ops,
+    LocalDescriptor, METADATA_RANGE, NodeError, Output, Range, RangeCommand, SYSTEM_RANGE, SplitMergePhase, Tombstone,
+    departed_at, stored_descriptor, tombstone_ops,
 };
 use dstore_storage::layout::local;
 use dstore_storage::{Engine, EngineError, LogIndex, LogOp, RangeId, WriteOp};
@@ -51,7 +51,7 @@ pub(super) struct Lifecycle {
     /// Children that have a log but no data: a crash has undone their split. Each with its parent and that entry.
     unborn: BTreeMap<RangeId, (RangeId, EntryId)>,
     /// The shapes in the snapshots that have arrived and are not installed yet.
-    incoming: BTreeMap<RangeId, Option<Shape>>,
+    incoming: BTreeMap<RangeId, Option<LocalDescriptor>>,
     /// Replicas that such a snapshot replaces. They are closed; their tombstones are written after the install.
     doomed: BTreeSet<RangeId>,
     /// Removed replicas that still have a log, and the flushes since their tombstones became durable.
@@ -95,11 +95,11 @@ impl<E: Engine> Ranges<E> {
         self.lifecycle.unborn = metadata::unborn(&engine, &*log)?;
         let mut shapes = Vec::new();
         for id in ids.iter().chain([&USER_RANGE]) {
-            shapes.extend(stored_shape(&engine, *id)?.map(|shape| (*id, shape)));
+            shapes.extend(stored_descriptor(&engine, *id)?.map(|shape| (*id, shape)));
         }
         // A crash has come between the install of a snapshot and the tombstones.
         let is_replaced =
-            |old: &Shape| shapes.iter().any(|(_, new)| new.overlaps(old) && new.generation > old.generation);
+            |old: &LocalDescriptor| shapes.iter().any(|(_, new)| new.overlaps(old) && new.generation > old.generation);
         self.lifecycle.doomed = shapes.iter().filter(|(_, shape)| is_replaced(shape)).map(|(id, _)| *id).collect();
         for id in ids {
             match Tombstone::read(&engine, id)? {
@@ -292,7 +292,7 @@ impl<E: Engine> Ranges<E> {
             self.lifecycle.retired.insert(id, 0);
         }
         for id in self.lifecycle.at_boundary.clone() {
-            let shape = self.get(id).and_then(Range::boundary).cloned();
+            let shape = self.get(id).and_then(Range::pending_boundary_change).cloned();
             if shape.map_or(Ok(true), |shape| self.apply_boundary_change(now, id, &shape))? {
                 self.lifecycle.at_boundary.remove(&id);
             }
@@ -301,20 +301,20 @@ impl<E: Engine> Ranges<E> {
     }
 
     /// Applies the entry with this shape, if the node is ready for it. An entry that does not fit the replicas is never applied.
-    fn apply_boundary_change(&mut self, now: Now, id: RangeId, shape: &Shape) -> Result<bool, NodeError> {
+    fn apply_boundary_change(&mut self, now: Now, id: RangeId, shape: &LocalDescriptor) -> Result<bool, NodeError> {
         let replica = &self.all[&id].range;
-        let before = extent(replica.shape());
+        let before = extent(replica.descriptor());
         if shape.span.start != before.span.start || shape.generation <= before.generation {
             Ok(false)
-        } else if let Some((child, first)) = shape.child() {
-            let fits = single_range::may_create(replica.shape(), child, &first);
+        } else if let Some((child, first)) = shape.split_child() {
+            let fits = single_range::may_create(replica.descriptor(), child, &first);
             let is_free = self.get(child).is_none_or(|empty| !empty.has_data() && !empty.status().is_writing);
             if fits && is_free && replica.status().durable > replica.applied().position.index {
                 self.split(now, id, child)
             } else {
                 Ok(false)
             }
-        } else if let Some(Phase::Absorbed(absorbed)) = shape.phase {
+        } else if let Some(SplitMergePhase::Absorbed(absorbed)) = shape.phase {
             let (right, seal) = (RangeId(absorbed.range), EntryId::from(absorbed.seal));
             if planted!(self, AbsorbBeforeSeal) && self.all.contains(right) {
                 return self.merge(id, right);
@@ -326,9 +326,10 @@ impl<E: Engine> Ranges<E> {
                 }
                 return Ok(false);
             }
-            let is_beside =
-                |right: &Shape| right.is_sealed() && right.span == (before.span.end..shape.span.end.clone());
-            if replica.shape().is_some_and(is_beside) { self.merge(id, right) } else { Ok(false) }
+            let is_beside = |right: &LocalDescriptor| {
+                right.is_frozen_for_merge() && right.span == (before.span.end..shape.span.end.clone())
+            };
+            if replica.descriptor().is_some_and(is_beside) { self.merge(id, right) } else { Ok(false) }
         } else {
             Ok(false)
         }
@@ -347,7 +348,7 @@ impl<E: Engine> Ranges<E> {
         self.lifecycle.unborn.remove(&child);
         self.add(now, child, &[], None)?;
         let mut resident = self.all.remove(child).expect("it was added");
-        resident.range.succeed(now.mono, &self.all[&parent].range);
+        resident.range.inherit_from_parent(now.mono, &self.all[&parent].range);
         self.all.insert(child, resident);
         for (id, message) in std::mem::take(&mut self.lifecycle.early) {
             self.handle_message(now, id, message, Duration::ZERO)?;
@@ -361,7 +362,7 @@ impl<E: Engine> Ranges<E> {
         let mut resident = self.all.remove(left).expect("it is at a boundary");
         let has_crossed = resident.range.apply_boundary_change()?;
         if has_crossed {
-            resident.range.absorb(&self.all[&right].range);
+            resident.range.merge_key_creation_times(&self.all[&right].range);
         }
         self.all.insert(left, resident);
         if has_crossed {
@@ -386,36 +387,37 @@ impl<E: Engine> Ranges<E> {
     }
 
     /// The other replicas with data that have keys of this shape.
-    pub(super) fn overlapped_by(&self, id: RangeId, shape: Option<&Shape>) -> Vec<RangeId> {
+    pub(super) fn overlapped_by(&self, id: RangeId, shape: Option<&LocalDescriptor>) -> Vec<RangeId> {
         let others = self.user_ranges().filter(|other| id != SYSTEM_RANGE && other.id() != id && other.has_data());
-        others.filter(|other| extent(other.shape()).overlaps(&extent(shape))).map(Range::id).collect()
+        others.filter(|other| extent(other.descriptor()).overlaps(&extent(shape))).map(Range::id).collect()
     }
 
     /// Why a snapshot with this shape cannot be installed now, if so.
-    pub(super) fn objection_to_snapshot(&self, id: RangeId, shape: Option<&Shape>) -> Option<String> {
+    pub(super) fn objection_to_snapshot(&self, id: RangeId, shape: Option<&LocalDescriptor>) -> Option<String> {
         let (Lifecycle { unborn, incoming, doomed, .. }, new) = (&self.lifecycle, extent(shape));
         let own = self.get(id).filter(|own| own.has_data());
         if id == SYSTEM_RANGE {
             return shape.map(|_| "the system range has no span".to_owned());
         } else if !single_range::may_have(id, shape)
-            || own.is_some_and(|own| extent(own.shape()).span.start != new.span.start)
+            || own.is_some_and(|own| extent(own.descriptor()).span.start != new.span.start)
         {
             return Some(format!("range {id} has other keys here"));
         } else if !unborn.is_empty() || !doomed.is_empty() {
             return Some("this node is completing a split or a merge".to_owned());
-        } else if own.is_none_or(|own| extent(own.shape()).span.end < new.span.end)
+        } else if own.is_none_or(|own| extent(own.descriptor()).span.end < new.span.end)
             && new.generation < self.lifecycle.newest_dropped
             && self.descriptors().ranges.get(&id).is_some_and(|latest| new.generation < latest.generation)
         {
             // Its next entries might create a child anew that this node has dropped.
             return Some(format!("range {id} has split or merged since"));
         }
-        let is_ahead =
-            |(other, shape): &(&RangeId, &Option<Shape>)| **other != id && extent(shape.as_ref()).overlaps(&new);
-        let shape_of = |other: &RangeId| extent(self.all[other].range.shape());
+        let is_ahead = |(other, shape): &(&RangeId, &Option<LocalDescriptor>)| {
+            **other != id && extent(shape.as_ref()).overlaps(&new)
+        };
+        let shape_of = |other: &RangeId| extent(self.all[other].range.descriptor());
         // A range's id is the generation that its left neighbour got at its split.
         let has_old_neighbour = || {
-            let mut shapes = self.user_ranges().filter_map(Range::shape);
+            let mut shapes = self.user_ranges().filter_map(Range::descriptor);
             shapes.any(|left| left.span.end == new.span.start && left.generation < id.0)
         };
         let is_needed = |other: &RangeId| {
@@ -432,7 +434,7 @@ impl<E: Engine> Ranges<E> {
     }
 
     /// A snapshot without an objection goes to its replica.
-    pub(super) fn expect_install(&mut self, id: RangeId, shape: Option<Shape>) {
+    pub(super) fn expect_install(&mut self, id: RangeId, shape: Option<LocalDescriptor>) {
         if id != SYSTEM_RANGE {
             self.lifecycle.incoming.insert(id, shape);
             self.gc.schedule();
@@ -469,7 +471,7 @@ impl<E: Engine> Ranges<E> {
             self.lifecycle.retired.remove(&id);
             self.gc.schedule();
         } else if let Some(replica) = self.get_mut(id) {
-            replica.handle_durable(now.mono, ticket);
+            replica.handle_log_durable(now.mono, ticket);
         }
     }
 }

@@ -37,7 +37,7 @@ impl<E: Engine> Ranges<E> {
     fn is_local(&self, replica: &Range<E>) -> bool {
         let (id, votes) = (replica.id(), |reported: &ReportedRange| reported.report.voters.contains(&self.me().0));
         self.is_everywhere(id)
-            || replica.leads()
+            || replica.is_leader()
             || (replica.has_data()
                 && !replica.is_receiving_snapshot()
                 && self.reports.get(id).map_or_else(|| !self.is_gone(id), votes))

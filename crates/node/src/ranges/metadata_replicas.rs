@@ -90,7 +90,7 @@ pub(super) fn hear(now: Now, from: NodeId, report: MetadataReport, ranges: &mut 
     let entry = EntryId::new(Term(report.term), LogIndex(report.index));
     ranges.metadata_replicas.told.insert(from, (now.mono, report));
     let latest = heard(now.mono, ranges).map(|(_, report)| report.latest_version).max();
-    ranges.resources().pool.set_latest_metadata(latest.unwrap_or(0));
+    ranges.resources().pool.set_latest_metadata_version(latest.unwrap_or(0));
 
     let leaderless = ranges.get(METADATA_RANGE).filter(|it| it.leader().is_none() && it.has_data());
     if let Some(metadata) = leaderless.map(Range::status).filter(|it| it.commit < entry.index) {
@@ -119,7 +119,7 @@ pub(crate) fn hears_majority(now: Time, ranges: &Ranges<impl Engine>) -> bool {
 /// Whether no change of the metadata can have skipped this node's ranges unnoticed.
 pub(crate) fn is_latest(now: Time, ranges: &Ranges<impl Engine>) -> bool {
     2 * heard(now, ranges).count() >= member_count(ranges)
-        && own_version(ranges) >= ranges.resources().pool.latest_metadata()
+        && own_version(ranges) >= ranges.resources().pool.latest_metadata_version()
 }
 
 /// Whether this node has lacked a version for a while. It cannot run commands then.
@@ -137,7 +137,7 @@ pub(crate) fn use_unfinished_change(now: Now, ranges: &mut Ranges<impl Engine>) 
     let Some(replica) = ranges.get(METADATA_RANGE).filter(|it| it.has_data() && !it.is_receiving_snapshot()) else {
         return Ok(());
     };
-    if own >= ranges.resources().pool.latest_metadata() {
+    if own >= ranges.resources().pool.latest_metadata_version() {
         return Ok(());
     }
     let new_change = |key: &[u8], value: &[u8]| {
@@ -193,7 +193,7 @@ fn is_committed(now: Time, id: Id, ranges: &Ranges<impl Engine>) -> Result<bool,
 
 /// Once a second: a node that lags hands its ranges to voters that do not.
 pub(crate) fn tick(now: Now, ranges: &mut Ranges<impl Engine>) {
-    let (own, latest) = (own_version(ranges), ranges.resources().pool.latest_metadata());
+    let (own, latest) = (own_version(ranges), ranges.resources().pool.latest_metadata_version());
     let lacked = &mut ranges.metadata_replicas.lacked;
     *lacked = (own < latest).then(|| lacked.filter(|(version, _)| own < *version).unwrap_or((latest, now.mono)));
     if !lags(now.mono, ranges) {

@@ -24,8 +24,8 @@ use dstore_cache::{Cached, WriteBack};
 use dstore_kv::PerDatabase;
 use dstore_raft::{NodeId, Time};
 use dstore_range::{
-    Backlog, LeaseReader, Leases, METADATA_RANGE, NodeError, NodePool, Output, Range, RangeCommand, RangeParts,
-    SYSTEM_RANGE, Uncommitted,
+    LeaseReader, Leases, METADATA_RANGE, NodeError, NodeResources, Output, Range, RangeCommand, RangeOpenArgs,
+    SYSTEM_RANGE, UncommittedCounts, WriteBacklog,
 };
 use dstore_rpc::Identity;
 use dstore_storage::{Engine, EngineError, Log, LogIndex, RangeId};
@@ -103,7 +103,7 @@ pub(crate) struct Resources<E> {
     pub(crate) engine: Cached<E>,
     pub(crate) log: Arc<dyn Log>,
     pub(crate) limits: NodeLimits,
-    pub(crate) pool: NodePool,
+    pub(crate) pool: NodeResources,
     pub(crate) seed: u64,
 }
 
@@ -120,11 +120,11 @@ impl Summary {
     /// Takes in the state of a range after it was called.
     fn update<E: Engine>(&mut self, id: RangeId, resident: &mut Resident<E>) {
         let range = &resident.range;
-        let Backlog { inflight_bytes, unwritten_bytes, is_behind } = range.backlog();
+        let WriteBacklog { inflight_bytes, unwritten_bytes, is_behind } = range.write_backlog();
         let load = Load {
             inflight_bytes,
             unwritten_bytes,
-            led_unwritten_bytes: if range.leads() { unwritten_bytes } else { 0 },
+            led_unwritten_bytes: if range.is_leader() { unwritten_bytes } else { 0 },
         };
         if load != resident.load {
             self.load.replace(std::mem::replace(&mut resident.load, load), load);
@@ -225,15 +225,15 @@ impl<E: Engine> Ranges<E> {
         let (engine, log, limits, pool) = (engine.clone(), log.clone(), limits.clone(), pool.clone());
         // Ranges of one node need different random numbers.
         let seed = seed.wrapping_add(id.0.wrapping_mul(0x9e37_79b9_7f4a_7c15));
-        let parts = RangeParts { range: id, me: identity.node, founders, span, engine, log, limits, pool, seed };
+        let parts = RangeOpenArgs { range: id, me: identity.node, founders, span, engine, log, limits, pool, seed };
         let mut range = Range::open(parts, now)?;
-        self.key_space.note_shape(range.shape());
+        self.key_space.note_shape(range.descriptor());
         range.handle_command(now, RangeCommand::ReportChanges(self.reports_changes))?;
         if let Some(leases) = &self.leases {
             range.handle_command(now, RangeCommand::PublishLease(leases.clone()))?;
         }
         #[cfg(feature = "planted")]
-        self.planted.into_iter().for_each(|bug| range.plant(bug));
+        self.planted.into_iter().for_each(|bug| range.inject_bug(bug));
         self.all.insert(
             id,
             Resident {
@@ -343,7 +343,7 @@ impl<E: Engine> Ranges<E> {
     pub(crate) fn plant(&mut self, bug: dstore_wire::Planted) {
         self.planted = Some(bug);
         self.resources.engine.plant(bug);
-        self.all.values_mut().for_each(|resident| resident.range.plant(bug));
+        self.all.values_mut().for_each(|resident| resident.range.inject_bug(bug));
     }
 
     #[cfg(feature = "planted")]
@@ -386,7 +386,7 @@ impl<E: Engine> Ranges<E> {
 
     /// The ranges to visit at the beginning of a turn: those with new input, and those with work left from the last turn.
     pub(crate) fn begin_turn(&mut self) -> Vec<RangeId> {
-        self.resources.pool.begin_turn();
+        self.resources.pool.reset_turn_budget();
         for id in std::mem::take(&mut self.put_off) {
             self.get_mut(id);
         }
@@ -418,15 +418,16 @@ impl<E: Engine> Ranges<E> {
             let Some(resident) = self.all.get_mut(*id) else { continue };
             let has_more = resident.range.end_turn(now, seals)?;
             // An entry that was opened after the decision needs another one.
-            let is_undecided = self.group_commit.deadline().is_none() && resident.range.uncommitted().open_entries > 0;
+            let is_undecided =
+                self.group_commit.deadline().is_none() && resident.range.uncommitted_counts().open_entries > 0;
             resident.is_touched = has_more || is_undecided;
             if resident.is_touched {
                 self.touched.push(*id);
             }
-            if resident.range.waits_for_turn() {
+            if resident.range.has_deferred_work() {
                 self.put_off.insert(*id);
             }
-            if resident.range.boundary().is_some() {
+            if resident.range.pending_boundary_change().is_some() {
                 self.lifecycle.at_boundary.insert(*id);
             }
         }
@@ -445,15 +446,15 @@ impl<E: Engine> Ranges<E> {
         self.writing.extend(&self.touched);
         self.writing.sort_unstable();
         self.writing.dedup();
-        let mut sum = Uncommitted::default();
+        let mut sum = UncommittedCounts::default();
         self.writing.retain(|id| {
-            let load = self.all.get(*id).map(|resident| resident.range.uncommitted()).unwrap_or_default();
+            let load = self.all.get(*id).map(|resident| resident.range.uncommitted_counts()).unwrap_or_default();
             sum += load;
-            load != Uncommitted::default()
+            load != UncommittedCounts::default()
         });
         if sum.open_entries > 0 && self.key_space().has_split() {
             // The least, so that a range with a slow follower delays no other.
-            let queueing = self.writing.iter().filter_map(|id| self.get(*id)).map(Range::queueing).min();
+            let queueing = self.writing.iter().filter_map(|id| self.get(*id)).map(Range::commit_queueing_delay).min();
             self.group_commit.set_queueing(queueing.unwrap_or_default());
         }
         let seals = self.group_commit.should_seal(now, sum);

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dstore_kv::{DatabaseSet, PerDatabase, Quota, Shared};
 use dstore_raft::Time;
-use dstore_range::{DataSize, NEAR_LIMIT_DIVISOR, NodeError, Range, RangeCommand, divide};
+use dstore_range::{DataSize, NEAR_LIMIT_DIVISOR, NodeError, Range, RangeCommand, divide_eviction_bytes};
 use dstore_storage::{Engine, RangeId};
 use dstore_wire::eviction::{ScoreStep, Scores};
 use dstore_wire::{DATABASES, Now};
@@ -92,7 +92,7 @@ impl<E: Engine> Ranges<E> {
     /// Changes the total size that the ranges see.
     pub(super) fn update_size(&mut self, change: impl FnOnce(&mut DataSize)) {
         let has_changed = match self.metadata_range() {
-            Some(metadata) => self.resources.pool.size.update(metadata.shared(), change),
+            Some(metadata) => self.resources.pool.size.update(metadata.cluster_settings(), change),
             None => self.resources.pool.size.update(&Shared::default(), change),
         };
         if has_changed {
@@ -118,8 +118,9 @@ impl<E: Engine> Ranges<E> {
         self.count_sizes(now.mono);
         let size = self.resources.pool.size.get().bytes;
         let is_near = |quota: &Quota| quota.evicts() && quota.excess(&size, quota.bytes_max / NEAR_LIMIT_DIVISOR) > 0;
-        let near =
-            Vec::from_iter(self.metadata_range().into_iter().flat_map(|it| it.shared().quotas()).filter(is_near));
+        let near = Vec::from_iter(
+            self.metadata_range().into_iter().flat_map(|it| it.cluster_settings().quotas()).filter(is_near),
+        );
         let ranges = self.descriptors().ranges.len() as u32;
         let before = std::mem::replace(
             &mut self.quotas,
@@ -128,8 +129,10 @@ impl<E: Engine> Ranges<E> {
         if near.is_empty() && !before.has_exhausted {
             return Vec::new();
         }
-        let led = |it: &Range<E>| Some(Led { range: it.id(), size: *it.stored_size()?, scores: it.scores(now) });
-        let led = Vec::from_iter(self.user_ranges().filter(|replica| replica.leads()).filter_map(led));
+        let led = |it: &Range<E>| {
+            Some(Led { range: it.id(), size: *it.stored_size()?, scores: it.eviction_score_histograms(now) })
+        };
+        let led = Vec::from_iter(self.user_ranges().filter(|replica| replica.is_leader()).filter_map(led));
         let (mut exhausted, mut urgent) = (DatabaseSet::NONE, Vec::new());
         for quota in &near {
             if self.divide_quota(now, quota, &led, &mut urgent) {
@@ -163,7 +166,7 @@ impl<E: Engine> Ranges<E> {
         let is_unheard = |id: &RangeId| !self.is_everywhere(*id) && self.reports().get(*id).is_none();
         let has_candidates = offers.has_candidates || self.descriptors().ranges.keys().any(is_unheard);
         let wanted = quota.excess(&self.resources.pool.size.get().bytes, quota.bytes_max / NEAR_LIMIT_DIVISOR);
-        let allowances = divide(&offers.steps, wanted.saturating_sub(offers.unranked_bytes));
+        let allowances = divide_eviction_bytes(&offers.steps, wanted.saturating_sub(offers.unranked_bytes));
         for (Led { range, scores, .. }, allowance) in led.iter().zip(allowances) {
             let told = self.reports().get(*range).and_then(|told| scores_for(quota, &told.report.scores));
             urgent.extend(is_misleading(told, scores_for(quota, scores), allowance.ceiling).then_some(*range));
@@ -174,7 +177,7 @@ impl<E: Engine> Ranges<E> {
 
     /// Lets the table of uses grow with the keys of this node's replicas. To be called once a second.
     pub(crate) fn grow_use_table(&self) -> Result<(), NodeError> {
-        if self.metadata_range().is_some_and(|metadata| metadata.shared().records_uses()) {
+        if self.metadata_range().is_some_and(|metadata| metadata.cluster_settings().records_uses()) {
             let counts = self.user_ranges().flat_map(|replica| (0..DATABASES).map(|db| replica.key_count(db)));
             let bytes_max = (self.resources.limits.cache_bytes_max / USES_SHARE).min(USES_BYTES_MAX);
             self.resources.pool.uses.make_room(counts.sum::<Result<u64, _>>()?, bytes_max);

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use dstore_raft::EntryId;
-use dstore_range::{NodeError, Range, Tombstone, UNSHARDED, departed_at, spans_of};
+use dstore_range::{NodeError, Range, Tombstone, UNSPLIT_FEEDS_RANGE, departed_at, spans_of};
 use dstore_storage::layout::{index, key, local, tag};
 use dstore_storage::{Direction, Engine, EngineError, RangeId, Reader, WriteOp};
 use dstore_wire::planted;
@@ -46,10 +46,11 @@ impl<E: Engine> Ranges<E> {
         if self.user_ranges().any(|replica| replica.has_data() && self.lags(replica)) {
             self.gc.schedule();
         }
-        let annexes = BTreeSet::from_iter(self.user_ranges().filter_map(|replica| replica.shape()?.annex()));
+        let annexes =
+            BTreeSet::from_iter(self.user_ranges().filter_map(|replica| replica.descriptor()?.split_merge_partner()));
         // A snapshot has skipped the first split, which would have moved the feeds of the only range.
-        let is_uncut = |replica: &Range<E>| replica.has_data() && replica.shape().is_none();
-        if !self.user_ranges().any(is_uncut) && !annexes.contains(&UNSHARDED) {
+        let is_uncut = |replica: &Range<E>| replica.has_data() && replica.descriptor().is_none();
+        if !self.user_ranges().any(is_uncut) && !annexes.contains(&UNSPLIT_FEEDS_RANGE) {
             self.delete_portion(vec![tag::FEED]..vec![tag::FEED + 1])?;
         }
         for id in metadata::ranges_with_records(self.engine())? {
@@ -70,16 +71,17 @@ impl<E: Engine> Ranges<E> {
     /// Replaces a replica by a tombstone, unless this is a bad moment.
     pub(super) fn drop_replica(&mut self, id: RangeId, entry: EntryId) -> Result<(), NodeError> {
         // Voters that have missed a merge may go on electing a leader for the absorbed range.
-        let is_spare = |replica: &&Range<E>| (!replica.leads() || self.is_gone(id)) && self.may_drop(id);
+        let is_spare = |replica: &&Range<E>| (!replica.is_leader() || self.is_gone(id)) && self.may_drop(id);
         let Some(replica) = self.get(id).filter(is_spare) else { return Ok(()) };
         let mut ops = Vec::new();
         if replica.has_data() {
-            let spans = spans_of(id, replica.shape());
+            let spans = spans_of(id, replica.descriptor());
             let spans = spans.iter().filter(|span| !(planted!(self, KeepDroppedKeys) && key::is_users(&span.start)));
             ops.extend(spans.map(|span| WriteOp::DeleteRange { start: span.start.clone(), end: span.end.clone() }));
         }
         ops.push(
-            Tombstone::Departed(departed_at(self.engine(), id)?.map_or(entry, |before| before.max(entry))).put(id),
+            Tombstone::Departed(departed_at(self.engine(), id)?.map_or(entry, |before| before.max(entry)))
+                .to_write_op(id),
         );
         match self.engine().write(&ops) {
             Err(EngineError::Busy(_)) => return Ok(()),
@@ -109,7 +111,7 @@ impl<E: Engine> Ranges<E> {
         let (all, with_data) = (key::user_span(), self.user_ranges().filter(|replica| replica.has_data()));
         let (mut start, end) = (Bytes::from(all.start), Bytes::from(all.end));
         let mut covered =
-            Vec::from_iter(with_data.map(|replica| extent(replica.shape()).span).filter(|span| span.start < end));
+            Vec::from_iter(with_data.map(|replica| extent(replica.descriptor()).span).filter(|span| span.start < end));
         covered.sort_by(|a, b| a.start.cmp(&b.start));
         let mut ops = Vec::new();
         for span in covered.into_iter().chain([end.clone()..end]) {

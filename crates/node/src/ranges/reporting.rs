@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use dstore_kv::Quota;
 use dstore_raft::NodeId;
-use dstore_range::{NodeError, Range, RangeCommand, SYSTEM_RANGE, Shape};
+use dstore_range::{LocalDescriptor, NodeError, Range, RangeCommand, SYSTEM_RANGE};
 use dstore_storage::Engine;
 use dstore_wire::indexes::IndexOverview;
 use dstore_wire::messages::{RETAIN, Retain};
@@ -22,15 +22,15 @@ const SIZE_SHARE: u64 = 100;
 
 /// Whether a range that is led here has changed so much that its report cannot wait for the next round.
 pub(crate) fn is_report_due<E: Engine>(replica: &Range<E>, ranges: &Ranges<E>) -> bool {
-    let Some(size) = replica.stored_size().filter(|_| replica.leads()) else { return false };
+    let Some(size) = replica.stored_size().filter(|_| replica.is_leader()) else { return false };
     let is_told = ranges.reports().get(replica.id()).is_some_and(|told| {
         let is_near = |quota: Quota| {
             let (before, now) = (quota.databases.sum(&told.size()), quota.databases.sum(size));
             let average = quota.bytes_max / ranges.descriptors().ranges.len().max(1) as u64;
             quota.bytes_max == 0 || before.abs_diff(now) <= now.max(average) / SIZE_SHARE
         };
-        let shared = ranges.metadata_range().map(Range::shared).filter(|shared| shared.has_limit());
-        told.shape.as_ref() == replica.shape() && shared.is_none_or(|shared| shared.quotas().all(is_near))
+        let shared = ranges.metadata_range().map(Range::cluster_settings).filter(|shared| shared.has_limit());
+        told.shape.as_ref() == replica.descriptor() && shared.is_none_or(|shared| shared.quotas().all(is_near))
     });
     !is_told
 }
@@ -42,7 +42,7 @@ pub(super) fn report_of<E: Engine>(
     ranges: &Ranges<E>,
 ) -> Result<Option<RangeReport>, NodeError> {
     let (id, at) = (replica.id(), replica.applied().position);
-    if id == SYSTEM_RANGE || !replica.leads() || replica.leader() != Some((ranges.me(), at.term)) {
+    if id == SYSTEM_RANGE || !replica.is_leader() || replica.leader() != Some((ranges.me(), at.term)) {
         return Ok(None);
     }
     // A node counts from the proposal that adds it until the commit that removes it.
@@ -60,12 +60,12 @@ pub(super) fn report_of<E: Engine>(
     for numbers in [&mut keys, &mut expiring_keys, &mut database_bytes] {
         while numbers.pop_if(|number| *number == 0).is_some() {}
     }
-    let (scores, (reads, writes)) = (replica.scores(now), replica.request_rates(now));
+    let (scores, (reads, writes)) = (replica.eviction_score_histograms(now), replica.request_rates(now));
     Ok(Some(RangeReport {
         range: id.0,
         term: at.term.0,
         index: at.index.0,
-        shape: replica.shape().map(Shape::encode),
+        shape: replica.descriptor().map(LocalDescriptor::encode),
         voters,
         learners,
         bytes: replica.status().data_bytes().unwrap_or_else(|| {
@@ -83,13 +83,13 @@ pub(super) fn report_of<E: Engine>(
         database_bytes,
         scores,
         expiring_keys,
-        index_bytes: replica.index_bytes(),
+        index_bytes: replica.search_index_bytes(),
     }))
 }
 
 /// The figures of the indexes in the ranges that this node leads.
 pub(crate) fn led_indexes(ranges: &Ranges<impl Engine>) -> Vec<IndexOverview> {
-    IndexOverview::sums(ranges.user_ranges().flat_map(Range::sections))
+    IndexOverview::sums(ranges.user_ranges().flat_map(Range::index_section_stats))
 }
 
 /// For ranges served here, tells the members up to which entry the log may be cut.
@@ -97,8 +97,8 @@ pub(crate) fn announce_log_retention(now: Now, space: Space, ranges: &mut Ranges
     let me = ranges.me();
     for range in ranges.served() {
         let Some(replica) = ranges.get_mut(range) else { continue };
-        let Some(term) = replica.serving() else { continue };
-        let index = replica.unneeded(now.mono, space == Space::Ample);
+        let Some(term) = replica.serving_term() else { continue };
+        let index = replica.truncatable_index(now.mono, space == Space::Ample);
 
         let body = RETAIN.encode(&Retain { range: replica.id().0, term: term.0, index: index.0 });
         let others = replica.status().members.members().into_iter().filter(|node| *node != me);

@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use dstore_raft::{Configuration, EntryId, EntryKind, NodeId};
 use dstore_range::{
-    Applied, Entry, METADATA_RANGE, NodeError, Range, RangeCommand, SYSTEM_RANGE, Shape, departed_at, spans_of,
+    AppliedState, Entry, LocalDescriptor, METADATA_RANGE, NodeError, Range, RangeCommand, SYSTEM_RANGE, departed_at,
+    spans_of,
 };
 use dstore_storage::layout::library::{self, Table};
 use dstore_storage::layout::{Stamp, local, system};
@@ -64,7 +65,7 @@ impl<E: Engine> Ranges<E> {
 
     fn report(&self, replica: &Range<E>) -> Result<ReplicaReport, NodeError> {
         let (id, status, applied) = (replica.id(), replica.raft_status(), replica.applied());
-        let leads = replica.leads() && applied.position.term == status.term;
+        let leads = replica.is_leader() && applied.position.term == status.term;
         let (last_term, last_index) = (status.last.term.0, status.last.index.0);
         if let Some((index, known)) = self.revivals.reports.get(&id)
             && *index == applied.position.index
@@ -73,7 +74,11 @@ impl<E: Engine> Ranges<E> {
             return Ok(ReplicaReport { leads, ..known.clone() });
         }
         let mut report = ReplicaReport {
-            of: RangeShape { range: id.0, shape: replica.shape().map(Shape::encode), term: status.term.0 },
+            of: RangeShape {
+                range: id.0,
+                shape: replica.descriptor().map(LocalDescriptor::encode),
+                term: status.term.0,
+            },
             last_term,
             last_index,
             members: replica.status().members.encode(),
@@ -107,8 +112,8 @@ impl<E: Engine> Ranges<E> {
         let Some(replica) = self.get(id).filter(|replica| replica.has_data()) else { return Ok(()) };
         let (last, verdict) = (replica.status().last, replica.status().verdict.clone());
         let is_busy = replica.status().is_writing || replica.is_receiving_snapshot() || self.has_jobs(id);
-        let is_logged = log.status(id).is_some_and(|status| dstore_range::entry_id(status.last) == last);
-        if is_busy || !is_logged || replica.leads() || replica.contact(now.mono).is_some() {
+        let is_logged = log.status(id).is_some_and(|status| dstore_range::to_raft_entry_id(status.last) == last);
+        if is_busy || !is_logged || replica.is_leader() || replica.leader_contact(now.mono).is_some() {
             return Ok(());
         }
         let (mut payloads, mut ops) = (Vec::new(), Vec::new());
@@ -117,7 +122,7 @@ impl<E: Engine> Ranges<E> {
         if id == METADATA_RANGE || (id == metadata::USER_RANGE && report.of.shape.is_none()) {
             ops.push(self.skip_user_changes(replica)?);
         }
-        let shape = order.shape.as_deref().and_then(Shape::decode);
+        let shape = order.shape.as_deref().and_then(LocalDescriptor::decode);
         ops.extend(shape.map(|shape| WriteOp::Put { key: local::span_key(id), value: shape.encode() }));
         if !ops.is_empty() {
             payloads.push((EntryKind::Normal, Entry { stamp, last_stamp: stamp, ops }.encode()));
@@ -160,7 +165,7 @@ impl<E: Engine> Ranges<E> {
     /// Drops what this node has of a range. Once that is gone, writes the records of an empty range with the same keys.
     fn give_up(&mut self, now: Now, order: &Revival) -> Result<(), NodeError> {
         let id = RangeId(order.range);
-        let shape = order.shape.as_deref().and_then(Shape::decode).filter(|_| !self.is_everywhere(id));
+        let shape = order.shape.as_deref().and_then(LocalDescriptor::decode).filter(|_| !self.is_everywhere(id));
         let Some(shape) = shape else { return Ok(()) };
         if self.get(id).is_some() {
             return self.drop_replica(id, EntryId::default());
@@ -190,7 +195,7 @@ impl<E: Engine> Ranges<E> {
     /// Opens the ranges that were given up, once their records are durable. Runs once a second.
     pub(crate) fn open_given_up(&mut self, now: Now) -> Result<(), NodeError> {
         for (id, order) in std::mem::take(&mut self.revivals.unflushed) {
-            if self.engine().get_persisted(&Applied::key(id))?.is_some() {
+            if self.engine().get_persisted(&AppliedState::key(id))?.is_some() {
                 self.add(now, id, &[], None)?;
                 self.reopen_alone(now, &order)?;
             } else {
@@ -203,10 +208,12 @@ impl<E: Engine> Ranges<E> {
 
     /// Raises the metadata to a committed version whose entry it has lost, if it is served here. The other ranges follow by themselves.
     pub(super) fn raise_metadata_version(&mut self, now: Now, version: u64) -> Result<(), NodeError> {
-        let Some(leader) = self.get(METADATA_RANGE).filter(|it| it.serving().is_some()) else { return Ok(()) };
+        let Some(leader) = self.get(METADATA_RANGE).filter(|it| it.serving_term().is_some()) else { return Ok(()) };
         let key = local::library_version_key(METADATA_RANGE);
         let logged = leader.get(&key)?.as_deref().and_then(local::decode_count).unwrap_or(0);
-        if logged < version && !leader.prepared().any(|prepared| prepared.part.assumptions.changes_metadata) {
+        if logged < version
+            && !leader.prepared_transactions().any(|prepared| prepared.part.assumptions.changes_metadata)
+        {
             self.send(
                 now,
                 METADATA_RANGE,
@@ -220,8 +227,9 @@ impl<E: Engine> Ranges<E> {
 /// Adds an unapplied entry to the report of its replica.
 fn add(report: &mut ReplicaReport, entry: &Entry) {
     report.stamp = entry.last_stamp.as_u64();
-    if let Some(shape) = entry.ops.last().and_then(Shape::written_by) {
-        let child = shape.child().map(|(id, first)| RangeShape { range: id.0, shape: Some(first.encode()), term: 0 });
+    if let Some(shape) = entry.ops.last().and_then(LocalDescriptor::from_write_op) {
+        let child =
+            shape.split_child().map(|(id, first)| RangeShape { range: id.0, shape: Some(first.encode()), term: 0 });
         report.children.extend(child);
         report.of.shape = Some(shape.encode());
     }

@@ -64,7 +64,7 @@ impl<E: Engine> Ranges<E> {
         let sizes = RangeSizes(without_overlaps(figures.collect()).collect());
         let mut sum = DataSize::default();
         for counted in sizes.0.values() {
-            sum.replace(&PerDatabase::default(), &counted.bytes);
+            sum.update_range_size(&PerDatabase::default(), &counted.bytes);
         }
         self.sizes = sizes;
         self.update_size(|total| total.bytes = sum.bytes);
@@ -77,7 +77,7 @@ impl<E: Engine> Ranges<E> {
             && latest.generation == counted.generation
         {
             let before = std::mem::replace(&mut counted.bytes, latest.bytes);
-            self.update_size(|total| total.replace(&before, &latest.bytes));
+            self.update_size(|total| total.update_range_size(&before, &latest.bytes));
         }
     }
 
@@ -85,7 +85,7 @@ impl<E: Engine> Ranges<E> {
     fn latest_size<'a>(&'a self, reported: &'a ReportedRange) -> Option<(&'a Span<Bytes>, Counted)> {
         let is_newer = |replica: &&Range<E>| !reported.is_ahead_of(replica) || planted!(self, CountStaleReplica);
         let own = self.get(RangeId(reported.report.range)).filter(is_newer);
-        let (shape, bytes) = match own.and_then(|replica| replica.shape().zip(replica.stored_size())) {
+        let (shape, bytes) = match own.and_then(|replica| replica.descriptor().zip(replica.stored_size())) {
             Some((shape, bytes)) => (shape, *bytes),
             None => (reported.shape.as_ref()?, reported.size()),
         };

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use dstore_raft::{Body, Message, NodeId, SnapshotMeta, Time};
-use dstore_range::{Applied, NodeError, RangeCommand, SYSTEM_RANGE, Shape, entry_id, spans_of};
+use dstore_range::{AppliedState, LocalDescriptor, NodeError, RangeCommand, SYSTEM_RANGE, spans_of, to_raft_entry_id};
 use dstore_rpc::{Code, Execution, Status};
 use dstore_storage::layout::{local, tag};
 use dstore_storage::snapshot::{Export, Install, Spans};
@@ -30,15 +30,15 @@ pub(super) fn produce(
         return Ok(None);
     }
     // While the follower has waited, the range may have moved away, and may be coming back as an empty replica.
-    let Some(leader) = ranges.get(range).filter(|replica| replica.leads()) else { return Ok(None) };
-    let shape = leader.shape().cloned();
+    let Some(leader) = ranges.get(range).filter(|replica| replica.is_leader()) else { return Ok(None) };
+    let shape = leader.descriptor().cloned();
 
     let spans = spans(range, shape.as_ref(), planted!(ranges, RequestsStayBehind));
     let has_sections = has_sections(&spans, ranges.engine())? && !planted!(ranges, SectionsStayBehind);
     let export = Export::begin(ranges.engine(), id, sent_spans(&spans, has_sections));
     let mut applied = metadata::applied(export.reader(), range)?;
     if planted!(ranges, SnapshotAtFlushed) {
-        applied = Applied::decode(ranges.engine().get_persisted(&Applied::key(range))?.as_deref())?;
+        applied = AppliedState::decode(ranges.engine().get_persisted(&AppliedState::key(range))?.as_deref())?;
     }
     let configuration = metadata::members(export.reader(), range)?.ok_or(NodeError::Members { range })?;
     if range != SYSTEM_RANGE && !configuration.is_member(to) {
@@ -47,11 +47,11 @@ pub(super) fn produce(
     }
     // The size ignores compression. A move can go elsewhere, but a voter must get its chance to catch up.
     let is_move = shape.is_some() && !configuration.is_voter(to);
-    let room_bytes = if is_move { leader.status().data_bytes().unwrap_or(0) + leader.index_bytes() } else { 0 };
-    let meta = SnapshotMeta { last: entry_id(applied.position), configuration };
+    let room_bytes = if is_move { leader.status().data_bytes().unwrap_or(0) + leader.search_index_bytes() } else { 0 };
+    let meta = SnapshotMeta { last: to_raft_entry_id(applied.position), configuration };
     if ranges.get_mut(range).is_some_and(|replica| replica.snapshot_produced(to, meta)) {
         tracing::info!("range {range}: sending node {:016x} a snapshot at entry {}", to.0, applied.position);
-        let span = shape.as_ref().map(Shape::encode);
+        let span = shape.as_ref().map(LocalDescriptor::encode);
         let opening = SnapshotOpening { raft: Bytes::new(), id, span, room_bytes, has_sections };
         return Ok(Some((export, opening)));
     }
@@ -62,7 +62,7 @@ pub(super) fn produce(
 pub(crate) struct IncomingSnapshot {
     id: u64,
     range: RangeId,
-    shape: Option<Shape>,
+    shape: Option<LocalDescriptor>,
     has_sections: bool,
     meta: SnapshotMeta,
     message: Message,
@@ -72,7 +72,7 @@ impl IncomingSnapshot {
     pub(crate) fn decode(from: NodeId, to: NodeId, body: &Bytes) -> Option<IncomingSnapshot> {
         let SnapshotOpening { raft, id, span, has_sections, .. } = SnapshotOpening::decode(body.clone()).ok()?;
         let shape = match span {
-            Some(stored) => Some(Shape::decode(&stored)?),
+            Some(stored) => Some(LocalDescriptor::decode(&stored)?),
             None => None,
         };
         let raft = RaftBody::decode(raft).ok()?;
@@ -101,7 +101,7 @@ impl IncomingSnapshot {
             mark!(SnapshotRefusedFull);
             return Err(refuse(Code::Overloaded, "the disk of this node is nearly full".to_owned()));
         }
-        let install = replica.offer_snapshot(self.id, sent_spans(&spans, self.has_sections), &spans);
+        let install = replica.begin_receiving_snapshot(self.id, sent_spans(&spans, self.has_sections), &spans);
         Ok((range, install.map_err(|error| refuse(Code::Overloaded, error.to_string()))?))
     }
 
@@ -133,7 +133,7 @@ fn sent_spans(spans: &Spans, has_sections: bool) -> Spans {
 }
 
 /// The spans that a range's snapshot replaces. Only a planted bug omits the request records.
-fn spans(range: RangeId, shape: Option<&Shape>, omits_requests: bool) -> Spans {
+fn spans(range: RangeId, shape: Option<&LocalDescriptor>, omits_requests: bool) -> Spans {
     if omits_requests {
         let requests = [0, u64::MAX].map(|bound| Bytes::from(local::request_bound(range, bound, bound)));
         let spans = spans_of(range, shape);

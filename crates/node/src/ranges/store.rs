@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use dstore_raft::{Change, EntryId, NodeId, ProposalDropped, Time};
-use dstore_range::{NodeError, Range, RangeCommand, ReplicaStatus, SYSTEM_RANGE, Shape, TransferLeaderError};
+use dstore_range::{LocalDescriptor, NodeError, Range, RangeCommand, ReplicaStatus, SYSTEM_RANGE, TransferLeaderError};
 use dstore_storage::snapshot::Export;
 use dstore_storage::{Engine, Log, RangeId, Reader};
 use dstore_wire::messages::SnapshotOpening;
@@ -22,7 +22,7 @@ impl<E: Engine> Store for Ranges<E> {
     }
 
     fn hand_over(&mut self, now: Now, id: RangeId, to: Option<NodeId>) -> Result<NodeId, TransferLeaderError> {
-        let begun = self.get_mut(id).ok_or(TransferLeaderError::NoOtherVoter)?.hand_over(now.mono, to);
+        let begun = self.get_mut(id).ok_or(TransferLeaderError::NoOtherVoter)?.transfer_leadership(now.mono, to);
         begun.inspect_err(|error| tracing::debug!("range {id}: keeping leadership: {error}"))
     }
 
@@ -38,11 +38,11 @@ impl<E: Engine> Store for Ranges<E> {
         Some(self.leadership(id)?.0)
     }
 
-    fn shape(&self, id: RangeId) -> Option<&Shape> {
+    fn shape(&self, id: RangeId) -> Option<&LocalDescriptor> {
         let applied = self.get(id).map_or(0, |replica| replica.applied().position.index.0);
         match self.reports.get(id).filter(|reported| reported.report.index > applied) {
             Some(reported) => reported.shape.as_ref(),
-            None => self.get(id)?.shape(),
+            None => self.get(id)?.descriptor(),
         }
     }
 
@@ -98,7 +98,7 @@ impl<E: Engine> Store for Ranges<E> {
     }
 
     fn may_belong(&self, node: NodeId) -> bool {
-        self.iter().any(|replica| replica.may_belong(node))
+        self.iter().any(|replica| replica.may_be_member(node))
     }
 
     fn is_caught_up(&self, now: Time, lag_max: u64) -> bool {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use dstore_cache::{Cached, WriteBufferLimits};
 use dstore_raft::{NodeId, Time};
-use dstore_range::NodePool;
+use dstore_range::NodeResources;
 use dstore_rpc::{ClusterId, Identity, Incarnation};
 use dstore_storage::{MemoryEngine, MemoryLog};
 use dstore_wire::{NodeLimits, Now, ReplyBudget};
@@ -23,7 +23,7 @@ pub(crate) fn empty_replicas() -> Ranges<MemoryEngine> {
             1,
         ),
         log: Arc::new(MemoryLog::new()),
-        pool: NodePool::new(&limits, ReplyBudget::new(&limits)),
+        pool: NodeResources::new(&limits, ReplyBudget::new(&limits)),
         limits,
         seed: 1,
     };

@@ -34,7 +34,8 @@ impl Databases {
                 is_full: !(quota.evicts() && has_candidates) && sizes.is_some_and(|sizes| quota.excess(&sizes, 0) > 0),
             }
         };
-        let (own, shared) = (own_counts(lookups, &node.ranges.resources().pool.removals()), settings.common_quota());
+        let (own, shared) =
+            (own_counts(lookups, &node.ranges.resources().pool.removed_key_counts()), settings.common_quota());
         let mut used = Vec::new();
         for db in 0..DATABASES {
             let (at, is_shared) = (usize::from(db), shared.databases.has(db));

@@ -12,7 +12,7 @@ pub(crate) mod transactions;
 pub(crate) mod view;
 
 use dstore_cache::CacheStatus;
-use dstore_range::{CheckStatus, SYSTEM_RANGE};
+use dstore_range::{ConsistencyCheckStatus, SYSTEM_RANGE};
 use dstore_resp::Kind;
 use dstore_rpc::ClusterId;
 use dstore_storage::{PowerHistogram, RangeId};
@@ -111,7 +111,7 @@ pub struct RangeStatus {
     /// On the leader: the last durable entry of each other member.
     pub matched: Vec<(u64, u64)>,
     /// On the leader: the last comparison of replicas.
-    pub check: Option<CheckStatus>,
+    pub check: Option<ConsistencyCheckStatus>,
     /// The members whose replicas were found to differ.
     pub suspects: Vec<u64>,
     /// Its share of the clients' keys; none for the system range, the metadata range, and a replica without data.

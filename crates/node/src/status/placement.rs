@@ -74,7 +74,7 @@ fn placed_range(descriptor: &Descriptor, ranges: &Ranges<impl Engine>) -> Result
         (None, None) => (descriptor.replicas.clone(), Vec::new()),
     };
     let (shape, figures) = match ranges.up_to_date(id) {
-        Some(replica) => (replica.shape(), share(replica, ranges)?),
+        Some(replica) => (replica.descriptor(), share(replica, ranges)?),
         None => {
             let figures = report.map(|report| Share {
                 keys: report.keys.iter().sum(),

@@ -1,6 +1,6 @@
 //! What operators see of a range besides consensus: its keys and its state.
 
-use dstore_range::{METADATA_RANGE, Phase, Range, SYSTEM_RANGE, Shape};
+use dstore_range::{LocalDescriptor, METADATA_RANGE, Range, SYSTEM_RANGE, SplitMergePhase};
 use dstore_storage::Engine;
 use dstore_wire::DATABASES;
 use dstore_wire::overview::Share;
@@ -27,13 +27,15 @@ pub enum RangeState {
 }
 
 impl RangeState {
-    pub(super) fn of(shape: Option<&Shape>, has_leader: bool) -> RangeState {
+    pub(super) fn of(shape: Option<&LocalDescriptor>, has_leader: bool) -> RangeState {
         match shape.and_then(|shape| shape.phase.as_ref()) {
             // The replicas of a sealed range are removed one by one, perhaps the leader's first.
-            Some(Phase::Sealed(_)) => RangeState::Merging,
+            Some(SplitMergePhase::Sealed(_)) => RangeState::Merging,
             _ if !has_leader => RangeState::NoLeader,
-            Some(Phase::Dividing(_) | Phase::Divided(_) | Phase::Sharded(())) => RangeState::Splitting,
-            Some(Phase::Absorbed(_)) => RangeState::Merging,
+            Some(SplitMergePhase::Dividing(_) | SplitMergePhase::Divided(_) | SplitMergePhase::Sharded(())) => {
+                RangeState::Splitting
+            }
+            Some(SplitMergePhase::Absorbed(_)) => RangeState::Merging,
             None => RangeState::Active,
         }
     }

@@ -28,10 +28,10 @@ pub struct TransactionStatus {
 pub(super) fn status(node: &NodeView<'_, impl Engine>, dispatcher: &Dispatcher) -> Option<TransactionStatus> {
     let open = dispatcher.open_transactions();
     node.ranges.key_space().has_split().then(|| TransactionStatus {
-        counts: dispatcher.counts(),
+        counts: dispatcher.transaction_counts(),
         open: open.len() as u64,
         waiting: open.iter().filter(|open| open.awaits_lock).count() as u64,
-        prepared: node.ranges.iter().flat_map(dstore_range::Range::prepared).count() as u64,
+        prepared: node.ranges.iter().flat_map(dstore_range::Range::prepared_transactions).count() as u64,
     })
 }
 
@@ -42,7 +42,7 @@ pub(super) fn lines(
     now: Time,
     status: TransactionStatus,
 ) -> Vec<String> {
-    let prepared = node.ranges.iter().flat_map(|range| range.prepared().map(|part| (range.id(), part)));
+    let prepared = node.ranges.iter().flat_map(|range| range.prepared_transactions().map(|part| (range.id(), part)));
     let mut in_doubt: Vec<_> = prepared.filter(|(_, part)| part.overdue_at <= now).collect();
     in_doubt.sort_by_key(|(_, part)| part.overdue_at);
     let mut open = dispatcher.open_transactions();

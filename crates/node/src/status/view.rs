@@ -7,7 +7,7 @@ use bytes::Bytes;
 use dstore_gateway::{ClientStats, ClusterNode, LocalNode, Lookups, MetadataContact, Replication, Witness};
 use dstore_kv::Shared;
 use dstore_raft::{NodeId, Role};
-use dstore_range::{ORDERED_MESSAGES, Range, RangeCounts, SYSTEM_RANGE};
+use dstore_range::{ORDERED_PUBSUB, Range, RangeCounts, SYSTEM_RANGE};
 use dstore_resp::{CommandId, CommandSpec, Reply};
 use dstore_storage::{Engine, LogIndex, PowerHistogram, RangeId, Reader};
 use dstore_wire::Now;
@@ -49,7 +49,7 @@ impl<E: Engine> LocalNode for NodeView<'_, E> {
 
     fn refuses(&self, range: RangeId, command: &CommandSpec, db: u8) -> Option<String> {
         let metadata = self.ranges.metadata_range()?;
-        self.ranges.local(range).unwrap_or(metadata).refuses(command, db, metadata)
+        self.ranges.local(range).unwrap_or(metadata).out_of_space_error(command, db, metadata)
     }
 
     fn cluster_nodes(&self, on_tls_port: bool) -> Vec<ClusterNode> {
@@ -67,12 +67,12 @@ impl<E: Engine> LocalNode for NodeView<'_, E> {
     }
 
     fn shared(&self) -> Shared {
-        self.ranges.metadata_range().map_or_else(Shared::default, |replica| replica.shared().clone())
+        self.ranges.metadata_range().map_or_else(Shared::default, |replica| replica.cluster_settings().clone())
     }
 
     fn user_changes(&self) -> Option<u64> {
         let replica = self.ranges.metadata_range()?;
-        (replica.applied().position.index > LogIndex(0)).then(|| replica.shared().user_changes)
+        (replica.applied().position.index > LogIndex(0)).then(|| replica.cluster_settings().user_changes)
     }
 
     fn logged_shared(&self) -> Shared {
@@ -99,7 +99,7 @@ impl<E: Engine> LocalNode for NodeView<'_, E> {
     }
 
     fn replication(&self, range: RangeId) -> Replication {
-        let served = self.ranges.get(range).filter(|replica| replica.serving().is_some());
+        let served = self.ranges.get(range).filter(|replica| replica.serving_term().is_some());
         let (voters, last) = match (served.or(self.ranges.local(range)), self.ranges.reports().get(range)) {
             (Some(replica), _) => {
                 (replica.status().members.voters().iter().map(|node| node.0).collect(), replica.status().last.index.0)
@@ -115,14 +115,14 @@ impl<E: Engine> LocalNode for NodeView<'_, E> {
         let known = self.ranges.reports().iter().map(|reported| RangeId(reported.report.range));
         let remote = known.filter(|range| self.ranges.up_to_date(*range).is_none());
         // Without cuts only the leader measures the data.
-        let has_limit = self.ranges.metadata_range().is_some_and(|it| it.shared().has_limit());
+        let has_limit = self.ranges.metadata_range().is_some_and(|it| it.cluster_settings().has_limit());
         let with_leader = |range| Some((range, self.ranges.leader(range).filter(|it| *it != self.ranges.me())?.0));
         remote.chain(self.ranges.key_space().only_range().filter(|_| has_limit)).filter_map(with_leader).collect()
     }
 
     fn figures(&self, now: Now, ranges: &[u64], with_expires: bool) -> Vec<RangeTold> {
         let mut budget = expires::Budget::for_ranges(ranges.len());
-        let served = self.ranges.locals().filter(|it| it.serving().is_some() && ranges.contains(&it.id().0));
+        let served = self.ranges.locals().filter(|it| it.serving_term().is_some() && ranges.contains(&it.id().0));
         let tell = |replica: &Range<E>| {
             let Replication { last, matched, .. } = self.replication(replica.id());
             let expires = with_expires.then(|| expires::count(now, self.ranges.engine(), replica, &mut budget));
@@ -141,16 +141,16 @@ impl<E: Engine> LocalNode for NodeView<'_, E> {
     }
 
     fn long_work(&self) -> Vec<&dstore_wire::Batch> {
-        self.ranges.user_ranges().flat_map(|range| range.long_work()).collect()
+        self.ranges.user_ranges().flat_map(|range| range.background_batches()).collect()
     }
 
     fn working_on(&self, now: Now, awaited: &Awaited) -> Awaited {
         let replica = self.ranges.get(RangeId(awaited.range));
-        replica.map(|replica| replica.working_on(now, self.ranges.me(), awaited)).unwrap_or_default()
+        replica.map(|replica| replica.batches_in_progress(now, self.ranges.me(), awaited)).unwrap_or_default()
     }
 
     fn orders_messages(&self) -> bool {
-        self.cluster.level() >= ORDERED_MESSAGES
+        self.cluster.level() >= ORDERED_PUBSUB
     }
 
     fn lacks_level(&self, level: u32) -> bool {
@@ -197,7 +197,7 @@ impl<E: Engine> NodeView<'_, E> {
             stats.checks_failed += checks_failed;
             stats.sections_rebuilt += sections_rebuilt;
         }
-        let removals = *self.ranges.resources().pool.removals();
+        let removals = *self.ranges.resources().pool.removed_key_counts();
         (stats.expired_keys, stats.evicted_keys) = (removals.expired.iter().sum(), removals.evicted.iter().sum());
         (stats.splits, stats.merges) = self.ranges.splits_and_merges();
         Ok(NodeStatus {
@@ -220,7 +220,7 @@ impl<E: Engine> NodeView<'_, E> {
             commit_us,
             usage: self.process.host().usage(),
             cache: self.ranges.engine().cache_status(),
-            segment_cache_bytes: self.ranges.resources().pool.segments.bytes() as u64,
+            segment_cache_bytes: self.ranges.resources().pool.segments.used_bytes() as u64,
             disk: self.cluster.health.disk_status(),
             backup_ages: crate::cluster::backup_times::read(self.ranges)?.ages(now.wall_ms()),
             certificates: self.process.host().certificates(),
@@ -284,7 +284,7 @@ impl<E: Engine> NodeView<'_, E> {
             },
             term: status.term.0,
             leader: status.leader.map(|leader| leader.0),
-            is_serving: replica.serving().is_some(),
+            is_serving: replica.serving_term().is_some(),
             is_in_use: self.ranges.local(replica.id()).is_some(),
             commit: status.commit.0,
             applied: replica.applied().position.index.0,
@@ -293,11 +293,11 @@ impl<E: Engine> NodeView<'_, E> {
             begin: status.base.index.0,
             matched: status.peers.iter().map(|peer| (peer.id.0, peer.matched.0)).collect(),
             check: replica.status().check.cloned(),
-            suspects: replica.suspects()?.into_iter().collect(),
+            suspects: replica.suspect_replicas()?.into_iter().collect(),
             share: share(replica, self.ranges)?,
             replicas: replica.status().members.members().into_iter().map(|node| node.0).collect(),
             voters: replica.status().members.voters().iter().map(|node| node.0).collect(),
-            state: RangeState::of(replica.shape(), replica.leader().is_some()),
+            state: RangeState::of(replica.descriptor(), replica.leader().is_some()),
         })
     }
 }

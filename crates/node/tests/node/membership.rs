@@ -435,7 +435,7 @@ fn replicas_that_differ_are_found_and_named() {
     let answer = cluster.check(USER_RANGE);
     assert!(answer.error.starts_with("REPLICAS DIFFER"), "{answer:?}");
     let status = cluster.machines[&leader].node.status().unwrap();
-    assert_eq!(status.user_range().unwrap().check.as_ref().unwrap().differing(), [odd]);
+    assert_eq!(status.user_range().unwrap().check.as_ref().unwrap().diverged_nodes(), [odd]);
     assert_eq!(status.stats.checks_failed, 1);
 }
 

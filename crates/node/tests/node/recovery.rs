@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use dstore_node::offline::{Recovery, RecoveryError, check_log};
-use dstore_node::{Entry, Phase, Shape, USER_RANGE, ranges_in, stored_shape};
+use dstore_node::{Entry, LocalDescriptor, SplitMergePhase, USER_RANGE, ranges_in, stored_descriptor};
 use dstore_storage::layout::{key, local};
 use dstore_storage::{
     self as storage, Engine, EngineError, Log, LogIndex, LogOp, MemoryEngine, MemoryLog, Position, RangeId, WriteOp,
@@ -62,8 +62,8 @@ fn submit(log: &MemoryLog, ops: Vec<LogOp>) {
     log.sync();
 }
 
-fn shape_in(entry: &storage::Entry) -> Option<Shape> {
-    Shape::written_by(Entry::decode(&entry.payload).ok()?.ops.last()?)
+fn shape_in(entry: &storage::Entry) -> Option<LocalDescriptor> {
+    LocalDescriptor::from_write_op(Entry::decode(&entry.payload).ok()?.ops.last()?)
 }
 
 /// Recovers, after a first attempt that is interrupted behind so many batches. Checks the new cluster, and returns its value of `z`.
@@ -98,7 +98,8 @@ fn recover(
     cluster.pass(200);
     assert_eq!(cluster.request(9, client, "DBSIZE"), format!(":{}", LETTERS.len() + 2), "the others are swept");
     cluster.machine(9).node.write_back_all().unwrap();
-    let shapes = ranges_in(&*engine).unwrap().into_iter().filter_map(|range| stored_shape(&*engine, range).unwrap());
+    let shapes =
+        ranges_in(&*engine).unwrap().into_iter().filter_map(|range| stored_descriptor(&*engine, range).unwrap());
     assert_eq!(shapes.map(|shape| shape.phase.is_none()).collect::<Vec<_>>(), [true; 3]);
     Ok(last)
 }
@@ -116,8 +117,9 @@ fn wherever_the_log_of_one_range_ends_the_survivor_works_or_is_refused() {
             if logs[&USER_RANGE].iter().all(|entry| shape_in(entry).is_none()) {
                 logs.retain(|range, _| *range <= USER_RANGE);
             }
-            let has_seal =
-                |entries: &[storage::Entry]| entries.iter().filter_map(shape_in).any(|shape| shape.is_sealed());
+            let has_seal = |entries: &[storage::Entry]| {
+                entries.iter().filter_map(shape_in).any(|shape| shape.is_frozen_for_merge())
+            };
             let lacks_seal = has_seal(entries) && !has_seal(&logs[&range]);
             cluster.now = now;
             match recover(&mut cluster, disk_with(logs), 3 * length) {
@@ -147,12 +149,12 @@ fn an_uncommitted_merge_is_dropped_if_the_right_range_has_gone_on() {
     let (mut cluster, _) = churned();
     let mut logs = logs_of(&cluster.machine(1).log);
     let absorbed = |(at, entry)| match shape_in(entry)?.phase {
-        Some(Phase::Absorbed(absorbed)) => Some((at, RangeId(absorbed.range))),
+        Some(SplitMergePhase::Absorbed(absorbed)) => Some((at, RangeId(absorbed.range))),
         _ => None,
     };
     let (at, right) = logs[&USER_RANGE].iter().enumerate().find_map(absorbed).unwrap();
     let (plan, ready) = (shape_in(&logs[&USER_RANGE][at]).unwrap().generation, logs[&right].last().unwrap().clone());
-    let opened = Shape { generation: plan, phase: None, ..shape_in(&ready).unwrap() };
+    let opened = LocalDescriptor { generation: plan, phase: None, ..shape_in(&ready).unwrap() };
     let put = |key, value| WriteOp::Put { key, value };
     let stamp = Entry::decode(&logs[&USER_RANGE][at].payload).unwrap().stamp;
     let value = dstore_storage::layout::head::Head::string(stamp.as_u64(), None).encode(b"kept");

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dstore_node::{
-    Administer, Finalize, Join, LEVEL, SYSTEM_RANGE, USER_RANGE, UpgradeState, UpgradeStatus, decode_level,
+    Administer, Finalize, Join, LEVEL_MAX, SYSTEM_RANGE, USER_RANGE, UpgradeState, UpgradeStatus, decode_level,
 };
 use dstore_storage::Reader;
 use dstore_storage::layout::local;
@@ -12,7 +12,7 @@ use dstore_wire::upgrade::FENCED;
 use crate::discovery::ask;
 use crate::driver::cluster::Cluster;
 
-const OLD: u32 = dstore_node::AUTOMATIC_MAX;
+const OLD: u32 = dstore_node::AUTO_UPGRADE_LEVEL_MAX;
 const FOUNDERS: [(u64, &str); 3] = [(1, "node1:1"), (2, "node2:1"), (3, "node3:1")];
 
 fn start_founder(cluster: &mut Cluster, node: u64, level: u32) {
@@ -51,7 +51,7 @@ fn run(cluster: &mut Cluster, nodes: &[u64], level: u32) {
 
 fn open_upgrade() -> Cluster {
     let mut cluster = found(&[OLD; 3]);
-    run(&mut cluster, &[1, 2, 3], LEVEL);
+    run(&mut cluster, &[1, 2, 3], LEVEL_MAX);
     cluster
 }
 
@@ -95,7 +95,7 @@ fn the_level_waits_for_the_operator_and_for_every_node() {
     cluster.back(4);
     cluster.pass(300);
     assert!(cluster.have(&finalization()).error.contains("runs an older version"));
-    run(&mut cluster, &[4], LEVEL);
+    run(&mut cluster, &[4], LEVEL_MAX);
     cluster.machine(4).away = true;
     cluster.pass(400);
     assert!(cluster.have(&finalization()).error.contains("does not answer"));
@@ -104,7 +104,7 @@ fn the_level_waits_for_the_operator_and_for_every_node() {
 
     for _ in 0..2 {
         assert_eq!(cluster.have(&finalization()).error, "");
-        assert_level(&mut cluster, LEVEL);
+        assert_level(&mut cluster, LEVEL_MAX);
     }
     assert_eq!(status(&cluster, 1).state(), UpgradeState::None);
 }
@@ -124,8 +124,8 @@ fn a_node_that_goes_back_during_the_finalization_serves_and_holds_it_up() {
 
     let join = Some(Join { node: 4, peer_address: "node4:1".to_owned(), level: OLD, ..Join::default() });
     assert!(cluster.have(&Administer { join, ..Administer::default() }).error.contains("does not know"));
-    run(&mut cluster, &[late], LEVEL);
-    assert_level(&mut cluster, LEVEL);
+    run(&mut cluster, &[late], LEVEL_MAX);
+    assert_level(&mut cluster, LEVEL_MAX);
 }
 
 #[test]
@@ -134,13 +134,13 @@ fn a_finalization_outlives_its_leader_and_includes_a_node_that_joins() {
     let leader = cluster.leader(SYSTEM_RANGE).unwrap();
     cluster.withholds = |_, _, method, _| method == FENCED.number;
     cluster.administer(leader, &finalization());
-    assert_eq!(cluster.ask_to_join(4, "node4:1").level, LEVEL);
+    assert_eq!(cluster.ask_to_join(4, "node4:1").level, LEVEL_MAX);
     cluster.withholds = |_, _, _, _| false;
-    run(&mut cluster, &[leader], LEVEL);
+    run(&mut cluster, &[leader], LEVEL_MAX);
     assert_level(&mut cluster, OLD);
     cluster.join(4, "node4:1");
     cluster.back(4);
-    assert_level(&mut cluster, LEVEL);
+    assert_level(&mut cluster, LEVEL_MAX);
 }
 
 #[test]
@@ -153,11 +153,11 @@ fn the_delay_counts_only_while_all_nodes_run_the_new_program() {
     // No new program sees this time pass.
     run_at_once(&mut cluster, &[1, 2, 3], OLD);
     cluster.pass(1200);
-    run(&mut cluster, &[1, 2, 3], LEVEL);
+    run(&mut cluster, &[1, 2, 3], LEVEL_MAX);
     assert_level(&mut cluster, OLD);
     assert!(status(&cluster, 1).finalizes_in_s.is_some_and(|seconds| (1..10).contains(&seconds)));
     cluster.pass(600);
-    assert_level(&mut cluster, LEVEL);
+    assert_level(&mut cluster, LEVEL_MAX);
     assert_eq!(status(&cluster, 1).finalizes_in_s, None);
 }
 
@@ -173,28 +173,28 @@ fn one_wrong_clock_does_not_end_the_delay() {
 
 #[test]
 fn a_new_cluster_has_the_lowest_level_of_its_founders() {
-    assert_eq!(status(&Cluster::of_one(), 1).level, LEVEL);
-    assert_level(&mut found(&[LEVEL; 3]), LEVEL);
-    for levels in [[OLD, LEVEL, LEVEL], [LEVEL, OLD, LEVEL], [LEVEL, LEVEL, OLD]] {
+    assert_eq!(status(&Cluster::of_one(), 1).level, LEVEL_MAX);
+    assert_level(&mut found(&[LEVEL_MAX; 3]), LEVEL_MAX);
+    for levels in [[OLD, LEVEL_MAX, LEVEL_MAX], [LEVEL_MAX, OLD, LEVEL_MAX], [LEVEL_MAX, LEVEL_MAX, OLD]] {
         assert_level(&mut found(&levels), OLD);
     }
-    for late in [OLD, LEVEL] {
-        let mut cluster = found(&[LEVEL; 2]);
+    for late in [OLD, LEVEL_MAX] {
+        let mut cluster = found(&[LEVEL_MAX; 2]);
         assert_level(&mut cluster, OLD);
         start_founder(&mut cluster, 3, late);
         assert_level(&mut cluster, late);
-        run(&mut cluster, &[3], LEVEL);
+        run(&mut cluster, &[3], LEVEL_MAX);
         assert_level(&mut cluster, late);
     }
 }
 
 #[test]
 fn a_founding_that_an_old_leader_has_completed_finalizes_no_later_upgrade() {
-    let mut cluster = found(&[LEVEL; 2]);
+    let mut cluster = found(&[LEVEL_MAX; 2]);
     run_at_once(&mut cluster, &[1, 2], OLD);
     start_founder(&mut cluster, 3, OLD);
     cluster.pass(500);
-    run_at_once(&mut cluster, &[1, 2, 3], LEVEL);
+    run_at_once(&mut cluster, &[1, 2, 3], LEVEL_MAX);
     cluster.pass(300);
     assert_level(&mut cluster, OLD);
     assert_eq!(status(&cluster, 1).state(), UpgradeState::Open);
@@ -207,9 +207,9 @@ fn a_single_node_with_all_data_in_its_log_is_not_taken_for_a_new_one() {
     cluster.boot(1, "node1:1", &FOUNDERS[..1], Default::default(), 1);
     assert_level(&mut cluster, OLD);
     let log = cluster.machine(1).log.clone();
-    cluster.limits.level_max = LEVEL;
+    cluster.limits.level_max = LEVEL_MAX;
     cluster.boot(1, "node1:1", &FOUNDERS[..1], (Default::default(), log), 2);
     assert_level(&mut cluster, OLD);
     assert_eq!(cluster.have(&finalization()).error, "");
-    assert_level(&mut cluster, LEVEL);
+    assert_level(&mut cluster, LEVEL_MAX);
 }

@@ -28,15 +28,15 @@ use dstore_storage::RangeId;
 use dstore_storage::layout::key;
 use dstore_transaction::messages::Subject;
 
-use crate::blocking::{Awaited, Found, is_group_read};
-use crate::executor::prefetch::Prefetches;
+use crate::blocking::{StillBlockedReason, WakeCondition, is_consumer_group_read};
+use crate::executor::prefetch::PrefetchState;
 use crate::job::Token;
-use crate::scheduler::{Reason, Resume, Scheduler, Task};
+use crate::scheduler::{ResumeAction, Scheduler, Task, WaitReason};
 
 /// A client's position: its arrival time, and the token of its batch.
 pub(crate) type QueuePosition = (Time, Token);
 
-/// The blocked clients, indexed by key and by deadline: batches that wait here with [`Reason::Key`], and clients that wait at coordinators.
+/// The blocked clients, indexed by key and by deadline: batches that wait here with [`WaitReason::Key`], and clients that wait at coordinators.
 #[derive(Debug, Default)]
 pub(crate) struct BlockedClients {
     clients: BTreeMap<Token, BlockedClient>,
@@ -60,7 +60,7 @@ pub(crate) struct BlockedClients {
     /// The number of clients blocked in XREADGROUP.
     of_groups: usize,
     /// The disk prefetches for the next client to serve. Later clients wait for them too, to keep the order.
-    prefetches: Prefetches,
+    prefetches: PrefetchState,
 }
 
 #[derive(Debug)]
@@ -73,9 +73,9 @@ struct BlockedClient {
     /// The reply after a timeout.
     nothing: Reply,
     /// The value of `BlockedClients::changes` at the client's last evaluation, and the result of that evaluation.
-    found: Option<(u64, Found)>,
+    found: Option<(u64, StillBlockedReason)>,
     /// If the client waits at a coordinator instead of here: the identity of its transaction, and the kind of key that it needs.
-    remote: Option<(Subject, Awaited)>,
+    remote: Option<(Subject, WakeCondition)>,
     /// The range whose leader has forwarded the client's request to the coordinator, if any.
     home: Option<RangeId>,
 }
@@ -83,7 +83,7 @@ struct BlockedClient {
 /// The keys and the wake condition of a client whose cross-range command is blocked at a coordinator.
 pub(crate) struct RemoteWait {
     pub(crate) keys: Vec<Bytes>,
-    pub(crate) kind: Awaited,
+    pub(crate) kind: WakeCondition,
     /// The range whose leader has forwarded the client's request to the coordinator, if any.
     pub(crate) home: Option<RangeId>,
     /// How often to re-evaluate an XREADGROUP CLAIM: see [`claim_interval`].
@@ -101,27 +101,27 @@ impl BlockedClients {
     }
 
     /// Records a change to a key, or to all keys of a database.
-    pub(super) fn note(&mut self, change: &Change) {
+    pub(super) fn record_change(&mut self, change: &Change) {
         match change {
             // A deleted key matters only to XREADGROUP. Ignore it otherwise: a cross-range batch that pushes and pops
             // an element ends in a deletion, and a wake-up would delay readers until the commit is applied.
             Change::Key { record: None, .. } if self.of_groups == 0 => {}
-            Change::Key { key, .. } => self.signal(key),
+            Change::Key { key, .. } => self.signal_key_ready(key),
             Change::Emptied { db } => {
                 // A flush leaves nothing to pop. But a client in XREADGROUP must be told that its group is gone.
                 let is_selected = |key: &&Bytes| db.is_none_or(|db| key.get(1) == Some(&db));
                 let of_groups = self.clients.values().filter(|client| client.is_group_read);
                 let keys: Vec<Bytes> =
                     of_groups.filter_map(|client| client.keys.first()).filter(is_selected).cloned().collect();
-                keys.iter().for_each(|key| self.signal(key));
+                keys.iter().for_each(|key| self.signal_key_ready(key));
             }
             Change::Sub { .. } if self.claimers.is_empty() => {}
-            Change::Sub { .. } => releasing_stream(change).iter().for_each(|key| self.signal(key)),
+            Change::Sub { .. } => releasing_stream(change).iter().for_each(|key| self.signal_key_ready(key)),
         }
     }
 
     /// Marks a key as ready, if clients wait for it.
-    pub(crate) fn signal(&mut self, data_key: &Bytes) {
+    pub(crate) fn signal_key_ready(&mut self, data_key: &Bytes) {
         if self.keys.contains_key(data_key) {
             self.changes += 1;
             if self.is_ready.insert(data_key.clone()) {
@@ -132,10 +132,10 @@ impl BlockedClients {
 
     /// The earliest deadline of a waiting client.
     pub(crate) fn deadline(&self) -> Option<Time> {
-        self.deadlines.first().map(|(end, _)| *end).into_iter().chain(self.next_claim()).min()
+        self.deadlines.first().map(|(end, _)| *end).into_iter().chain(self.next_stream_claim_at()).min()
     }
 
-    fn next_claim(&self) -> Option<Time> {
+    fn next_stream_claim_at(&self) -> Option<Time> {
         self.claimers.first().map(|(interval, _)| self.claimed_at + *interval)
     }
 
@@ -151,18 +151,18 @@ impl BlockedClients {
 
     /// Marks the keys of the XREADGROUP CLAIM clients as ready, if their timer is due. Skipped while any key is still ready, because
     /// the last clients of a long queue would starve.
-    pub(crate) fn signal_claimers(&mut self, now: Time) {
-        if self.next_claim().is_none_or(|next| now < next) {
+    pub(crate) fn signal_due_stream_claims(&mut self, now: Time) {
+        if self.next_stream_claim_at().is_none_or(|next| now < next) {
             return;
         }
         self.claimed_at = now;
         if !self.has_ready_keys() {
             let keys = self.claimers.iter().filter_map(|(_, token)| self.clients[token].keys.first());
-            keys.cloned().collect::<BTreeSet<Bytes>>().iter().for_each(|key| self.signal(key));
+            keys.cloned().collect::<BTreeSet<Bytes>>().iter().for_each(|key| self.signal_key_ready(key));
         }
     }
 
-    pub(crate) fn prefetches(&mut self) -> &mut Prefetches {
+    pub(crate) fn prefetches(&mut self) -> &mut PrefetchState {
         &mut self.prefetches
     }
 
@@ -187,11 +187,14 @@ impl BlockedClients {
         let Some((command, wait)) = command.zip(wait) else { return Some((task, nothing)) };
         mark!(ClientLinesUp);
         let keys: Vec<Bytes> = wait.keys.iter().map(|name| key::encode(command.db, name)).collect();
-        let (deadline, is_group_read) = (arrived + wait.timeout, is_group_read(command));
+        let (deadline, is_group_read) = (arrived + wait.timeout, is_consumer_group_read(command));
         let (interval, has_waited) = (claim_interval(command.spec, &command.args), task.batch().items[0].has_waited);
         // A resent batch replaces its earlier copy.
-        scheduler.of_connection(task.origin()).into_iter().for_each(|(_, token)| drop(self.take(token, scheduler)));
-        let token = scheduler.park(now, task, Reason::Key, Resume::Write(None));
+        scheduler
+            .parked_by_connection(task.origin())
+            .into_iter()
+            .for_each(|(_, token)| drop(self.take(token, scheduler)));
+        let token = scheduler.park(now, task, WaitReason::Key, ResumeAction::Write(None));
         self.insert(
             token,
             BlockedClient {
@@ -209,7 +212,7 @@ impl BlockedClients {
         self.set_claim_interval(now, token, interval);
         if has_waited {
             // Check all keys again: the command may have stopped at a key of the wrong type, before one that has data.
-            self.clients[&token].keys.clone().iter().for_each(|key| self.signal(key));
+            self.clients[&token].keys.clone().iter().for_each(|key| self.signal_key_ready(key));
         }
         None
     }
@@ -217,8 +220,8 @@ impl BlockedClients {
     /// Queues a client that is blocked at a coordinator. The client has no batch here, and has just found no data.
     pub(super) fn block_remote(&mut self, (arrived, token): QueuePosition, subject: Subject, wait: RemoteWait) {
         let RemoteWait { keys, kind, home, .. } = wait;
-        let (found, remote) = (Some((self.changes, Found::NothingForItself)), Some((subject, kind)));
-        let (deadline, is_group_read, nothing) = (Time::FAR_FUTURE, kind == Awaited::AnyChange, Reply::Null);
+        let (found, remote) = (Some((self.changes, StillBlockedReason::NothingForItself)), Some((subject, kind)));
+        let (deadline, is_group_read, nothing) = (Time::FAR_FUTURE, kind == WakeCondition::AnyChange, Reply::Null);
         self.insert(
             token,
             BlockedClient {
@@ -236,24 +239,24 @@ impl BlockedClients {
     }
 
     /// For a client that is blocked at a coordinator: the identity of its transaction, the kind of key that it needs, and its keys.
-    pub(crate) fn remote(&self, token: Token) -> Option<(Subject, Awaited, &[Bytes])> {
+    pub(crate) fn remote_wait(&self, token: Token) -> Option<(Subject, WakeCondition, &[Bytes])> {
         let client = self.clients.get(&token)?;
         client.remote.map(|(subject, kind)| (subject, kind, &client.keys[..]))
     }
 
     /// The clients that wait for a key, in their order.
-    pub(crate) fn queue(&self, data_key: &[u8]) -> impl DoubleEndedIterator<Item = Token> {
+    pub(crate) fn waiters_for_key(&self, data_key: &[u8]) -> impl DoubleEndedIterator<Item = Token> {
         self.keys.get(data_key).into_iter().flatten().map(|(_, token)| *token)
     }
 
     /// The range whose leader has forwarded a client's request to a coordinator, if any.
-    pub(crate) fn home(&self, token: Token) -> Option<RangeId> {
+    pub(crate) fn forwarding_range_of_client(&self, token: Token) -> Option<RangeId> {
         self.clients.get(&token)?.home
     }
 
     /// The range that has forwarded the clients blocked on a key, if it is the same for the first and the last of them.
-    pub(crate) fn forwarding_range_of(&self, data_key: &[u8]) -> Option<RangeId> {
-        let mut homes = self.queue(data_key).map(|token| self.home(token));
+    pub(crate) fn forwarding_range_of_key(&self, data_key: &[u8]) -> Option<RangeId> {
+        let mut homes = self.waiters_for_key(data_key).map(|token| self.forwarding_range_of_client(token));
         homes.next()?.filter(|first| homes.next_back().is_none_or(|last| last == Some(*first)))
     }
 
@@ -283,7 +286,10 @@ impl BlockedClients {
     /// Removes a blocked client. Returns its batch and its timeout reply.
     pub(crate) fn take(&mut self, token: Token, scheduler: &mut Scheduler) -> Option<(Task, Reply)> {
         let client = self.remove(token)?;
-        Some((scheduler.take(Reason::Key, token).expect("a blocked client is in the table").task, client.nothing))
+        Some((
+            scheduler.take_parked(WaitReason::Key, token).expect("a blocked client is in the table").task,
+            client.nothing,
+        ))
     }
 
     fn remove(&mut self, token: Token) -> Option<BlockedClient> {
@@ -307,12 +313,12 @@ impl BlockedClients {
     }
 
     /// The next client whose deadline has passed.
-    pub(crate) fn timed_out(&self, now: Time) -> Option<Token> {
+    pub(crate) fn next_timed_out(&self, now: Time) -> Option<Token> {
         self.deadlines.first().filter(|(deadline, _)| *deadline <= now).map(|(_, (_, token))| *token)
     }
 
     /// The next client after position `behind` that waits for a key.
-    pub(crate) fn next(&self, data_key: &[u8], behind: Option<QueuePosition>) -> Option<QueuePosition> {
+    pub(crate) fn next_waiter(&self, data_key: &[u8], behind: Option<QueuePosition>) -> Option<QueuePosition> {
         self.keys
             .get(data_key)?
             .range((behind.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded))
@@ -321,39 +327,39 @@ impl BlockedClients {
     }
 
     /// The cached result of a client's last evaluation, if no awaited key has changed since.
-    pub(crate) fn found(&self, token: Token) -> Option<Found> {
+    pub(crate) fn cached_empty_result(&self, token: Token) -> Option<StillBlockedReason> {
         let (changes, found) = self.clients.get(&token)?.found?;
         (changes == self.changes).then_some(found)
     }
 
     /// Caches the result of a client's evaluation.
-    pub(crate) fn cache_empty_result(&mut self, token: Token, found: Found) {
+    pub(crate) fn cache_empty_result(&mut self, token: Token, found: StillBlockedReason) {
         if let Some(client) = self.clients.get_mut(&token) {
             client.found = Some((self.changes, found));
         }
     }
 
     /// Removes and returns the next ready key.
-    pub(crate) fn pop_ready(&mut self) -> Option<Bytes> {
+    pub(crate) fn pop_ready_key(&mut self) -> Option<Bytes> {
         let data_key = self.ready.pop_front()?;
         self.is_ready.remove(&data_key);
         Some(data_key)
     }
 
     /// Returns a key to the front of the ready queue.
-    pub(crate) fn put_back(&mut self, data_key: Bytes) {
+    pub(crate) fn requeue_ready_key(&mut self, data_key: Bytes) {
         if self.is_ready.insert(data_key.clone()) {
             self.ready.push_front(data_key);
         }
     }
 
     /// Sets a ready key aside until locks are released.
-    pub(crate) fn wait_for_locks(&mut self, data_key: Bytes) {
+    pub(crate) fn defer_key_until_unlocked(&mut self, data_key: Bytes) {
         self.behind_locks.push(data_key);
     }
 
-    pub(super) fn locks_released(&mut self) {
-        std::mem::take(&mut self.behind_locks).into_iter().for_each(|data_key| self.put_back(data_key));
+    pub(super) fn requeue_deferred_keys(&mut self) {
+        std::mem::take(&mut self.behind_locks).into_iter().for_each(|data_key| self.requeue_ready_key(data_key));
     }
 }
 
@@ -362,7 +368,7 @@ pub(crate) enum WakeOutcome {
     /// The client no longer waits.
     Done,
     /// The client keeps waiting.
-    Found(Found),
+    Found(StillBlockedReason),
     /// Try again when locks are released.
     Locked,
     /// Try again when the next log entry is opened, or when the client's data is in memory.

@@ -1,4 +1,4 @@
-//! [`History`]: the keys that a leader has changed recently, for the validation of optimistic reads.
+//! [`KeyChangeHistory`]: the keys that a leader has changed recently, for the validation of optimistic reads.
 //!
 //! Its memory is bounded, so it may report an unchanged key as changed, but never the reverse. A *batch* here is a cross-range
 //! transaction that carries the requests of many clients.
@@ -12,11 +12,11 @@ use dstore_transaction::messages::Id;
 use dstore_transaction::{KeySet, name_of};
 
 /// The history's memory limit: a few thousand keys. A transaction whose reads are older than the history is retried under unreplicated locks.
-const BYTES_MAX: usize = 256 << 10;
+const HISTORY_BYTES_MAX: usize = 256 << 10;
 
 /// The latest changes of a range, in log order.
 #[derive(Debug)]
-pub(crate) struct History {
+pub(crate) struct KeyChangeHistory {
     /// The history has all changes after this timestamp.
     begins: Stamp,
     changes: VecDeque<KeyChange>,
@@ -47,7 +47,7 @@ struct KeyChange {
 }
 
 impl KeyChange {
-    fn meets(&self, keys: &KeySet) -> bool {
+    fn overlaps(&self, keys: &KeySet) -> bool {
         if self.end.is_empty() { keys.has(&self.start) } else { keys.overlaps_span(&self.start, &self.end) }
     }
 
@@ -56,15 +56,15 @@ impl KeyChange {
     }
 }
 
-impl History {
+impl KeyChangeHistory {
     /// An empty history that records all changes after `begins`, the last timestamp of the log.
-    pub(crate) fn new(begins: Stamp) -> History {
-        History { begins, changes: VecDeque::new(), bytes: 0, batch: None, is_permanent: true, pin: None }
+    pub(crate) fn new(begins: Stamp) -> KeyChangeHistory {
+        KeyChangeHistory { begins, changes: VecDeque::new(), bytes: 0, batch: None, is_permanent: true, pin: None }
     }
 
     /// A history that records changes only while it is pinned. An unsplit range validates nothing but its own long writes.
-    pub(crate) fn on_demand() -> History {
-        History { is_permanent: false, ..History::new(Stamp::from_u64(u64::MAX)) }
+    pub(crate) fn recording_only_when_pinned() -> KeyChangeHistory {
+        KeyChangeHistory { is_permanent: false, ..KeyChangeHistory::new(Stamp::from_u64(u64::MAX)) }
     }
 
     #[inline]
@@ -72,7 +72,7 @@ impl History {
         self.is_permanent || self.pin.is_some()
     }
 
-    /// Keeps a summary of all changes after `last`, the last timestamp of the log, even when they exceed `BYTES_MAX`.
+    /// Keeps a summary of all changes after `last`, the last timestamp of the log, even when they exceed `HISTORY_BYTES_MAX`.
     pub(super) fn pin(&mut self, last: Stamp) {
         if !self.is_permanent {
             self.begins = last;
@@ -83,17 +83,17 @@ impl History {
     pub(super) fn unpin(&mut self) {
         self.pin = None;
         if !self.is_permanent {
-            *self = History::on_demand();
+            *self = KeyChangeHistory::recording_only_when_pinned();
         }
     }
 
     /// Attributes the next operations to the commit of this cross-range batch, or to none.
-    pub(super) fn set_batch(&mut self, batch: Option<Id>) {
+    pub(super) fn set_committing_batch(&mut self, batch: Option<Id>) {
         self.batch = batch.map(Arc::new);
     }
 
     /// Records an operation of the entry with this timestamp.
-    pub(super) fn note(&mut self, stamp: Stamp, op: &WriteOp) {
+    pub(super) fn record_write(&mut self, stamp: Stamp, op: &WriteOp) {
         let (start, end) = match op {
             WriteOp::DeleteRange { start, end } => (start[..].into(), end[..].into()),
             WriteOp::Put { key, .. } | WriteOp::Delete { key } => {
@@ -106,7 +106,7 @@ impl History {
             self.bytes += changed.bytes();
             self.changes.push_back(changed);
         }
-        while self.bytes > BYTES_MAX
+        while self.bytes > HISTORY_BYTES_MAX
             && let Some(oldest) = self.changes.pop_front()
         {
             self.bytes -= oldest.bytes();
@@ -126,14 +126,14 @@ impl History {
         let older_are_unchanged = self.begins <= since
             || self.pin.as_ref().is_some_and(|(pinned, older)| *pinned <= since && !older.meets(keys));
         older_are_unchanged
-            && !self.changes_after(since, |batch| after.contains(batch)).any(|changed| changed.meets(keys))
+            && !self.changes_after(since, |batch| after.contains(batch)).any(|changed| changed.overlaps(keys))
     }
 
     /// A timestamp, at least `since`, after which none of these keys has changed. Ignores the batches for which
     /// `is_known` is true.
-    pub(super) fn changed_at(&self, keys: &KeySet, since: Stamp, is_known: impl Fn(&Id) -> bool) -> Stamp {
+    pub(super) fn last_change_timestamp(&self, keys: &KeySet, since: Stamp, is_known: impl Fn(&Id) -> bool) -> Stamp {
         self.changes_after(since, is_known)
-            .find(|changed| changed.meets(keys))
+            .find(|changed| changed.overlaps(keys))
             .map_or(since.max(self.begins), |changed| changed.stamp)
     }
 
@@ -155,7 +155,7 @@ impl History {
 
 impl ChangedKeys<'_> {
     /// Whether the key that a record belongs to has changed.
-    pub(crate) fn has(&self, data_key: &[u8]) -> bool {
+    pub(crate) fn contains(&self, data_key: &[u8]) -> bool {
         (!self.heads.is_empty() && name_of(data_key).is_some_and(|head| self.heads.contains(head)))
             || (!self.spans.is_empty() && self.spans.has(data_key))
     }

@@ -50,12 +50,12 @@ pub(super) struct LockTable {
 
 impl LockTable {
     /// Whether a long write has locks.
-    pub(super) fn has_long_write(&self) -> bool {
+    pub(super) fn has_background_write(&self) -> bool {
         matches!(self.owners.keys().next(), Some(LockOwner::Unreplicated(LockHolder::LongWrite(_))))
     }
 
     /// An owner's locks.
-    pub(super) fn of(&self, owner: LockOwner) -> Option<&Locks> {
+    pub(super) fn locks_of(&self, owner: LockOwner) -> Option<&Locks> {
         self.owners.get(&owner)
     }
 
@@ -66,11 +66,11 @@ impl LockTable {
     /// Adds to an owner's locks, without looking for conflicts.
     pub(super) fn lock(&mut self, owner: LockOwner, mut locks: Locks) {
         if let Some(before) = self.owners.remove(&owner) {
-            self.bag(owner).remove(&before);
+            self.lock_bag_for(owner).remove(&before);
             locks.join(&before);
         }
         if locks != Locks::default() {
-            self.bag(owner).add(&locks);
+            self.lock_bag_for(owner).add(&locks);
             self.owners.insert(owner, locks);
         }
     }
@@ -78,12 +78,12 @@ impl LockTable {
     /// Releases all locks of an owner.
     pub(super) fn release(&mut self, owner: LockOwner) {
         if let Some(locks) = self.owners.remove(&owner) {
-            self.bag(owner).remove(&locks);
+            self.lock_bag_for(owner).remove(&locks);
             self.has_released = true;
         }
     }
 
-    fn bag(&mut self, owner: LockOwner) -> &mut LockBag {
+    fn lock_bag_for(&mut self, owner: LockOwner) -> &mut LockBag {
         if matches!(owner, LockOwner::Turn(_)) { &mut self.turns } else { &mut self.all }
     }
 
@@ -106,7 +106,7 @@ impl LockTable {
     /// Whether `locks` must wait for `owner`. A metadata change does not wait for in-doubt transactions, unless they change metadata
     /// too: they were evaluated before it, and keep their keys locked until they end.
     fn blocks(&self, owner: LockOwner, locks: &Locks) -> bool {
-        self.of(owner).is_some_and(|held| match owner {
+        self.locks_of(owner).is_some_and(|held| match owner {
             LockOwner::Turn(_) => false,
             LockOwner::Prepared(id) if locks.only_pause_range() && self.in_doubt.binary_search(&id).is_ok() => {
                 held.change_metadata()
@@ -138,16 +138,16 @@ impl LockTable {
     }
 
     /// Whether the key that a record belongs to is locked.
-    pub(super) fn has(&self, data_key: &[u8]) -> bool {
+    pub(super) fn is_locked(&self, data_key: &[u8]) -> bool {
         self.all.has(data_key) || self.is_reserved_for_woken(data_key)
     }
 
     /// Whether one of these changes is to a locked key.
     #[inline]
-    pub(super) fn forbids(&self, changes: &[Change]) -> bool {
+    pub(super) fn blocks_changes(&self, changes: &[Change]) -> bool {
         !self.owners.is_empty()
             && changes.iter().any(|change| match change {
-                Change::Key { key, .. } | Change::Sub { key, .. } => self.has(key),
+                Change::Key { key, .. } | Change::Sub { key, .. } => self.is_locked(key),
                 Change::Emptied { .. } => self
                     .owners
                     .values()
@@ -156,17 +156,17 @@ impl LockTable {
     }
 
     /// Whether the work that waits for locks must be tried again.
-    pub(super) fn has_released(&self) -> bool {
+    pub(super) fn has_released_locks(&self) -> bool {
         self.has_released
     }
 
     /// Whether locks were released since the last call. The caller then tries the waiting work again.
-    pub(super) fn take_released(&mut self) -> bool {
+    pub(super) fn take_released_flag(&mut self) -> bool {
         std::mem::take(&mut self.has_released)
     }
 
     /// Requests a retry of the waiting work, because a lock request ahead of it has ended or may now be overtaken.
-    pub(super) fn wake(&mut self) {
+    pub(super) fn request_waiter_retry(&mut self) {
         self.has_released = true;
     }
 }
@@ -188,12 +188,13 @@ mod tests {
             keys.add_op(&WriteOp::Delete { key: key::encode(db, b"k") });
             locks.lock(owner(db.into()), Locks::shared(keys));
         }
-        let forbidden = |locks: &LockTable| [1, 2, 3].map(|db| locks.forbids(&[Change::Emptied { db: Some(db) }]));
+        let forbidden =
+            |locks: &LockTable| [1, 2, 3].map(|db| locks.blocks_changes(&[Change::Emptied { db: Some(db) }]));
         assert_eq!(forbidden(&locks), [true, true, false]);
         locks.release(owner(3));
-        assert!(!locks.has_released(), "it held nothing");
+        assert!(!locks.has_released_locks(), "it held nothing");
         locks.release(owner(2));
-        assert!(locks.take_released() && !locks.has_released());
+        assert!(locks.take_released_flag() && !locks.has_released_locks());
         assert_eq!(forbidden(&locks), [true, false, false]);
     }
 }

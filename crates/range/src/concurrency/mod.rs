@@ -5,7 +5,7 @@
 //! Invariants:
 //!
 //! 1. Only the owner of a lock changes the locked key. Commands, sweeps and eviction ask before they write.
-//! 2. Every logged change of a key passes [`ConcurrencyManager::note_effects`]. So validation misses none.
+//! 2. Every logged change of a key passes [`ConcurrencyManager::record_logged_writes`]. So validation misses none.
 //! 3. Unreplicated locks are granted in the order of arrival. A holder gives up its lock in this range before it waits for another one here.
 //! 4. All of this ends with the term. The next leader rebuilds only the locks of prepared transactions.
 
@@ -29,24 +29,24 @@ use dstore_transaction::{KeySet, Locks};
 
 use self::blocked::QueuePosition;
 pub(crate) use self::blocked::{BlockedClients, RemoteWait, WakeOutcome};
-pub(crate) use self::history::{ChangedKeys, History};
+pub(crate) use self::history::{ChangedKeys, KeyChangeHistory};
 use self::locks::LockTable;
 pub(crate) use self::locks::{LockHolder, LockOwner};
 use self::unreplicated::{LockState, UnreplicatedLocks};
 use crate::job::Token;
-use crate::pool::absent_keys::AbsentKeys;
+use crate::pool::absent_keys::AbsentKeyVersions;
 
 /// A leader's concurrency control: its locks and their queue, the change history for optimistic validation, and the blocked clients.
 pub(crate) struct ConcurrencyManager {
     locks: LockTable,
     unreplicated: UnreplicatedLocks,
-    history: History,
+    history: KeyChangeHistory,
     /// Tracks the creation and deletion of keys, for WATCH on absent keys. A key that is present has its own version.
-    absent: AbsentKeys,
+    absent: AbsentKeyVersions,
     blocked: BlockedClients,
 }
 
-/// The result of [`ConcurrencyManager::validate`].
+/// The result of [`ConcurrencyManager::validate_reads_and_unlock`].
 pub(crate) struct Validation {
     /// Whether all keys that the work has read are unchanged since its evaluation.
     pub(crate) is_unchanged: bool,
@@ -75,7 +75,7 @@ pub(crate) enum LockStatus {
 
 /// Lock checks for single-range commands, which take no locks themselves, and the recording of all changes.
 impl ConcurrencyManager {
-    pub(crate) fn new(history: History, absent: AbsentKeys) -> ConcurrencyManager {
+    pub(crate) fn new(history: KeyChangeHistory, absent: AbsentKeyVersions) -> ConcurrencyManager {
         let (locks, unreplicated, blocked) = Default::default();
         ConcurrencyManager { locks, unreplicated, history, absent, blocked }
     }
@@ -89,83 +89,83 @@ impl ConcurrencyManager {
 
     /// Whether a command with these changes must wait for locks.
     #[inline]
-    pub(crate) fn forbids(&self, changes: &[Change]) -> bool {
-        self.locks.forbids(changes)
+    pub(crate) fn blocks_changes(&self, changes: &[Change]) -> bool {
+        self.locks.blocks_changes(changes)
     }
 
     /// Whether the key that a record belongs to is locked.
     pub(crate) fn is_locked(&self, data_key: &[u8]) -> bool {
-        self.locks.has(data_key)
+        self.locks.is_locked(data_key)
     }
 
     pub(crate) fn locks_of(&self, owner: LockOwner) -> Option<&Locks> {
-        self.locks.of(owner)
+        self.locks.locks_of(owner)
     }
 
     /// Whether the work that waits for locks must be tried again.
     #[inline]
-    pub(crate) fn has_released(&self) -> bool {
-        self.locks.has_released()
+    pub(crate) fn has_released_locks(&self) -> bool {
+        self.locks.has_released_locks()
     }
 
     /// Whether locks were released since the last call. The caller resumes the waiting commands, then blocked clients, then unreplicated locks.
     #[inline]
-    pub(crate) fn take_released(&mut self) -> bool {
-        let has_released = self.locks.take_released();
+    pub(crate) fn take_released_flag(&mut self) -> bool {
+        let has_released = self.locks.take_released_flag();
         if has_released {
-            self.blocked.locks_released();
+            self.blocked.requeue_deferred_keys();
         }
         has_released
     }
 
     /// Records written keys that clients wait for, and created and deleted keys. `stamp` is the time of the changes.
     #[inline]
-    pub(crate) fn note_changes(&mut self, changes: &Changes, stamp: Stamp, applied: Stamp) {
-        self.absent.begin(stamp, applied);
+    pub(crate) fn record_changes(&mut self, changes: &Changes, stamp: Stamp, applied: Stamp) {
+        self.absent.begin_entry(stamp, applied);
         for change in changes {
             if let Change::Key { key, record, was } = change
                 && record.is_some() != was.as_ref().is_some_and(|was| !was.expired_at(stamp.ms()))
             {
-                self.absent.note(key, record.as_deref());
+                self.absent.record_create_or_delete(key, record.as_deref());
             } else if let Change::Key { key, record: None, was: None } = change {
                 self.absent.record_transient_key(key);
             }
             // A deleted key matters too: clients may wait for a consumer group of that stream.
             if !self.blocked.is_empty() {
-                self.blocked.note(change);
+                self.blocked.record_change(change);
             }
         }
     }
 
-    /// [`ConcurrencyManager::note_changes`] for changes that were evaluated at the earlier `stamp`. WATCH treats them
+    /// [`ConcurrencyManager::record_changes`] for changes that were evaluated at the earlier `stamp`. WATCH treats them
     /// as made after `last`, the log's last timestamp.
-    pub(crate) fn note_late_changes(&mut self, changes: &Changes, stamp: Stamp, last: Stamp, applied: Stamp) {
-        self.absent.begin(Stamp::from_u64(last.as_u64() + 1), applied);
-        self.note_changes(changes, stamp, applied);
+    pub(crate) fn record_late_changes(&mut self, changes: &Changes, stamp: Stamp, last: Stamp, applied: Stamp) {
+        self.absent.begin_entry(Stamp::from_u64(last.as_u64() + 1), applied);
+        self.record_changes(changes, stamp, applied);
     }
 
     /// Records operations that are logged at this timestamp.
     #[inline]
-    pub(crate) fn note_effects(&mut self, stamp: Stamp, effects: &[WriteOp]) {
+    pub(crate) fn record_logged_writes(&mut self, stamp: Stamp, effects: &[WriteOp]) {
         if self.history.is_recording() {
             for op in effects {
-                self.history.note(stamp, op);
+                self.history.record_write(stamp, op);
             }
         }
     }
 
     /// Attributes the next writes to the commit of this cross-range batch, or to none.
-    pub(crate) fn set_finishing(&mut self, batch: Option<Id>) {
-        self.history.set_batch(batch);
+    pub(crate) fn set_committing_batch(&mut self, batch: Option<Id>) {
+        self.history.set_committing_batch(batch);
     }
 
     /// Records a span as changed at `stamp`, so that earlier reads of its keys fail validation.
     pub(crate) fn invalidate_span(&mut self, stamp: Stamp, Range { start, end }: Range<Bytes>) {
-        self.note_effects(stamp, &[WriteOp::DeleteRange { start, end }]);
+        self.record_logged_writes(stamp, &[WriteOp::DeleteRange { start, end }]);
     }
 
     #[inline]
-    pub(crate) fn absent(&self) -> &AbsentKeys {
+    pub(crate) fn absent_keys(&self) -> &AbsentKeyVersions {
         &self.absent
     }
 }
@@ -174,23 +174,29 @@ impl ConcurrencyManager {
 impl ConcurrencyManager {
     /// Checks that `reads` are unchanged since the timestamp `since`, and releases the holder's unreplicated lock.
     /// Changes of the cross-range batches in `after` do not count, because the holder has seen them.
-    pub(crate) fn validate(&mut self, holder: LockHolder, reads: &KeySet, since: Stamp, after: &[Id]) -> Validation {
+    pub(crate) fn validate_reads_and_unlock(
+        &mut self,
+        holder: LockHolder,
+        reads: &KeySet,
+        since: Stamp,
+        after: &[Id],
+    ) -> Validation {
         let was_locked = matches!(self.unreplicated.get(holder), Some(LockState::Granted(_)));
-        let is_unchanged = self.locked_since(holder, since).is_some_and(|held| held.reads.covers(reads))
+        let is_unchanged = self.locks_unchanged_since(holder, since).is_some_and(|held| held.reads.covers(reads))
             || self.history.is_unchanged(reads, since, after);
         self.unlock(holder);
         Validation { is_unchanged, was_locked }
     }
 
     /// The keys of a granted unreplicated lock, if they have not changed after `since`.
-    pub(crate) fn locked_since(&self, holder: LockHolder, since: Stamp) -> Option<&Locks> {
+    pub(crate) fn locks_unchanged_since(&self, holder: LockHolder, since: Stamp) -> Option<&Locks> {
         let LockState::Granted(changed_at) = self.unreplicated.get(holder)? else { return None };
-        self.locks.of(LockOwner::Unreplicated(holder)).filter(|_| *changed_at <= since)
+        self.locks.locks_of(LockOwner::Unreplicated(holder)).filter(|_| *changed_at <= since)
     }
 
     /// Whether validated work may take these locks, or commit, without a wait.
     pub(crate) fn may_lock(&self, locks: &Locks, was_locked: bool) -> bool {
-        (was_locked || !(self.unreplicated.conflict_with_queued(locks) || self.locks.conflicts_with_woken(locks)))
+        (was_locked || !(self.unreplicated.conflicts_with_queued(locks) || self.locks.conflicts_with_woken(locks)))
             && !self.locks.conflicts_with(locks)
     }
 
@@ -222,8 +228,8 @@ impl ConcurrencyManager {
 /// Unreplicated locks, and their queue.
 impl ConcurrencyManager {
     /// Whether a transaction can request a lock or a wait under this id: the id is unused, and the table is not full.
-    pub(crate) fn accepts(&self, id: Id) -> bool {
-        self.unreplicated.accepts(id)
+    pub(crate) fn can_accept_lock_request(&self, id: Id) -> bool {
+        self.unreplicated.can_accept_lock_request(id)
     }
 
     /// The reason why these locks would not be granted soon.
@@ -239,11 +245,11 @@ impl ConcurrencyManager {
     /// themselves wait for other ranges.
     pub(crate) fn waits_for_holder(&self, locks: &Locks) -> bool {
         let mut held = self.locks.owners().filter(|(owner, _)| !matches!(owner, LockOwner::Prepared(_)));
-        self.unreplicated.conflict_with_queued(locks) || held.any(|(_, held)| held.conflict_with(locks))
+        self.unreplicated.conflicts_with_queued(locks) || held.any(|(_, held)| held.conflict_with(locks))
     }
 
     /// Asks for the unreplicated lock of a transaction. Returns the locks if the caller must [grant](ConcurrencyManager::grant) them now.
-    pub(crate) fn request(
+    pub(crate) fn request_lock(
         &mut self,
         now: Time,
         subject: Subject,
@@ -251,24 +257,24 @@ impl ConcurrencyManager {
         is_for_batch: bool,
         writes_wait: impl FnOnce() -> bool,
     ) -> Option<Locks> {
-        self.unreplicated.begin(now, subject, is_for_batch);
+        self.unreplicated.add_transaction_lock(now, subject, is_for_batch);
         // Single-range writes that have waited for the previous cross-range batch run before the next one. They would
         // starve otherwise.
-        let yields = is_for_batch && self.locks.has_released() && writes_wait();
+        let yields = is_for_batch && self.locks.has_released_locks() && writes_wait();
         self.enqueue_unless_free(subject.id.into(), locks, yields)
     }
 
     /// Requests the unreplicated lock of a long write. It is granted at once if the keys are free, and queued otherwise.
-    pub(crate) fn request_for_long_write(&mut self, token: Token, locks: Locks) {
+    pub(crate) fn request_background_write_lock(&mut self, token: Token, locks: Locks) {
         self.unlock(LockHolder::LongWrite(token));
         if let Some(locks) = self.enqueue_unless_free(LockHolder::LongWrite(token), locks, false) {
-            self.grant_to_long_write(token, locks);
+            self.grant_to_background_write(token, locks);
         }
     }
 
     fn enqueue_unless_free(&mut self, holder: LockHolder, locks: Locks, yields: bool) -> Option<Locks> {
-        if yields || self.locks.conflicts_with(&locks) || self.unreplicated.conflict_with_queued(&locks) {
-            self.unreplicated.set(holder, LockState::Queued(locks));
+        if yields || self.locks.conflicts_with(&locks) || self.unreplicated.conflicts_with_queued(&locks) {
+            self.unreplicated.set_state(holder, LockState::Queued(locks));
             return None;
         }
         Some(locks)
@@ -276,8 +282,8 @@ impl ConcurrencyManager {
 
     /// A try-lock: requests an unreplicated lock without waiting. Returns the free locks, which the caller must grant, and the
     /// contended keys (None if all are free).
-    pub(crate) fn reserve(&mut self, now: Time, subject: Subject, wanted: Locks) -> (Locks, Option<Vec<Bytes>>) {
-        self.unreplicated.begin(now, subject, true);
+    pub(crate) fn try_lock(&mut self, now: Time, subject: Subject, wanted: Locks) -> (Locks, Option<Vec<Bytes>>) {
+        self.unreplicated.add_transaction_lock(now, subject, true);
         if self.may_lock(&wanted, false) {
             return (wanted, None);
         }
@@ -298,39 +304,39 @@ impl ConcurrencyManager {
     /// Grants a transaction its locks. Returns the timestamp that it must read at or after: `fixed`, or that of the
     /// keys' last change.
     pub(crate) fn grant(&mut self, id: Id, locks: Locks, applied: Stamp, fixed: Option<Stamp>) -> Stamp {
-        let changed_at = fixed.unwrap_or_else(|| self.history.changed_at(&locks.reads, applied, |_| false));
+        let changed_at = fixed.unwrap_or_else(|| self.history.last_change_timestamp(&locks.reads, applied, |_| false));
         // A coordinator already knows the writes of its own batches, so it need not wait until they are applied.
         let needs = match fixed.is_none() && changed_at > applied && self.unreplicated.is_for_batch(id) {
-            true => self.history.changed_at(&locks.reads, applied, |batch| batch.node == id.node),
+            true => self.history.last_change_timestamp(&locks.reads, applied, |batch| batch.node == id.node),
             false => changed_at,
         };
         self.locks.lock(LockOwner::Unreplicated(id.into()), locks);
-        self.unreplicated.set(id.into(), LockState::Granted(changed_at));
-        self.unreplicated.set_required_stamp(id, needs);
+        self.unreplicated.set_state(id.into(), LockState::Granted(changed_at));
+        self.unreplicated.set_required_timestamp(id, needs);
         needs
     }
 
     /// Grants free locks to a long write. The write needs no timestamp, because each attempt first waits until the
     /// whole log is applied.
-    pub(crate) fn grant_to_long_write(&mut self, token: Token, locks: Locks) {
+    pub(crate) fn grant_to_background_write(&mut self, token: Token, locks: Locks) {
         self.locks.lock(LockOwner::Unreplicated(LockHolder::LongWrite(token)), locks);
-        self.unreplicated.set(LockHolder::LongWrite(token), LockState::Granted(Stamp::ZERO));
+        self.unreplicated.set_state(LockHolder::LongWrite(token), LockState::Granted(Stamp::ZERO));
     }
 
     /// Dequeues the unreplicated locks that no longer conflict. Grants those of long writes, and returns those of transactions for the
     /// caller to grant.
-    pub(crate) fn dequeue(&mut self) -> Vec<(Subject, Locks)> {
+    pub(crate) fn dequeue_grantable_locks(&mut self) -> Vec<(Subject, Locks)> {
         let mut ready = Vec::new();
-        for (holder, locks) in self.unreplicated.dequeue(&self.locks) {
+        for (holder, locks) in self.unreplicated.dequeue_grantable(&self.locks) {
             match holder {
-                LockHolder::LongWrite(token) => self.grant_to_long_write(token, locks),
+                LockHolder::LongWrite(token) => self.grant_to_background_write(token, locks),
                 LockHolder::Transaction(id) => ready.push((self.unreplicated.subject(id), locks)),
             }
         }
         ready
     }
 
-    pub(crate) fn status(&self, holder: LockHolder) -> LockStatus {
+    pub(crate) fn lock_status(&self, holder: LockHolder) -> LockStatus {
         match self.unreplicated.get(holder) {
             None => LockStatus::Ended,
             Some(LockState::Granted(changed_at)) => LockStatus::Granted(*changed_at),
@@ -340,16 +346,16 @@ impl ConcurrencyManager {
     }
 
     /// Renews a transaction's unreplicated lock. If the lock is queued behind long-running work, later requests may overtake it from now on.
-    pub(crate) fn renew(&mut self, now: Time, id: Id) -> LockStatus {
+    pub(crate) fn renew_lock(&mut self, now: Time, id: Id) -> LockStatus {
         self.unreplicated.renew(now, id);
-        self.unreplicated.maybe_park(id, &mut self.locks);
-        self.status(id.into())
+        self.unreplicated.park_if_behind_long_running(id, &mut self.locks);
+        self.lock_status(id.into())
     }
 
     /// Releases a holder's unreplicated lock, or its place in a wait queue. For a long write, also unpins the change history.
     pub(crate) fn unlock(&mut self, holder: impl Into<LockHolder>) {
         let holder = holder.into();
-        if let Some(LockState::Blocked(token)) = self.unreplicated.end(holder, &mut self.locks) {
+        if let Some(LockState::Blocked(token)) = self.unreplicated.release(holder, &mut self.locks) {
             self.blocked.remove_remote(token);
         }
         if let LockHolder::LongWrite(_) = holder {
@@ -366,18 +372,18 @@ impl ConcurrencyManager {
     }
 
     /// The number of chunks of large values that were logged under an unreplicated lock; 0 once the lock has ended.
-    pub(crate) fn portions(&self, id: Id) -> u64 {
-        self.unreplicated.portions(id)
+    pub(crate) fn logged_chunk_count(&self, id: Id) -> u64 {
+        self.unreplicated.logged_chunk_count(id)
     }
 
     /// Counts a logged chunk of a large value, and renews the unreplicated lock.
-    pub(crate) fn count_portion(&mut self, now: Time, id: Id) {
-        self.unreplicated.count_portion(now, id);
+    pub(crate) fn record_logged_chunk(&mut self, now: Time, id: Id) {
+        self.unreplicated.record_logged_chunk(now, id);
     }
 
     /// Whether the holder of an unreplicated lock may be waiting for a log entry after this timestamp.
     pub(crate) fn awaits_entry_after(&self, stamp: Stamp) -> bool {
-        self.unreplicated.await_entry_after(stamp)
+        self.unreplicated.awaits_entry_after(stamp)
     }
 
     /// Whether a change of the cluster metadata is under way, and not in doubt.
@@ -385,26 +391,26 @@ impl ConcurrencyManager {
         self.locks.awaits_metadata_change()
     }
 
-    pub(crate) fn is_locked_by_long_write(&self) -> bool {
-        self.locks.has_long_write()
+    pub(crate) fn is_locked_by_background_write(&self) -> bool {
+        self.locks.has_background_write()
     }
 
     pub(crate) fn is_locked_by_long_transaction(&self) -> bool {
-        self.unreplicated.has_long_running()
+        self.unreplicated.has_long_running_holder()
     }
 }
 
 /// Clients that wait for data.
 impl ConcurrencyManager {
     #[inline]
-    pub(crate) fn blocked(&self) -> &BlockedClients {
+    pub(crate) fn blocked_clients(&self) -> &BlockedClients {
         &self.blocked
     }
 
     /// Mutable access to the blocked clients. Use it to add or remove only clients whose batches wait at this leader. Clients at
     /// coordinators also have unreplicated locks, so only the manager's own methods add and remove them.
     #[inline]
-    pub(crate) fn blocked_mut(&mut self) -> &mut BlockedClients {
+    pub(crate) fn blocked_clients_mut(&mut self) -> &mut BlockedClients {
         &mut self.blocked
     }
 
@@ -419,8 +425,8 @@ impl ConcurrencyManager {
         let claim_interval = wait.claim_interval;
         self.blocked.block_remote(place, subject, wait);
         self.blocked.set_claim_interval(now, token, claim_interval);
-        self.unreplicated.begin(now, subject, false);
-        self.unreplicated.set(subject.id.into(), LockState::Blocked(token));
+        self.unreplicated.add_transaction_lock(now, subject, false);
+        self.unreplicated.set_state(subject.id.into(), LockState::Blocked(token));
     }
 
     /// Ends the wait of a client at a coordinator if these locks are free. The caller must then grant them.
@@ -433,17 +439,17 @@ impl ConcurrencyManager {
     }
 
     /// Keeps a woken client first in the queues of these keys between its attempts: see [`LockOwner::Turn`].
-    pub(crate) fn keep_priority(&mut self, now: Time, subject: Subject, keys: KeySet) {
-        if self.unreplicated.accepts(subject.id) {
+    pub(crate) fn keep_wait_queue_priority(&mut self, now: Time, subject: Subject, keys: KeySet) {
+        if self.unreplicated.can_accept_lock_request(subject.id) {
             self.locks.lock(LockOwner::Turn(subject.id.into()), Locks::shared(keys));
-            self.unreplicated.begin(now, subject, false);
-            self.unreplicated.set(subject.id.into(), LockState::Turn);
+            self.unreplicated.add_transaction_lock(now, subject, false);
+            self.unreplicated.set_state(subject.id.into(), LockState::Turn);
         }
     }
 
     /// Whether a push to this key would wake a blocked client. False while the key is reserved for a client that is
     /// already woken.
     pub(crate) fn would_wake(&self, data_key: &[u8]) -> bool {
-        !self.locks.is_reserved_for_woken(data_key) && self.blocked.next(data_key, None).is_some()
+        !self.locks.is_reserved_for_woken(data_key) && self.blocked.next_waiter(data_key, None).is_some()
     }
 }

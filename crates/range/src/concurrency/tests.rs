@@ -14,7 +14,7 @@ use dstore_testkit::seed::seed;
 use dstore_transaction::messages::{Id, Subject};
 use dstore_transaction::{KeySet, Locks};
 
-use super::history::History;
+use super::history::KeyChangeHistory;
 use super::locks::{LockHolder, LockOwner, LockTable};
 use super::unreplicated::{LockState, UnreplicatedLocks};
 
@@ -62,7 +62,7 @@ fn any_set(random: &mut Random) -> (KeySet, Model) {
 
 #[test]
 fn a_history_is_exact_for_recent_stamps_and_never_misses_a_change() {
-    let (random, mut history) = (&mut Random(seed()), History::new(Stamp::from_u64(100)));
+    let (random, mut history) = (&mut Random(seed()), KeyChangeHistory::new(Stamp::from_u64(100)));
     let (mut changed_at, mut by_others_at, mut now) = ([100; KEYS as usize], [100; KEYS as usize], 101);
     let [known, other] = [1, 2].map(|number| Id { node: NodeId(1), incarnation: Incarnation(1), number });
     for round in 0..30_000 {
@@ -71,16 +71,16 @@ fn a_history_is_exact_for_recent_stamps_and_never_misses_a_change() {
         let (op, changed) = any_op(random);
         if changed.iter().all(|number| *number >= round / 2_000) {
             let batch = [None, Some(&known), Some(&other)][random.below(3) as usize];
-            history.set_batch(batch.cloned());
-            history.note(Stamp::from_u64(now), &op);
+            history.set_committing_batch(batch.cloned());
+            history.record_write(Stamp::from_u64(now), &op);
             changed.iter().for_each(|number| changed_at[*number as usize] = now);
             changed.iter().filter(|_| batch != Some(&known)).for_each(|number| by_others_at[*number as usize] = now);
         }
         let (set, keys) = any_set(random);
         let last_of = |times: &[u64]| keys.iter().map(|number| times[*number as usize]).max().unwrap_or(100);
         let (last, recent) = (last_of(&changed_at), Stamp::from_u64(now - random.below(20)));
-        assert_eq!(history.changed_at(&set, recent, |_| false).as_u64(), last.max(recent.as_u64()));
-        let but_for_the_known = history.changed_at(&set, recent, |batch| *batch == known);
+        assert_eq!(history.last_change_timestamp(&set, recent, |_| false).as_u64(), last.max(recent.as_u64()));
+        let but_for_the_known = history.last_change_timestamp(&set, recent, |batch| *batch == known);
         assert_eq!(but_for_the_known.as_u64(), last_of(&by_others_at).max(recent.as_u64()));
         assert!(round % 50 != 0 || !history.is_unchanged(&set, Stamp::from_u64(last - 1), &[]), "{set:?}");
     }
@@ -116,25 +116,25 @@ fn a_lock_is_granted_exactly_when_no_earlier_one_conflicts_with_it() {
             );
             let new = PlainLock { id, reads: read, writes: written, is_granted: false, renewed_ms: ms };
             assert_eq!(
-                unreplicated.conflict_with_queued(&locks),
+                unreplicated.conflicts_with_queued(&locks),
                 model.iter().any(|old| !old.is_granted && old.conflicts_with(&new))
             );
-            unreplicated.begin(now, Subject { id, ..Subject::default() }, false);
-            unreplicated.set(id.into(), LockState::Queued(locks));
+            unreplicated.add_transaction_lock(now, Subject { id, ..Subject::default() }, false);
+            unreplicated.set_state(id.into(), LockState::Queued(locks));
             model.push(new);
         } else if random.one_in(3) {
             unreplicated.renew(now, model[at].id);
             model[at].renewed_ms = ms;
         } else {
-            assert!(unreplicated.end(model.remove(at).id.into(), &mut table).is_some());
+            assert!(unreplicated.release(model.remove(at).id.into(), &mut table).is_some());
         }
-        let is_woken = table.take_released();
-        for (holder, locks) in unreplicated.dequeue(&table) {
+        let is_woken = table.take_released_flag();
+        for (holder, locks) in unreplicated.dequeue_grantable(&table) {
             let LockHolder::Transaction(id) = holder else { panic!("{holder:?}") };
             assert!(is_woken || id.number == ms, "a leader looks at the queue only after a release");
             assert!(!table.conflicts_with(&locks));
             table.lock(LockOwner::Unreplicated(holder), locks);
-            unreplicated.set(holder, LockState::Granted(Stamp::ZERO));
+            unreplicated.set_state(holder, LockState::Granted(Stamp::ZERO));
             model.iter_mut().find(|lock| lock.id == id).unwrap().is_granted = true;
         }
         let expired = unreplicated.expired(now, Duration::from_millis(20));
@@ -148,12 +148,12 @@ fn a_lock_is_granted_exactly_when_no_earlier_one_conflicts_with_it() {
 #[test]
 fn a_pinned_history_stays_exact_beyond_its_memory() {
     let (random, since) = (&mut Random(seed()), Stamp::from_u64(100));
-    for mut history in [History::new(Stamp::ZERO), History::on_demand()] {
-        history.note(since, &WriteOp::Delete { key: head(0) });
+    for mut history in [KeyChangeHistory::new(Stamp::ZERO), KeyChangeHistory::recording_only_when_pinned()] {
+        history.record_write(since, &WriteOp::Delete { key: head(0) });
         history.pin(since);
-        history.note(Stamp::from_u64(101), &WriteOp::Delete { key: head(1) });
+        history.record_write(Stamp::from_u64(101), &WriteOp::Delete { key: head(1) });
         for stamp in 102..20_000 {
-            history.note(Stamp::from_u64(stamp), &WriteOp::Delete { key: head(2) });
+            history.record_write(Stamp::from_u64(stamp), &WriteOp::Delete { key: head(2) });
         }
         for (set, keys) in (0..100).map(|_| any_set(random)) {
             assert_eq!(history.is_unchanged(&set, since, &[]), keys.is_disjoint(&[1, 2].into()), "{set:?}");

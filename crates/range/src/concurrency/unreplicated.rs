@@ -69,18 +69,18 @@ pub(super) struct UnreplicatedLocks {
 
 impl UnreplicatedLocks {
     /// Whether a lock with this id can be added.
-    pub(super) fn accepts(&self, id: Id) -> bool {
+    pub(super) fn can_accept_lock_request(&self, id: Id) -> bool {
         self.all.len() < LOCKS_MAX && !self.all.contains_key(&id.into())
     }
 
-    /// Adds the lock of a transaction. The caller then [sets](UnreplicatedLocks::set) its state.
-    pub(super) fn begin(&mut self, now: Time, subject: Subject, is_for_batch: bool) {
+    /// Adds the lock of a transaction. The caller then [sets](UnreplicatedLocks::set_state) its state.
+    pub(super) fn add_transaction_lock(&mut self, now: Time, subject: Subject, is_for_batch: bool) {
         let lock = UnreplicatedLock { subject, renewed_at: now, is_for_batch, ..UnreplicatedLock::default() };
         self.all.insert(subject.id.into(), lock);
     }
 
     /// Changes the state of a lock that is not queued, or adds the lock of a long write.
-    pub(super) fn set(&mut self, holder: LockHolder, state: LockState) {
+    pub(super) fn set_state(&mut self, holder: LockHolder, state: LockState) {
         if let LockState::Queued(locks) = &state {
             mark!(HoldQueued);
             self.queued.add(locks);
@@ -100,12 +100,12 @@ impl UnreplicatedLocks {
     }
 
     /// Records that a lock's holder can be evaluated only once the log is applied up to this timestamp.
-    pub(super) fn set_required_stamp(&mut self, id: Id, stamp: Stamp) {
+    pub(super) fn set_required_timestamp(&mut self, id: Id, stamp: Stamp) {
         self.all.entry(id.into()).and_modify(|lock| lock.needs = stamp);
     }
 
     /// Whether a lock's holder may be waiting for a log entry after this timestamp.
-    pub(super) fn await_entry_after(&self, stamp: Stamp) -> bool {
+    pub(super) fn awaits_entry_after(&self, stamp: Stamp) -> bool {
         self.all.values().any(|lock| match lock.state {
             LockState::New | LockState::Blocked(_) => false,
             LockState::Granted(_) => lock.needs > stamp,
@@ -126,22 +126,22 @@ impl UnreplicatedLocks {
     }
 
     /// Whether a long-running transaction holds a lock.
-    pub(super) fn has_long_running(&self) -> bool {
+    pub(super) fn has_long_running_holder(&self) -> bool {
         self.all.values().any(|lock| lock.is_long_running)
     }
 
     /// The number of chunks of large values that were logged under a lock; 0 once the lock has ended.
-    pub(super) fn portions(&self, id: Id) -> u64 {
+    pub(super) fn logged_chunk_count(&self, id: Id) -> u64 {
         self.all.get(&id.into()).map_or(0, |lock| lock.portions)
     }
 
     /// Counts a logged chunk of a large value, and renews the lock.
-    pub(super) fn count_portion(&mut self, now: Time, id: Id) {
+    pub(super) fn record_logged_chunk(&mut self, now: Time, id: Id) {
         self.all.entry(id.into()).and_modify(|lock| (lock.portions, lock.renewed_at) = (lock.portions + 1, now));
     }
 
     /// Whether these locks conflict with a queued request that may not be overtaken.
-    pub(super) fn conflict_with_queued(&self, locks: &Locks) -> bool {
+    pub(super) fn conflicts_with_queued(&self, locks: &Locks) -> bool {
         self.queued.conflicts_with(locks)
     }
 
@@ -163,7 +163,7 @@ impl UnreplicatedLocks {
     }
 
     /// Lets others overtake a queued lock (parks it), if it waits for a long write or long transaction.
-    pub(super) fn maybe_park(&mut self, id: Id, table: &mut LockTable) {
+    pub(super) fn park_if_behind_long_running(&mut self, id: Id, table: &mut LockTable) {
         if let Some(UnreplicatedLock {
             state: LockState::Queued(locks),
             parked_behind: None,
@@ -176,15 +176,15 @@ impl UnreplicatedLocks {
             self.all
                 .entry(id.into())
                 .and_modify(|lock| (lock.parked_behind, lock.parkings) = (owner, lock.parkings + 1));
-            table.wake();
+            table.request_waiter_retry();
         }
     }
 
     /// Restores the queue priority of the lock requests whose long-running blocker has ended.
-    fn unpark(&mut self, table: &LockTable) {
+    fn unpark_unblocked_requests(&mut self, table: &LockTable) {
         for id in &self.queue {
             if let Some(UnreplicatedLock { state: LockState::Queued(locks), parked_behind, .. }) = self.all.get_mut(id)
-                && parked_behind.take_if(|owner| table.of(*owner).is_none()).is_some()
+                && parked_behind.take_if(|owner| table.locks_of(*owner).is_none()).is_some()
             {
                 self.queued.add(locks);
             }
@@ -192,7 +192,7 @@ impl UnreplicatedLocks {
     }
 
     /// Ends a lock and releases its keys.
-    pub(super) fn end(&mut self, id: LockHolder, table: &mut LockTable) -> Option<LockState> {
+    pub(super) fn release(&mut self, id: LockHolder, table: &mut LockTable) -> Option<LockState> {
         let UnreplicatedLock { state, parked_behind, is_long_running, .. } = self.all.remove(&id)?;
         table.release(if matches!(state, LockState::Turn) { LockOwner::Turn(id) } else { LockOwner::Unreplicated(id) });
         if let LockState::Queued(locks) = &state {
@@ -200,16 +200,16 @@ impl UnreplicatedLocks {
                 self.queued.remove(locks);
             }
             self.queue.retain(|queued| *queued != id);
-            table.wake();
+            table.request_waiter_retry();
         } else if is_long_running {
-            self.unpark(table);
+            self.unpark_unblocked_requests(table);
         }
         Some(state)
     }
 
     /// Dequeues the locks that conflict neither with a granted lock nor with one ahead in the queue. Skips parked locks. The caller grants them all.
-    pub(super) fn dequeue(&mut self, table: &LockTable) -> Vec<(LockHolder, Locks)> {
-        self.unpark(table);
+    pub(super) fn dequeue_grantable(&mut self, table: &LockTable) -> Vec<(LockHolder, Locks)> {
+        self.unpark_unblocked_requests(table);
         let (mut ahead, mut ready) = (LockBag::default(), Vec::new());
         self.queue.retain(|id| {
             let UnreplicatedLock { state: LockState::Queued(locks), parked_behind: None, .. } = &self.all[id] else {

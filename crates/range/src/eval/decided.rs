@@ -13,15 +13,15 @@ use dstore_kv::{Bounds, Layer, View, ViewError, Visitor, scan_through};
 use dstore_storage::Direction;
 use dstore_transaction::messages::{Id, WireChange};
 
-use super::ownership::{Barrier, Ownership, Prepared};
-use crate::pool::UnfinishedMetadata;
+use super::ownership::{Ownership, PreparedWrites, ReadBarrier};
+use crate::pool::UnappliedMetadataChange;
 
 /// The prepared transactions of a range that are known to be committed or aborted. Readers need not wait for their
 /// locks to be released.
 #[derive(Clone, Debug, Default)]
 pub struct DecidedTransactions {
     /// Each transaction's id, its writes in this range, and whether it is committed.
-    transactions: Vec<(Id, Arc<Prepared>, bool)>,
+    transactions: Vec<(Id, Arc<PreparedWrites>, bool)>,
 }
 
 /// A view that adds the changes of transactions that are committed, but still only prepared in this range.
@@ -39,7 +39,7 @@ pub struct UndecidedLocks<'a> {
 impl DecidedTransactions {
     /// Collects the prepared transactions for which `outcome` returns true (committed) or false (aborted). Considers
     /// only cross-range batches, since only their changes are kept in memory.
-    pub(crate) fn of(ownership: &Ownership, outcome: impl Fn(Id) -> Option<bool>) -> DecidedTransactions {
+    pub(crate) fn from_prepared(ownership: &Ownership, outcome: impl Fn(Id) -> Option<bool>) -> DecidedTransactions {
         let batches = ownership.prepared().iter().filter(|(_, part)| part.changes.is_some());
         DecidedTransactions {
             transactions: batches.filter_map(|(id, part)| Some((*id, part.clone(), outcome(*id)?))).collect(),
@@ -47,9 +47,12 @@ impl DecidedTransactions {
     }
 
     /// Makes readable a cluster metadata change that is committed, but not yet applied on this node.
-    pub(crate) fn of_metadata(UnfinishedMetadata { id, part }: &UnfinishedMetadata) -> DecidedTransactions {
+    pub(crate) fn from_unfinished_metadata(
+        UnappliedMetadataChange { id, part }: &UnappliedMetadataChange,
+    ) -> DecidedTransactions {
         let by_key = BTreeMap::from_iter(part.changes.iter().map(|change| (&change.key, change.clone())));
-        let prepared = Prepared { keys: (&part.locks.writes).into(), changes: Some(by_key.into_values().collect()) };
+        let prepared =
+            PreparedWrites { keys: (&part.locks.writes).into(), changes: Some(by_key.into_values().collect()) };
         DecidedTransactions { transactions: vec![(*id, Arc::new(prepared), true)] }
     }
 
@@ -59,22 +62,22 @@ impl DecidedTransactions {
     }
 
     /// The ids of the transactions that are known to be committed.
-    pub fn committed(&self) -> Vec<Id> {
+    pub fn committed_ids(&self) -> Vec<Id> {
         self.transactions.iter().filter(|(.., is_committed)| *is_committed).map(|(id, ..)| *id).collect()
     }
 
     /// Returns a view of `below` with the changes of the committed transactions on top.
-    pub fn over<'a>(&'a self, below: &'a dyn View) -> DecidedView<'a> {
+    pub fn overlay_on<'a>(&'a self, below: &'a dyn View) -> DecidedView<'a> {
         DecidedView { decided: self, below }
     }
 
     /// The write locks of the prepared transactions whose outcome is unknown.
-    pub fn undecided<'a>(&'a self, ownership: &'a Ownership) -> UndecidedLocks<'a> {
+    pub fn undecided_locks<'a>(&'a self, ownership: &'a Ownership) -> UndecidedLocks<'a> {
         UndecidedLocks { decided: self, ownership }
     }
 
     /// The changes of each committed transaction. No two of these transactions write the same key.
-    fn changes(&self) -> impl Iterator<Item = &[WireChange]> {
+    fn committed_changes(&self) -> impl Iterator<Item = &[WireChange]> {
         self.transactions
             .iter()
             .filter(|(.., is_committed)| *is_committed)
@@ -84,14 +87,14 @@ impl DecidedTransactions {
 
 impl View for DecidedView<'_> {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ViewError> {
-        let found = self.decided.changes().find_map(|changes| {
+        let found = self.decided.committed_changes().find_map(|changes| {
             changes.binary_search_by(|change| change.key[..].cmp(key)).ok().map(|at| changes[at].record.clone())
         });
         found.map_or_else(|| self.below.get(key), Ok)
     }
 
     fn read_indexed(&self, span: Range<&[u8]>, changed: &mut dyn FnMut(&[u8])) -> Result<bool, ViewError> {
-        let keys = self.decided.changes().flatten().map(|change| &change.key[..]);
+        let keys = self.decided.committed_changes().flatten().map(|change| &change.key[..]);
         keys.filter(|key| span.contains(key)).for_each(&mut *changed);
         self.below.read_indexed(span, changed)
     }
@@ -108,7 +111,7 @@ impl View for DecidedView<'_> {
 
 impl Layer for DecidedTransactions {
     fn nearest(&self, (lower, upper): Bounds<'_>, direction: Direction) -> Option<(&Bytes, Option<&Bytes>)> {
-        let within = self.changes().map(|changes| {
+        let within = self.committed_changes().map(|changes| {
             let lower_bound = |key: &[u8]| changes.partition_point(|change| change.key[..] < *key);
             let upper_bound = |key: &[u8]| changes.partition_point(|change| change.key[..] <= *key);
             let start = match lower {
@@ -135,15 +138,15 @@ impl Layer for DecidedTransactions {
     }
 }
 
-impl Barrier for UndecidedLocks<'_> {
+impl ReadBarrier for UndecidedLocks<'_> {
     fn has(&self, data_key: &[u8]) -> bool {
-        self.ownership.locked().has(data_key)
+        self.ownership.locked_keys().has(data_key)
             && !self.decided.transactions.iter().any(|(_, part, _)| part.keys.has(data_key))
     }
 
     fn overlaps_span(&self, start: &[u8], end: &[u8]) -> bool {
         let is_decided = |id: &Id| self.decided.transactions.iter().any(|(decided, ..)| decided == id);
-        self.ownership.locked().overlaps_span(start, end)
+        self.ownership.locked_keys().overlaps_span(start, end)
             && self.ownership.prepared().iter().any(|(id, part)| !is_decided(id) && part.keys.overlaps_span(start, end))
     }
 }

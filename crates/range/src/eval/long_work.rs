@@ -11,9 +11,9 @@ use dstore_resp::CommandId;
 use dstore_storage::{Caching, Engine, Reader};
 use dstore_wire::{Claim, NodeLimits, Work};
 
-use super::overflow::WorkMemory;
-use super::refusals::{LOADS_TOO_LONG, READS_TOO_MUCH, RUNS_TOO_LONG};
-use crate::pool::NodePool;
+use super::overflow::SpillingMemoryBudget;
+use super::refusals::{FUNCTION_LOAD_TIMED_OUT, READ_LIMIT_EXCEEDED, SCRIPT_RUNS_TOO_LONG};
+use crate::pool::NodeResources;
 
 /// Maximum bytes that a write command may read on a background thread. Bounds its run time and the size of its
 /// temporary file.
@@ -60,7 +60,7 @@ impl BackgroundEvaluation {
 
     /// Caps an unlimited read-only evaluation at the read limit of write commands. Used when the range's background
     /// writes queue behind it.
-    pub(crate) fn within_write_limit(self) -> BackgroundEvaluation {
+    pub(crate) fn with_write_command_read_limit(self) -> BackgroundEvaluation {
         BackgroundEvaluation {
             read_bytes_max: if self.read_bytes_max == u64::MAX {
                 WRITE_COMMAND_READ_BYTES_MAX
@@ -71,25 +71,25 @@ impl BackgroundEvaluation {
         }
     }
 
-    pub(crate) fn set_limit(&mut self, read_bytes_max: u64) {
+    pub(crate) fn set_read_limit(&mut self, read_bytes_max: u64) {
         self.read_bytes_max = read_bytes_max;
     }
 
     /// The memory reservation that must cover the result.
-    pub fn claim(&self) -> &Claim {
+    pub fn memory_reservation(&self) -> &Claim {
         &self.claim
     }
 
     /// Creates the evaluation's memory budget, which spills large new values to a temporary file.
-    pub fn memory(&self, pool: NodePool, limits: &NodeLimits) -> WorkMemory {
-        WorkMemory::new(self.claim.clone(), pool, limits)
+    pub fn new_memory_budget(&self, pool: NodeResources, limits: &NodeLimits) -> SpillingMemoryBudget {
+        SpillingMemoryBudget::new(self.claim.clone(), pool, limits)
     }
 
     /// Calls `evaluate` with a meter that stops it at the read limit, when memory runs out, on cancellation, or once `should_continue` returns false.
-    pub fn metered<T>(
+    pub fn run_metered<T>(
         &self,
         limits: &NodeLimits,
-        memory: Option<&WorkMemory>,
+        memory: Option<&SpillingMemoryBudget>,
         should_continue: impl Fn() -> bool,
         evaluate: impl FnOnce(&Meter<'_>) -> T,
     ) -> T {
@@ -113,7 +113,7 @@ pub fn snapshot_for(work: &Work, engine: &impl Engine) -> Box<dyn Reader + Send 
 
 /// The meter that limits how much `work` may read on the event loop.
 #[inline]
-pub fn loop_meter(limits: &NodeLimits, work: &Work) -> Meter<'static> {
+pub fn event_loop_read_meter(limits: &NodeLimits, work: &Work) -> Meter<'static> {
     Meter::new(match work.writes() {
         // The runtime of a script is unknown: a long one should move to another thread soon.
         true if work.runs_script() => SCRIPT_READ_LIMIT_FACTOR * limits.portion_bytes_max,
@@ -125,8 +125,8 @@ pub fn loop_meter(limits: &NodeLimits, work: &Work) -> Meter<'static> {
 /// The error message for `work` that has exceeded its read limit or script budget on a background thread.
 pub fn limit_error(work: &Work) -> &'static str {
     match work {
-        Work::One(command) if command.spec.id == CommandId::FunctionLoad => LOADS_TOO_LONG,
-        work if work.runs_script() => RUNS_TOO_LONG,
-        _ => READS_TOO_MUCH,
+        Work::One(command) if command.spec.id == CommandId::FunctionLoad => FUNCTION_LOAD_TIMED_OUT,
+        work if work.runs_script() => SCRIPT_RUNS_TOO_LONG,
+        _ => READ_LIMIT_EXCEEDED,
     }
 }

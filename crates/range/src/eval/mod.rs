@@ -24,18 +24,18 @@ use dstore_storage::layout::{Stamp, key};
 use dstore_wire::{Command, Done, Item, NodeLimits, Watched, Work, planted};
 
 pub use self::decided::DecidedTransactions;
-pub use self::long_work::{BackgroundEvaluation, CancelOnDrop, limit_error, loop_meter, snapshot_for};
-pub use self::overflow::WorkMemory;
-pub use self::ownership::{Barrier, Ownership, is_code_or_index_key, is_script_key};
-pub use self::read_set::{Granularity, ReadSet, Recorder};
-pub use self::refusals::{CHANGES_TOO_LARGE, FETCHES_TOO_MUCH, rejection_reply};
+pub use self::long_work::{BackgroundEvaluation, CancelOnDrop, event_loop_read_meter, limit_error, snapshot_for};
+pub use self::overflow::SpillingMemoryBudget;
+pub use self::ownership::{Ownership, ReadBarrier, is_code_or_index_key, is_script_key};
+pub use self::read_set::{Granularity, ReadSet, RecordingView};
+pub use self::refusals::{CHANGES_TOO_LARGE, FETCH_SPILL_FAILED, rejection_reply};
 use self::refusals::{REPLIES_TOO_LARGE, TOO_MANY_EVENTS, changes_too_large};
-pub use self::staged::NewRecords;
+pub use self::staged::NewValueRecords;
 pub use self::view::{IoMode, OverlayView};
-use crate::pool::absent_keys::{AbsentKeys, UNKNOWN_VERSION, is_absent};
+use crate::pool::absent_keys::{AbsentKeyVersions, UNKNOWN_VERSION, is_absent};
 
 /// A background job encodes replies above this size as RESP itself, because encoding them would stall the event loop.
-const UNENCODED_BYTES_MAX: usize = 64 << 10;
+const UNENCODED_REPLY_BYTES_MAX: usize = 64 << 10;
 
 /// The limits and the state that the commands of a range run under.
 #[derive(Clone, Debug)]
@@ -149,7 +149,12 @@ impl<'a> Evaluator<'a> {
     }
 
     /// Evaluates an eviction: returns the changes that delete the keys selected by `wanted`.
-    pub(crate) fn evict(&mut self, view: &dyn View, mode: Mode, wanted: Wanted<'_>) -> Result<Evicted, ViewError> {
+    pub(crate) fn evaluate_eviction(
+        &mut self,
+        view: &dyn View,
+        mode: Mode,
+        wanted: Wanted<'_>,
+    ) -> Result<Evicted, ViewError> {
         dstore_kv::evict(view, self.context(0, mode, None), wanted)
     }
 
@@ -162,7 +167,8 @@ impl<'a> Evaluator<'a> {
         mode: Mode,
     ) -> Result<Outcome, ViewError> {
         #[cfg(feature = "planted")]
-        let view = self.stale.filter(|_| self.planted.is_some_and(|bug| reads_stale(bug, command))).unwrap_or(view);
+        let view =
+            self.stale.filter(|_| self.planted.is_some_and(|bug| injects_stale_read(bug, command))).unwrap_or(view);
         let context = self.command_context(command, mode);
         #[allow(unused_mut, reason = "only the feature `planted` changes it")]
         let mut outcome = dstore_kv::evaluate(command.spec, &command.args, view, context)?;
@@ -230,7 +236,12 @@ impl<'a> Evaluator<'a> {
     }
 
     /// Evaluates `work` without checking the versions of watched keys. These keys are still read, so that they enter the read set.
-    pub fn unchecked(&mut self, work: &Work, view: &dyn View, mode: Mode) -> Result<Outcome, ViewError> {
+    pub fn evaluate_without_watch_check(
+        &mut self,
+        work: &Work,
+        view: &dyn View,
+        mode: Mode,
+    ) -> Result<Outcome, ViewError> {
         let (Mode::Write { stamp: at, .. } | Mode::Read { applied: at }) = mode;
         let overflow_view = self.meter.overflow().map(|overflow| OverflowView { below: view, overflow });
         let view = overflow_view.as_ref().map_or(view, |view| view as &dyn View);
@@ -252,18 +263,20 @@ impl<'a> Evaluator<'a> {
     /// Evaluates `work` optimistically at timestamp `stamp`, while other writes go on. Returns the outcome, the records
     /// of large new values that must be logged before it, and the read set. The outcome may commit only if the leader
     /// validates the read set.
-    pub fn optimistic(
+    pub fn evaluate_optimistically(
         &mut self,
         work: &Work,
         view: &dyn View,
         stamp: Stamp,
-        memory: Option<&WorkMemory>,
-    ) -> (Result<(Outcome, NewRecords), ViewError>, ReadSet) {
-        let recorder = Recorder::new(view, Granularity::Key(stamp));
-        let result = self.unchecked(work, &recorder, Mode::Write { stamp, ordinal: 0 }).and_then(|mut outcome| {
-            let new = NewRecords::take_from(&mut outcome, stamp, &self.settings.limits, memory)?;
-            Ok((outcome, new))
-        });
+        memory: Option<&SpillingMemoryBudget>,
+    ) -> (Result<(Outcome, NewValueRecords), ViewError>, ReadSet) {
+        let recorder = RecordingView::new(view, Granularity::Key(stamp));
+        let result = self.evaluate_without_watch_check(work, &recorder, Mode::Write { stamp, ordinal: 0 }).and_then(
+            |mut outcome| {
+                let new = NewValueRecords::take_from(&mut outcome, stamp, &self.settings.limits, memory)?;
+                Ok((outcome, new))
+            },
+        );
         (result, recorder.finish())
     }
 
@@ -277,11 +290,11 @@ impl<'a> Evaluator<'a> {
         item: &Item,
         view: &dyn View,
         applied: Stamp,
-        absent: Option<&AbsentKeys>,
+        absent: Option<&AbsentKeyVersions>,
         events: &mut Vec<Message>,
     ) -> Result<Option<Done>, ViewError> {
         let mode = Mode::Read { applied };
-        let versions = Versions { view, absent, at: applied, seen: applied, meter: self.meter };
+        let versions = KeyVersions { view, absent, at: applied, seen: applied, meter: self.meter };
         let (watched, commands) = match &item.work {
             Work::One(command) => {
                 let outcome = self.evaluate_command(command, view, mode)?;
@@ -291,10 +304,10 @@ impl<'a> Evaluator<'a> {
             Work::Watch { db, keys } => return versions.watch(*db, keys).map(Some),
             Work::Block { watched, commands } => (watched, commands),
         };
-        let versions_by_wall_clock = Versions { at: applied.max(Stamp::from_ms(self.now_ms)), ..versions };
+        let versions_by_wall_clock = KeyVersions { at: applied.max(Stamp::from_ms(self.now_ms)), ..versions };
         for Watched { db, key, version } in watched {
-            let current = versions.since(*db, key, *version)?;
-            if current != versions_by_wall_clock.since(*db, key, *version)? {
+            let current = versions.version_since_watch(*db, key, *version)?;
+            if current != versions_by_wall_clock.version_since_watch(*db, key, *version)? {
                 return Ok(None);
             }
             if current != *version || current == UNKNOWN_VERSION {
@@ -323,7 +336,7 @@ impl<'a> Evaluator<'a> {
 
 /// Whether the injected `bug` makes `command` miss writes that are proposed but not yet applied.
 #[cfg(feature = "planted")]
-fn reads_stale(bug: dstore_wire::Planted, command: &Command) -> bool {
+fn injects_stale_read(bug: dstore_wire::Planted, command: &Command) -> bool {
     match bug {
         dstore_wire::Planted::StaleIncrement => command.spec.full_name == "incr",
         dstore_wire::Planted::StaleCondition => command.args.get(3).is_some_and(|option| option == "IFEQ"),
@@ -333,10 +346,10 @@ fn reads_stale(bug: dstore_wire::Planted, command: &Command) -> bool {
 }
 
 /// Looks up the versions of keys in a view. WATCH records these versions, and EXEC compares them.
-pub(crate) struct Versions<'a> {
+pub(crate) struct KeyVersions<'a> {
     pub(crate) view: &'a dyn View,
     /// Supplies versions for keys that do not exist. `None` on a follower.
-    pub(crate) absent: Option<&'a AbsentKeys>,
+    pub(crate) absent: Option<&'a AbsentKeyVersions>,
     /// The timestamp against which key expiry is checked.
     pub(crate) at: Stamp,
     /// The timestamp of the last log entry that `view` includes.
@@ -344,8 +357,8 @@ pub(crate) struct Versions<'a> {
     pub(crate) meter: &'a Meter<'a>,
 }
 
-impl Versions<'_> {
-    pub(crate) fn of(&self, db: u8, name: &[u8]) -> Result<u64, ViewError> {
+impl KeyVersions<'_> {
+    pub(crate) fn current_version(&self, db: u8, name: &[u8]) -> Result<u64, ViewError> {
         self.meter.count_record(0)?;
         Ok(match dstore_kv::version_of(self.view, db, name, self.at)? {
             0 => self.absent.map_or(UNKNOWN_VERSION, |absent| absent.version(&key::encode(db, name), self.seen)),
@@ -354,15 +367,16 @@ impl Versions<'_> {
     }
 
     /// The current version of a key that had the version `watched` at WATCH. Equals `watched` if the key is unchanged.
-    pub(crate) fn since(&self, db: u8, name: &[u8], watched: u64) -> Result<u64, ViewError> {
-        let current = self.of(db, name)?;
-        let has_stayed_absent = |absent: &AbsentKeys| absent.has_stayed_absent(&key::encode_buf(db, name), watched);
+    pub(crate) fn version_since_watch(&self, db: u8, name: &[u8], watched: u64) -> Result<u64, ViewError> {
+        let current = self.current_version(db, name)?;
+        let has_stayed_absent =
+            |absent: &AbsentKeyVersions| absent.has_stayed_absent(&key::encode_buf(db, name), watched);
         Ok(if is_absent(current) && self.absent.is_some_and(has_stayed_absent) { watched } else { current })
     }
 
     /// Executes WATCH: returns the current version of each key in `names`.
     pub(crate) fn watch(&self, db: u8, names: &[Bytes]) -> Result<Done, ViewError> {
-        names.iter().map(|name| self.of(db, name)).collect::<Result<_, _>>().map(Done::Versions)
+        names.iter().map(|name| self.current_version(db, name)).collect::<Result<_, _>>().map(Done::Versions)
     }
 }
 
@@ -376,12 +390,12 @@ pub fn to_item_result(work: &Work, reply: Reply) -> Done {
 }
 
 /// A meter without a limit, for the range's internal reads, which have bounds of their own.
-pub(crate) fn unmetered() -> Meter<'static> {
+pub(crate) fn unlimited_meter() -> Meter<'static> {
     Meter::new(u64::MAX)
 }
 
 /// Encodes `reply` as RESP if it is large. For a MULTI block, decides separately for each command's reply.
-pub fn encoded_for(item: &Item, reply: Reply) -> Reply {
+pub fn encode_large_item_replies(item: &Item, reply: Reply) -> Reply {
     match (&item.work, reply) {
         (Work::Block { .. }, Reply::Array(replies)) => {
             Reply::Array(replies.into_iter().map(|reply| encode_if_large(reply, item.version)).collect())
@@ -390,9 +404,9 @@ pub fn encoded_for(item: &Item, reply: Reply) -> Reply {
     }
 }
 
-/// Encodes `reply` as RESP if it exceeds [`UNENCODED_BYTES_MAX`]. Returns errors and smaller replies unchanged.
+/// Encodes `reply` as RESP if it exceeds [`UNENCODED_REPLY_BYTES_MAX`]. Returns errors and smaller replies unchanged.
 fn encode_if_large(reply: Reply, version: ProtocolVersion) -> Reply {
-    if matches!(reply, Reply::Error(_)) || reply.bytes_len() <= UNENCODED_BYTES_MAX {
+    if matches!(reply, Reply::Error(_)) || reply.bytes_len() <= UNENCODED_REPLY_BYTES_MAX {
         return reply;
     }
     Reply::Pieces(PieceEncoder::encode(reply, version))

@@ -11,7 +11,7 @@ use dstore_storage::{Direction, LogIndex, WriteOp};
 
 /// With each proposed log entry, `keys_peak` shrinks by `keys_peak / PEAK_DECAY_DIVISOR`. The division rounds down, so
 /// the decay stops just below this many keys.
-const PEAK_DECAY_DIVISOR: usize = 32;
+const KEYS_PEAK_DECAY_DIVISOR: usize = 32;
 
 /// The newest unapplied write to each key, and the unapplied range deletions.
 #[derive(Debug, Default)]
@@ -110,13 +110,13 @@ impl Overlay {
     /// Shrinks the key table after a burst of writes, so that it fits into the CPU caches again. Called each time a log
     /// entry is proposed.
     #[inline(never)]
-    pub(crate) fn end_entry(&mut self) {
-        self.keys_peak = self.keys.len().max(self.keys_peak - self.keys_peak / PEAK_DECAY_DIVISOR);
+    pub(crate) fn shrink_after_entry(&mut self) {
+        self.keys_peak = self.keys.len().max(self.keys_peak - self.keys_peak / KEYS_PEAK_DECAY_DIVISOR);
         self.keys.shrink_for(self.keys_peak);
     }
 
     /// Reassigns the writes of log index `from` to index `to`, because another entry has taken index `from`.
-    pub(crate) fn move_entry(&mut self, from: LogIndex, to: LogIndex) {
+    pub(crate) fn reassign_log_index(&mut self, from: LogIndex, to: LogIndex) {
         let key_indexes = self.keys.values_mut().map(|write| &mut write.index);
         let all = key_indexes.chain(self.range_tombstones.iter_mut().map(|range| &mut range.index));
         all.filter(|index| **index == from).for_each(|index| *index = to);
@@ -124,7 +124,7 @@ impl Overlay {
 
     /// Removes the writes `ops` of log entry `index`, once the engine has applied them. Keeps newer writes to the same
     /// keys.
-    pub(crate) fn applied(&mut self, index: LogIndex, ops: &[WriteOp]) {
+    pub(crate) fn remove_applied(&mut self, index: LogIndex, ops: &[WriteOp]) {
         for op in ops {
             match op {
                 WriteOp::Put { key, .. } | WriteOp::Delete { key } => {

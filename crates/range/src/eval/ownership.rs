@@ -22,7 +22,7 @@ use dstore_transaction::{KeyBag, KeySet};
 use prost::Message as _;
 
 use crate::error::NodeError;
-use crate::format::shape::Shape;
+use crate::format::shape::LocalDescriptor;
 use crate::format::spans::METADATA_RANGE;
 use crate::format::transaction_record;
 
@@ -30,11 +30,11 @@ use crate::format::transaction_record;
 /// entries. The leader has a second copy that also reflects its unapplied entries.
 #[derive(Clone, Debug, Default)]
 pub struct Ownership {
-    shape: Shape,
+    shape: LocalDescriptor,
     metadata_version: u64,
     /// The prepared transaction that changes the metadata. There is at most one.
     metadata_change: Option<Id>,
-    prepared: BTreeMap<Id, Arc<Prepared>>,
+    prepared: BTreeMap<Id, Arc<PreparedWrites>>,
     locked: KeyBag,
     /// For each prepared transaction that changes keys under KV.WATCH: the first version that it has reserved in the change feeds.
     feed_versions: BTreeMap<Id, u64>,
@@ -42,7 +42,7 @@ pub struct Ownership {
 
 /// The writes of a prepared transaction in this range.
 #[derive(Debug)]
-pub(crate) struct Prepared {
+pub(crate) struct PreparedWrites {
     pub(super) keys: KeySet,
     /// The changes in key order. Kept only if the transaction is a cross-range batch, which commits the requests of
     /// many clients together.
@@ -50,14 +50,14 @@ pub(crate) struct Prepared {
 }
 
 /// A set of locked keys. Reading one of them fails with [`ViewError::Locked`].
-pub trait Barrier {
+pub trait ReadBarrier {
     /// Whether the engine key `data_key` belongs to a locked Redis key.
     fn has(&self, data_key: &[u8]) -> bool;
     /// Whether any locked key overlaps the span `start..end`.
     fn overlaps_span(&self, start: &[u8], end: &[u8]) -> bool;
 }
 
-impl Barrier for KeyBag {
+impl ReadBarrier for KeyBag {
     #[inline]
     fn has(&self, data_key: &[u8]) -> bool {
         KeyBag::has(self, data_key)
@@ -76,13 +76,13 @@ pub(crate) struct LockCheckedView<'a, B> {
     pub(crate) barrier: &'a B,
 }
 
-impl<B: Barrier> View for LockCheckedView<'_, B> {
+impl<B: ReadBarrier> View for LockCheckedView<'_, B> {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ViewError> {
         self.ownership.get(self.below, self.barrier, key)
     }
 
     fn read_indexed(&self, span: Range<&[u8]>, changed: &mut dyn FnMut(&[u8])) -> Result<bool, ViewError> {
-        self.ownership.check_span(self.barrier, span.start, span.end)?;
+        self.ownership.check_span_readable(self.barrier, span.start, span.end)?;
         self.below.read_indexed(span, changed)
     }
 
@@ -92,18 +92,18 @@ impl<B: Barrier> View for LockCheckedView<'_, B> {
 
     fn key_count(&self, db: u8) -> Result<u64, ViewError> {
         let span = key::db_span(db);
-        self.ownership.check_span(self.barrier, &span.start, &span.end)?;
+        self.ownership.check_span_readable(self.barrier, &span.start, &span.end)?;
         self.below.key_count(db)
     }
 }
 
-/// Reads a range's descriptor ([`Shape`]) from `data`. Returns `None` if the key space is not split into ranges.
+/// Reads a range's descriptor ([`LocalDescriptor`]) from `data`. Returns `None` if the key space is not split into ranges.
 ///
 /// # Errors
 ///
 /// Fails if the descriptor cannot be read or decoded.
-pub fn stored_shape(data: &dyn Reader, range: RangeId) -> Result<Option<Shape>, NodeError> {
-    let decode = |stored: Bytes| Shape::decode(&stored).ok_or(NodeError::Ownership { range });
+pub fn stored_descriptor(data: &dyn Reader, range: RangeId) -> Result<Option<LocalDescriptor>, NodeError> {
+    let decode = |stored: Bytes| LocalDescriptor::decode(&stored).ok_or(NodeError::Ownership { range });
     data.get(&local::span_key(range))?.map(decode).transpose()
 }
 
@@ -113,7 +113,7 @@ pub fn stored_shape(data: &dyn Reader, range: RangeId) -> Result<Option<Shape>, 
 ///
 /// Fails if the descriptor cannot be read or decoded.
 pub fn stored_span(data: &dyn Reader, range: RangeId) -> Result<Option<Range<Bytes>>, NodeError> {
-    Ok(stored_shape(data, range)?.map(|shape| shape.span))
+    Ok(stored_descriptor(data, range)?.map(|shape| shape.span))
 }
 
 /// All transaction records of a range.
@@ -132,7 +132,7 @@ pub(crate) fn stored_transactions(range: RangeId, data: &dyn Reader) -> Result<V
 }
 
 /// Decodes a stored metadata version; 0 if there is none.
-pub(crate) fn metadata_version(stored: Option<&[u8]>) -> u64 {
+pub(crate) fn decode_metadata_version(stored: Option<&[u8]>) -> u64 {
     stored.and_then(local::decode_count).unwrap_or(0)
 }
 
@@ -153,8 +153,8 @@ impl Ownership {
     /// Loads a range's descriptor, metadata version and prepared transactions from the applied state. Returns `None` if
     /// the key space is not split.
     pub(crate) fn read(range: RangeId, data: &dyn Reader) -> Result<Option<Ownership>, NodeError> {
-        let Some(shape) = stored_shape(data, range)? else { return Ok(None) };
-        let metadata_version = metadata_version(data.get(&local::library_version_key(range))?.as_deref());
+        let Some(shape) = stored_descriptor(data, range)? else { return Ok(None) };
+        let metadata_version = decode_metadata_version(data.get(&local::library_version_key(range))?.as_deref());
         let mut ownership = Ownership { shape, metadata_version, ..Ownership::default() };
         stored_transactions(range, data)?
             .into_iter()
@@ -168,11 +168,11 @@ impl Ownership {
     }
 
     /// The range descriptor: the key span, the generation, and the state of any split or merge.
-    pub fn shape(&self) -> &Shape {
+    pub fn descriptor(&self) -> &LocalDescriptor {
         &self.shape
     }
 
-    pub(crate) fn set_shape(&mut self, shape: Shape) {
+    pub(crate) fn set_descriptor(&mut self, shape: LocalDescriptor) {
         self.shape = shape;
     }
 
@@ -186,21 +186,21 @@ impl Ownership {
     }
 
     /// The keys that prepared transactions write, and that therefore cannot be read.
-    pub fn locked(&self) -> &KeyBag {
+    pub fn locked_keys(&self) -> &KeyBag {
         &self.locked
     }
 
-    pub(crate) fn prepared(&self) -> &BTreeMap<Id, Arc<Prepared>> {
+    pub(crate) fn prepared(&self) -> &BTreeMap<Id, Arc<PreparedWrites>> {
         &self.prepared
     }
 
     /// The keys that the prepared transaction `id` writes in this range.
-    pub(crate) fn writes_of(&self, id: Id) -> Option<&KeySet> {
+    pub(crate) fn prepared_write_keys(&self, id: Id) -> Option<&KeySet> {
         self.prepared.get(&id).map(|part| &part.keys)
     }
 
     /// The lowest change feed version reserved by a prepared transaction that writes in `span`.
-    pub fn first_prepared_change(&self, span: Range<Bytes>) -> Option<u64> {
+    pub fn min_prepared_feed_version(&self, span: Range<Bytes>) -> Option<u64> {
         let keys = KeySet::from(span);
         self.feed_versions
             .iter()
@@ -209,18 +209,18 @@ impl Ownership {
             .min()
     }
 
-    /// Whether `op` changes a transaction record or the metadata version, and so must be passed to [`Ownership::note`].
+    /// Whether `op` changes a transaction record or the metadata version, and so must be passed to [`Ownership::apply_op`].
     #[inline]
-    pub(crate) fn follows(op: &WriteOp) -> bool {
+    pub(crate) fn is_affected_by(op: &WriteOp) -> bool {
         op.key().is_some_and(|key| local::is_library_version(key) || transaction_record::id_of(key).is_some())
     }
 
     /// Applies an operation on a transaction record or on the metadata version. Must be called in log order.
-    pub(crate) fn note(&mut self, op: &WriteOp) {
+    pub(crate) fn apply_op(&mut self, op: &WriteOp) {
         let stored = if let WriteOp::Put { value, .. } = op { Some(value.clone()) } else { None };
         match op.key().and_then(|key| transaction_record::id_of(key)) {
             Some(id) => self.set_transaction(id, stored.and_then(|stored| Record::decode(stored).ok())),
-            None => self.metadata_version = metadata_version(stored.as_deref()),
+            None => self.metadata_version = decode_metadata_version(stored.as_deref()),
         }
     }
 
@@ -235,12 +235,14 @@ impl Ownership {
             self.feed_versions.extend((record.part.feed_version > 0).then_some((id, record.part.feed_version)));
             let (keys, changes) = ((&record.part.held_locks().writes).into(), record.part.changes);
             self.locked.add(&keys);
-            self.prepared
-                .insert(id, Arc::new(Prepared { keys, changes: record.part.assumptions.is_batch.then_some(changes) }));
+            self.prepared.insert(
+                id,
+                Arc::new(PreparedWrites { keys, changes: record.part.assumptions.is_batch.then_some(changes) }),
+            );
         }
     }
 
-    pub(crate) fn has(&self, data_key: &[u8]) -> bool {
+    pub(crate) fn contains_key(&self, data_key: &[u8]) -> bool {
         self.shape.span.start[..] <= *data_key && *data_key < self.shape.span.end[..]
     }
 
@@ -252,7 +254,7 @@ impl Ownership {
     /// cross-range transaction.
     pub(crate) fn check_changes(&self, changes: &[Change]) -> Result<(), ViewError> {
         let is_own = |change: &Change| match change {
-            Change::Key { key, .. } | Change::Sub { key, .. } => key::is_users(key) && self.has(key),
+            Change::Key { key, .. } | Change::Sub { key, .. } => key::is_users(key) && self.contains_key(key),
             Change::Emptied { .. } => false,
         };
         changes.iter().all(is_own).then_some(()).ok_or(ViewError::NotHere)
@@ -264,7 +266,7 @@ impl Ownership {
     pub(super) fn get(
         &self,
         node_view: &dyn View,
-        locked: &impl Barrier,
+        locked: &impl ReadBarrier,
         data_key: &[u8],
     ) -> Result<Option<Bytes>, ViewError> {
         match data_key {
@@ -272,10 +274,11 @@ impl Ownership {
             // span.
             [tag::RANGE_LOCAL | tag::INDEX, ..] => node_view.get(data_key),
             _ if locked.has(data_key) => Err(ViewError::Locked),
-            [tag::USER, ..] if self.has(data_key) => node_view.get(data_key),
+            [tag::USER, ..] if self.contains_key(data_key) => node_view.get(data_key),
             [tag::LIBRARY, ..] => {
                 let found = node_view.get(data_key)?;
-                let version = metadata_version(node_view.get(&local::library_version_key(METADATA_RANGE))?.as_deref());
+                let version =
+                    decode_metadata_version(node_view.get(&local::library_version_key(METADATA_RANGE))?.as_deref());
                 let is_up_to_date =
                     version == self.metadata_version && (found.is_some() || !is_code_or_index_key(data_key));
                 is_up_to_date.then_some(found).ok_or(ViewError::NotHere)
@@ -290,7 +293,7 @@ impl Ownership {
     pub(super) fn scan(
         &self,
         node_view: &dyn View,
-        locked: &impl Barrier,
+        locked: &impl ReadBarrier,
         span: Range<&[u8]>,
         direction: Direction,
         visit: &mut Visitor<'_>,
@@ -306,11 +309,16 @@ impl Ownership {
         }
         let stopped_at = scan_until_break(node_view, clamped, direction, visit)?;
         let read = scanned_span(span, direction, stopped_at);
-        self.check_span(locked, &read.start, &read.end)
+        self.check_span_readable(locked, &read.start, &read.end)
     }
 
     /// Fails if `start..end` extends beyond the range or overlaps a locked key.
-    pub(super) fn check_span(&self, locked: &impl Barrier, start: &[u8], end: &[u8]) -> Result<(), ViewError> {
+    pub(super) fn check_span_readable(
+        &self,
+        locked: &impl ReadBarrier,
+        start: &[u8],
+        end: &[u8],
+    ) -> Result<(), ViewError> {
         if !self.contains_span(start, end) {
             return Err(ViewError::NotHere);
         }

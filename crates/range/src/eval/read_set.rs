@@ -1,4 +1,4 @@
-//! [`Recorder`]: a view that records the [`ReadSet`] of a background evaluation, for optimistic concurrency control.
+//! [`RecordingView`]: a view that records the [`ReadSet`] of a background evaluation, for optimistic concurrency control.
 //!
 //! The evaluation reads an engine snapshot. Its result is valid if nothing in its read set has changed since the
 //! snapshot.
@@ -47,7 +47,7 @@ impl ReadSet {
     }
 
     /// The earliest expiry time among the live keys that were read.
-    pub fn first_deadline_ms(&self) -> Option<u64> {
+    pub fn earliest_expiry_ms(&self) -> Option<u64> {
         Some(self.first_deadline_ms).filter(|ms| *ms < u64::MAX)
     }
 
@@ -62,24 +62,24 @@ impl ReadSet {
     }
 
     /// The lowest and the highest user key that was read, ignoring spans.
-    pub fn ends(&self) -> Option<(Bytes, Bytes)> {
+    pub fn key_bounds(&self) -> Option<(Bytes, Bytes)> {
         let keys = || self.keys.keys().filter(|key| key::is_users(key));
         keys().next().cloned().zip(keys().next_back().cloned())
     }
 }
 
 /// A view that records what is read through it.
-pub struct Recorder<'a> {
+pub struct RecordingView<'a> {
     view: &'a dyn View,
     granularity: Granularity,
     read: RefCell<ReadSet>,
 }
 
-impl<'a> Recorder<'a> {
+impl<'a> RecordingView<'a> {
     /// Begins to record the reads of a view.
-    pub fn new(view: &'a dyn View, granularity: Granularity) -> Recorder<'a> {
+    pub fn new(view: &'a dyn View, granularity: Granularity) -> RecordingView<'a> {
         let read = RefCell::new(ReadSet { keys: KeySet::default(), first_deadline_ms: u64::MAX });
-        Recorder { view, granularity, read }
+        RecordingView { view, granularity, read }
     }
 
     /// Ends the recording, and returns the read set.
@@ -88,8 +88,8 @@ impl<'a> Recorder<'a> {
     }
 
     /// The lowest and the highest user key that was read so far, ignoring spans.
-    pub fn ends(&self) -> Option<(Bytes, Bytes)> {
-        self.read.borrow().ends()
+    pub fn key_bounds(&self) -> Option<(Bytes, Bytes)> {
+        self.read.borrow().key_bounds()
     }
 
     /// Lowers the read set's earliest expiry time if `record` is the head (metadata) record of a key that expires
@@ -108,7 +108,7 @@ impl<'a> Recorder<'a> {
     }
 }
 
-impl View for Recorder<'_> {
+impl View for RecordingView<'_> {
     fn announce(&self, need: Need) {
         self.view.announce(need);
     }

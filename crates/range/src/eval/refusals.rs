@@ -9,21 +9,21 @@ pub(crate) const REPLIES_TOO_LARGE: &str = "the replies of the transaction are t
 pub(crate) const TOO_MANY_EVENTS: &str = "the transaction has too many keyspace events and messages";
 
 /// The error for a write command or transaction that exceeds its limit on bytes read.
-pub(crate) const READS_TOO_MUCH: &str = "a command or transaction that writes may not read so much";
+pub(crate) const READ_LIMIT_EXCEEDED: &str = "a command or transaction that writes may not read so much";
 
 /// The error when records fetched from other nodes cannot be spilled to disk: the temporary file is at its size limit,
 /// or cannot be created or written.
-pub const FETCHES_TOO_MUCH: &str =
+pub const FETCH_SPILL_FAILED: &str =
     "this node cannot keep in a temporary file what the command or transaction reads from other nodes";
 
 /// The error for a script that exceeds its execution budget.
-pub(crate) const RUNS_TOO_LONG: &str = "the script runs too long";
+pub(crate) const SCRIPT_RUNS_TOO_LONG: &str = "the script runs too long";
 
 /// The error for a function library whose code runs too long in FUNCTION LOAD.
-pub(crate) const LOADS_TOO_LONG: &str = "FUNCTION LOAD timeout: the library runs too long";
+pub(crate) const FUNCTION_LOAD_TIMED_OUT: &str = "FUNCTION LOAD timeout: the library runs too long";
 
 /// The error for a command that failed validation on every attempt, because a key that it had read expired meanwhile.
-pub(crate) const EXPIRES_TOO_FAST: &str = "keys that it reads expire faster than it can be done";
+pub(crate) const READ_KEYS_EXPIRE_TOO_FAST: &str = "keys that it reads expire faster than it can be done";
 
 /// The error for a command or transaction whose writes to one range exceed the maximum size of a log entry.
 pub const CHANGES_TOO_LARGE: &str = "the changes are too large for one log entry";

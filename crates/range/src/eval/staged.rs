@@ -23,31 +23,33 @@ use dstore_storage::{RangeId, WriteOp};
 use dstore_transaction::{PortionLoad, PortionQueue, StagedPortion};
 use dstore_wire::NodeLimits;
 
-use super::overflow::{WorkMemory, adopted_generation, generation_of, portion_bytes_max};
+use super::overflow::{
+    SpillingMemoryBudget, chunk_bytes_max, element_prefix_and_generation, referenced_new_value_prefix,
+};
 use super::refusals::changes_too_large;
 
 /// If `change` writes an element of a value created at `stamp` or later, returns the key prefix of that value's
 /// elements.
-fn new_generation_prefix(change: &Change, stamp: Stamp) -> Option<&[u8]> {
+fn new_value_prefix(change: &Change, stamp: Stamp) -> Option<&[u8]> {
     let Change::Sub { key, .. } = change else { return None };
-    generation_of(key).filter(|(_, number)| *number >= stamp.as_u64()).map(|(prefix, _)| prefix)
+    element_prefix_and_generation(key).filter(|(_, number)| *number >= stamp.as_u64()).map(|(prefix, _)| prefix)
 }
 
 /// The element records of large new values. They are logged in chunks, before the entry that makes the values visible.
 #[derive(Clone, Default)]
-pub struct NewRecords {
+pub struct NewValueRecords {
     /// The key prefixes of the values whose records have spilled to the temporary file.
     pub spilled: Vec<Bytes>,
     /// The records in memory. They may replace or remove spilled ones.
     pub changes: Changes,
 }
 
-impl NewRecords {
+impl NewValueRecords {
     /// Whether the elements of the values that `changes` create fit into one log entry, so that they need no staging.
     pub fn fit_one_entry(changes: &Changes, stamp: Stamp, limits: &NodeLimits) -> bool {
-        let new = changes.iter().filter(|change| new_generation_prefix(change, stamp).is_some());
+        let new = changes.iter().filter(|change| new_value_prefix(change, stamp).is_some());
         let (records, bytes) = new.fold((0, 0), |(records, bytes), change| (records + 1, bytes + change.bytes_len()));
-        records <= limits.staged_records_max && bytes <= portion_bytes_max(limits)
+        records <= limits.staged_records_max && bytes <= chunk_bytes_max(limits)
     }
 
     /// Moves the elements of values created at `stamp` or later out of `outcome`, if they have spilled to disk or are
@@ -56,22 +58,22 @@ impl NewRecords {
         outcome: &mut Outcome,
         stamp: Stamp,
         limits: &NodeLimits,
-        memory: Option<&WorkMemory>,
-    ) -> Result<NewRecords, ViewError> {
+        memory: Option<&SpillingMemoryBudget>,
+    ) -> Result<NewValueRecords, ViewError> {
         let changes = &mut outcome.changes;
         // FLUSHDB or FLUSHALL in the last entry would delete the records staged before it.
         if changes.iter().any(|change| matches!(change, Change::Emptied { .. })) {
             if !memory.map_or(Ok(true), |memory| memory.read_back_into(changes, limits.entry_bytes_max))? {
                 *outcome = Outcome::unchanged(changes_too_large());
             }
-            return Ok(NewRecords::default());
+            return Ok(NewValueRecords::default());
         }
         let spilled = memory.map(|memory| memory.referenced_prefixes(changes)).unwrap_or_default();
-        if spilled.is_empty() && NewRecords::fit_one_entry(changes, stamp, limits) {
-            return Ok(NewRecords::default());
+        if spilled.is_empty() && NewValueRecords::fit_one_entry(changes, stamp, limits) {
+            return Ok(NewValueRecords::default());
         }
-        let others = changes.extract_if(.., |change| new_generation_prefix(change, stamp).is_none()).collect();
-        Ok(NewRecords { spilled, changes: std::mem::replace(changes, others) })
+        let others = changes.extract_if(.., |change| new_value_prefix(change, stamp).is_none()).collect();
+        Ok(NewValueRecords { spilled, changes: std::mem::replace(changes, others) })
     }
 
     /// Whether there is nothing to stage.
@@ -80,12 +82,12 @@ impl NewRecords {
     }
 
     /// Splits the records into chunks, one per log entry. The chunks must be logged in the returned order.
-    pub fn into_portions(
+    pub fn into_chunks(
         self,
         limits: &NodeLimits,
-        memory: Option<&WorkMemory>,
+        memory: Option<&SpillingMemoryBudget>,
     ) -> Result<Vec<StagedPortion>, ViewError> {
-        let (mut remaining, bytes_max) = (self.changes.into_iter().peekable(), portion_bytes_max(limits));
+        let (mut remaining, bytes_max) = (self.changes.into_iter().peekable(), chunk_bytes_max(limits));
         let chunks = std::iter::from_fn(|| {
             let mut portion = vec![remaining.next()?];
             let mut bytes = portion[0].bytes_len();
@@ -98,7 +100,7 @@ impl NewRecords {
             Some(portion)
         });
         let Some(memory) = memory else { return Ok(chunks.map(StagedPortion::in_memory).collect()) };
-        let mut portions = memory.portions_of(&self.spilled)?;
+        let mut portions = memory.spilled_chunks_under(&self.spilled)?;
         portions.extend(memory.spill_excess(chunks));
         Ok(portions)
     }
@@ -106,10 +108,10 @@ impl NewRecords {
 
 /// The key prefixes of the values whose elements `changes` write. Returns `None` unless every change is an element of a
 /// value created at `stamp` or later.
-pub(crate) fn new_generations(changes: &Changes, stamp: Stamp) -> Option<Vec<Bytes>> {
+pub(crate) fn new_value_prefixes(changes: &Changes, stamp: Stamp) -> Option<Vec<Bytes>> {
     let mut prefixes: Vec<Bytes> = Vec::new();
     for change in changes {
-        let prefix = new_generation_prefix(change, stamp)?;
+        let prefix = new_value_prefix(change, stamp)?;
         if prefixes.last().is_none_or(|last| last != prefix) {
             prefixes.push(Bytes::copy_from_slice(prefix));
         }
@@ -120,24 +122,24 @@ pub(crate) fn new_generations(changes: &Changes, stamp: Stamp) -> Option<Vec<Byt
 /// Builds the expiry index entries that garbage-collect partly written values. From `due_ms` on, the expiry sweep
 /// deletes these values unless their keys are locked.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Orphans {
+pub(crate) struct OrphanCleanup {
     pub(crate) range: RangeId,
     pub(crate) due_ms: u64,
 }
 
-impl Orphans {
-    pub(crate) fn file(self, prefix: &[u8]) -> WriteOp {
+impl OrphanCleanup {
+    pub(crate) fn schedule_op(self, prefix: &[u8]) -> WriteOp {
         WriteOp::Put { key: local::expiry_key(self.range, self.due_ms, prefix), value: Bytes::new() }
     }
 
-    pub(crate) fn withdraw(self, prefix: &[u8]) -> WriteOp {
+    pub(crate) fn cancel_op(self, prefix: &[u8]) -> WriteOp {
         WriteOp::Delete { key: local::expiry_key(self.range, self.due_ms, prefix) }
     }
 }
 
 /// The large values that a background write logs in chunks, before the final entry that makes them visible.
 #[derive(Debug, Default)]
-pub(crate) struct Staged {
+pub(crate) struct StagedValues {
     pub(crate) portions: PortionQueue,
     generations: BTreeSet<Bytes>,
     /// The key prefixes of the staged values that the final entry makes visible. The expiry sweep deletes the other
@@ -145,51 +147,52 @@ pub(crate) struct Staged {
     referenced: BTreeSet<Bytes>,
     /// The range and deadline under which the expiry index lists the staged values for cleanup. `None` until the first
     /// chunk is logged.
-    cleanup: Option<Orphans>,
+    cleanup: Option<OrphanCleanup>,
 }
 
-impl Staged {
+impl StagedValues {
     /// Splits `new` into chunks, one per log entry, and loads the first chunk, which may block on the disk.
     /// `final_changes` are the changes of the final entry.
     pub(crate) fn new(
         range: RangeId,
-        new: NewRecords,
+        new: NewValueRecords,
         final_changes: &Changes,
         stamp: Stamp,
         limits: &NodeLimits,
-        memory: &WorkMemory,
-    ) -> Result<Staged, ViewError> {
-        let mut staged = Staged::default();
+        memory: &SpillingMemoryBudget,
+    ) -> Result<StagedValues, ViewError> {
+        let mut staged = StagedValues::default();
         if !new.is_empty() {
-            let in_memory = new_generations(&new.changes, stamp).expect("the records are new");
+            let in_memory = new_value_prefixes(&new.changes, stamp).expect("the records are new");
             staged.generations = new.spilled.iter().cloned().chain(in_memory).collect();
-            staged.referenced = final_changes.iter().filter_map(|change| adopted_generation(change, stamp)).collect();
-            staged.portions.extend(range, new.into_portions(limits, Some(memory))?);
+            staged.referenced =
+                final_changes.iter().filter_map(|change| referenced_new_value_prefix(change, stamp)).collect();
+            staged.portions.extend(range, new.into_chunks(limits, Some(memory))?);
             staged.portions.take_load().map_or(Ok(()), PortionLoad::run)?;
         }
         Ok(staged)
     }
 
     /// Whether the cleanup deadline has passed, so that the expiry sweep may have deleted staged records.
-    pub(crate) fn is_overdue(&self, now_ms: u64) -> bool {
+    pub(crate) fn is_cleanup_due(&self, now_ms: u64) -> bool {
         self.cleanup.is_some_and(|cleanup| cleanup.due_ms <= now_ms)
     }
 
     /// Returns the expiry index updates that move the cleanup deadline of the staged values to `timeout` from now.
     /// Returns nothing while more than half of `timeout` remains.
-    pub(crate) fn keep(&mut self, range: RangeId, now_ms: u64, timeout: Duration) -> Vec<WriteOp> {
+    pub(crate) fn postpone_cleanup(&mut self, range: RangeId, now_ms: u64, timeout: Duration) -> Vec<WriteOp> {
         let timeout_ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
         if self.cleanup.is_some_and(|cleanup| cleanup.due_ms > now_ms.saturating_add(timeout_ms / 2)) {
             return Vec::new();
         }
-        let next = Orphans { range, due_ms: now_ms.saturating_add(timeout_ms.max(1)) };
+        let next = OrphanCleanup { range, due_ms: now_ms.saturating_add(timeout_ms.max(1)) };
         let before = self.cleanup.replace(next);
-        let withdrawn = self.generations.iter().filter_map(|prefix| Some(before?.withdraw(prefix)));
-        withdrawn.chain(self.generations.iter().map(|prefix| next.file(prefix))).collect()
+        let withdrawn = self.generations.iter().filter_map(|prefix| Some(before?.cancel_op(prefix)));
+        withdrawn.chain(self.generations.iter().map(|prefix| next.schedule_op(prefix))).collect()
     }
 
     /// The operations for the final log entry that cancel the cleanup of the values that it makes visible.
     pub(crate) fn cancel_cleanup_ops(&self) -> impl Iterator<Item = WriteOp> {
-        self.generations.intersection(&self.referenced).filter_map(|prefix| Some(self.cleanup?.withdraw(prefix)))
+        self.generations.intersection(&self.referenced).filter_map(|prefix| Some(self.cleanup?.cancel_op(prefix)))
     }
 }

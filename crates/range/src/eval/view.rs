@@ -43,7 +43,7 @@ impl IoMode {
 impl<E: Reader + ?Sized> View for OverlayView<'_, E> {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ViewError> {
         if let Some(ownership) = self.ownership {
-            return ownership.get(&self.within(None), ownership.locked(), key);
+            return ownership.get(&self.restricted_to(None), ownership.locked_keys(), key);
         }
         match self.overlay.map_or(OverlayLookup::Miss, |overlay| overlay.get(key)) {
             OverlayLookup::Value(value) => Ok(Some(value.clone())),
@@ -63,20 +63,20 @@ impl<E: Reader + ?Sized> View for OverlayView<'_, E> {
     fn key_count(&self, db: u8) -> Result<u64, ViewError> {
         if let Some(ownership) = self.ownership {
             let span = key::db_span(db);
-            ownership.check_span(ownership.locked(), &span.start, &span.end)?;
+            ownership.check_span_readable(ownership.locked_keys(), &span.start, &span.end)?;
         }
         dstore_kv::key_count(self, self.range.ok_or(ViewError::NotHere)?, db)
     }
 
     fn read_indexed(&self, span: Range<&[u8]>, _: &mut dyn FnMut(&[u8])) -> Result<bool, ViewError> {
         self.ownership
-            .map_or(Ok(()), |ownership| ownership.check_span(ownership.locked(), span.start, span.end))
+            .map_or(Ok(()), |ownership| ownership.check_span_readable(ownership.locked_keys(), span.start, span.end))
             .map(|()| true)
     }
 
     fn scan(&self, span: Range<&[u8]>, direction: Direction, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
         if let Some(ownership) = self.ownership {
-            return ownership.scan(&self.within(None), ownership.locked(), span, direction, visit);
+            return ownership.scan(&self.restricted_to(None), ownership.locked_keys(), span, direction, visit);
         }
         match self.overlay {
             None => self.scan_engine(span, direction, visit),
@@ -89,18 +89,18 @@ impl<E: Reader + ?Sized> View for OverlayView<'_, E> {
 
 impl<'a, E: Reader + ?Sized> OverlayView<'a, E> {
     /// A view of an engine snapshot, for a thread that may block.
-    pub(crate) fn frozen(range: RangeId, engine: &'a E) -> Self {
+    pub(crate) fn of_snapshot(range: RangeId, engine: &'a E) -> Self {
         OverlayView { range: Some(range), engine, overlay: None, io: IoMode::Blocking, ownership: None }
     }
 
     /// A view of the applied data of all ranges on this node.
-    pub fn of_node(engine: &'a E, io: IoMode) -> Self {
+    pub fn of_all_ranges(engine: &'a E, io: IoMode) -> Self {
         OverlayView { range: None, engine, overlay: None, io, ownership: None }
     }
 
     /// A copy of the view whose reads are restricted by `ownership`.
     #[inline]
-    pub(crate) fn within(&self, ownership: Option<&'a Ownership>) -> Self {
+    pub(crate) fn restricted_to(&self, ownership: Option<&'a Ownership>) -> Self {
         OverlayView { ownership, ..*self }
     }
 
@@ -181,12 +181,12 @@ mod tests {
         assert_eq!(scan_to_string(&engine, &overlay, Direction::Forward), "d=3 f=1");
 
         engine.write(&[put("c", "2")]).unwrap();
-        overlay.applied(LogIndex(1), &[put("c", "2")]);
+        overlay.remove_applied(LogIndex(1), &[put("c", "2")]);
         assert_eq!(scan_to_string(&engine, &overlay, Direction::Forward), "d=3 f=1");
         engine.write(std::slice::from_ref(&range)).unwrap();
-        overlay.applied(LogIndex(2), &[range]);
+        overlay.remove_applied(LogIndex(2), &[range]);
         assert_eq!(scan_to_string(&engine, &overlay, Direction::Forward), "d=3 f=1");
-        overlay.applied(LogIndex(3), &[put("d", "3")]);
+        overlay.remove_applied(LogIndex(3), &[put("d", "3")]);
         assert!(overlay.is_empty());
         assert_eq!(scan_to_string(&engine, &overlay, Direction::Forward), "f=1");
     }

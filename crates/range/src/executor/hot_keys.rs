@@ -11,14 +11,14 @@ use dstore_wire::overview::KeyFigure;
 /// On average, one of this many commands is counted.
 pub(super) const COMMANDS_PER_SAMPLE: u32 = 16;
 /// The length of one counting window. Hot keys are reported from the last complete window.
-const WINDOW: Duration = Duration::from_secs(10);
+const COUNTING_WINDOW: Duration = Duration::from_secs(10);
 /// Maximum number of keys tracked at a time. A key with more than 1/N of the sampled commands is always tracked.
 const TRACKED_KEYS_MAX: usize = 128;
 /// Keys longer than this are not tracked.
-const NAME_BYTES_MAX: usize = 256;
+const TRACKED_KEY_BYTES_MAX: usize = 256;
 
 /// A database number and a key.
-pub(crate) type Name = (u8, Bytes);
+pub(crate) type DatabaseKey = (u8, Bytes);
 
 /// Estimates a range's hottest keys from a random sample of its commands, with the Misra-Gries algorithm.
 #[derive(Debug)]
@@ -28,8 +28,8 @@ pub(crate) struct HotKeySampler {
     rng_state: u32,
     window_start: Time,
     /// The sampled keys and their counts in the current window.
-    counts: Vec<(Name, u64)>,
-    previous_counts: Vec<(Name, u64)>,
+    counts: Vec<(DatabaseKey, u64)>,
+    previous_counts: Vec<(DatabaseKey, u64)>,
 }
 
 impl Default for HotKeySampler {
@@ -62,12 +62,12 @@ impl HotKeySampler {
     }
 
     /// Counts one sampled access to the key `name` in database `db`.
-    pub(crate) fn count(&mut self, now: Time, (db, name): (u8, &[u8])) {
-        if now.since(self.window_start) >= WINDOW {
+    pub(crate) fn record_access(&mut self, now: Time, (db, name): (u8, &[u8])) {
+        if now.since(self.window_start) >= COUNTING_WINDOW {
             self.previous_counts = self.last_window_counts(now).to_vec();
             (self.window_start, self.counts) = (now, Vec::new());
         }
-        if name.len() > NAME_BYTES_MAX {
+        if name.len() > TRACKED_KEY_BYTES_MAX {
             return;
         }
         // Misra and Gries, "Finding repeated elements" (1982).
@@ -82,22 +82,22 @@ impl HotKeySampler {
     }
 
     /// The per-key counts of the last complete window.
-    fn last_window_counts(&self, now: Time) -> &[(Name, u64)] {
+    fn last_window_counts(&self, now: Time) -> &[(DatabaseKey, u64)] {
         match now.since(self.window_start) {
-            age if age < WINDOW => &self.previous_counts,
-            age if age < 2 * WINDOW => &self.counts,
+            age if age < COUNTING_WINDOW => &self.previous_counts,
+            age if age < 2 * COUNTING_WINDOW => &self.counts,
             _ => &[],
         }
     }
 
     /// The hottest keys of the last complete window, unordered, each with its estimated commands per second.
-    pub(crate) fn busy(&self, now: Time) -> impl Iterator<Item = (&Name, u64)> {
-        let per_second = |count: u64| (count * u64::from(COMMANDS_PER_SAMPLE)).div_ceil(WINDOW.as_secs());
+    pub(crate) fn hottest_key_rates(&self, now: Time) -> impl Iterator<Item = (&DatabaseKey, u64)> {
+        let per_second = |count: u64| (count * u64::from(COMMANDS_PER_SAMPLE)).div_ceil(COUNTING_WINDOW.as_secs());
         self.last_window_counts(now).iter().map(move |(name, count)| (name, per_second(*count)))
     }
 }
 
-pub(crate) fn key_figure(((db, name), figure): (&Name, u64)) -> KeyFigure {
+pub(crate) fn to_key_metric(((db, name), figure): (&DatabaseKey, u64)) -> KeyFigure {
     KeyFigure { db: (*db).into(), name: name.clone(), figure }
 }
 
@@ -121,15 +121,15 @@ mod tests {
         let mut sampler = HotKeySampler::default();
         for number in 0..10_000_u32 {
             let name = if number % 10 == 0 { "busy".to_owned() } else { number.to_string() };
-            sampler.count(at(20), (0, name.as_bytes()));
+            sampler.record_access(at(20), (0, name.as_bytes()));
         }
-        assert_eq!(sampler.busy(at(21)).count(), 0, "the period is not over");
-        let top = sampler.busy(at(31)).max_by_key(|(_, count)| *count);
+        assert_eq!(sampler.hottest_key_rates(at(21)).count(), 0, "the period is not over");
+        let top = sampler.hottest_key_rates(at(31)).max_by_key(|(_, count)| *count);
         let ((db, name), per_second) = top.unwrap();
         assert_eq!((*db, &name[..]), (0, &b"busy"[..]));
         // Misra-Gries undercounts by at most the number of samples divided by the table size.
         assert!((1_600 - 16 * 8..=1_600).contains(&per_second), "{per_second}");
         assert!(sampler.counts.len() <= TRACKED_KEYS_MAX);
-        assert_eq!(sampler.busy(at(50)).count(), 0, "that was long ago");
+        assert_eq!(sampler.hottest_key_rates(at(50)).count(), 0, "that was long ago");
     }
 }

@@ -15,7 +15,7 @@ use dstore_wire::{Command, Now, planted};
 use super::hot_keys::HotKeySampler;
 use crate::eval::Evaluator;
 use crate::eval::view::OverlayView;
-use crate::pool::NodePool;
+use crate::pool::NodeResources;
 use crate::replica::leases::{Lease, Leases};
 
 /// Maximum bytes that one command may read on an I/O thread. Kept small, because the read blocks the event loop from
@@ -30,7 +30,7 @@ const ARGS_MAX: usize = 256;
 pub struct LeaseReader<E> {
     engine: Cached<E>,
     leases: Arc<Leases>,
-    pool: NodePool,
+    pool: NodeResources,
     /// The cursor table that the evaluator requires. Stays empty, since no command served here uses a cursor.
     cursors: Cursors,
     /// Chooses which reads to sample for the load and hot-key statistics. The range that owns the key keeps the counts.
@@ -49,22 +49,22 @@ pub fn is_simple_read(spec: &CommandSpec) -> bool {
 
 impl<E: Engine> LeaseReader<E> {
     /// Creates the lease reader of one I/O thread.
-    pub fn new(engine: Cached<E>, pool: NodePool, leases: Arc<Leases>) -> LeaseReader<E> {
+    pub fn new(engine: Cached<E>, pool: NodeResources, leases: Arc<Leases>) -> LeaseReader<E> {
         LeaseReader { engine, leases, pool, cursors: Cursors::new(0), sampler: HotKeySampler::default() }
     }
 
     /// Answers a [simple read](is_simple_read) that arrived before `now`; none if the event loop must answer it. For a sampled read,
-    /// also returns its range: pass the command to that range's [`count_read`](crate::Range::count_read).
+    /// also returns its range: pass the command to that range's [`count_read`](crate::Range::record_lease_read).
     pub fn read(&mut self, now: Now, command: &Command) -> Option<(Reply, Option<RangeId>)> {
         let first_key = key::encode_buf(command.db, command.args.get(1).filter(|_| command.args.len() <= ARGS_MAX)?);
         // Pins the cache before loading the lease. In the other order, the lease could describe an older state than the
         // data.
         let data = self.engine.try_pin()?;
-        let (reply, range) = self.leases.with(&first_key, |lease| {
+        let (reply, range) = self.leases.with_lease_for(&first_key, |lease| {
             let reply = evaluate(now, command, &data, lease, &mut self.cursors)?;
             if let Some(uses) = &lease.settings.state.uses {
                 uses.note_command(
-                    lease.verdict.date_ms(now, lease.last_stamp),
+                    lease.verdict.corrected_wall_clock_ms(now, lease.last_stamp),
                     command.db,
                     command.spec,
                     &command.args,
@@ -86,8 +86,8 @@ fn evaluate(now: Now, command: &Command, data: &Pinned<'_>, lease: &Lease, curso
         mark!(ThreadFindsLeaseEnded);
         return None;
     }
-    let view = &OverlayView::frozen(lease.range, data).within(lease.ownership.as_deref());
-    let (meter, now_ms) = (&Meter::new(READ_BYTES_MAX), lease.verdict.date_ms(now, lease.last_stamp));
+    let view = &OverlayView::of_snapshot(lease.range, data).restricted_to(lease.ownership.as_deref());
+    let (meter, now_ms) = (&Meter::new(READ_BYTES_MAX), lease.verdict.corrected_wall_clock_ms(now, lease.last_stamp));
     if let (CommandId::Get, [_, name]) = (command.spec.id, &command.args[..])
         && !lease.settings.state.shared.events.has_misses()
     {

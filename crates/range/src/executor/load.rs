@@ -21,7 +21,7 @@ const SAMPLES_MAX: usize = 256;
 /// Key samples older than this are ignored.
 const SAMPLE_AGE_MAX: Duration = Duration::from_secs(60);
 /// Sampled keys are truncated to this length.
-const NAME_BYTES_MAX: usize = 256;
+const SAMPLED_KEY_BYTES_MAX: usize = 256;
 
 /// A range's generation and Raft term. Load counts restart when either changes.
 pub(crate) type LoadEpoch = (u64, u64);
@@ -44,44 +44,52 @@ pub(crate) struct LoadMeter {
 
 impl LoadMeter {
     /// Adds a sampled command or MULTI block to the rates and to the key samples.
-    pub(super) fn count_work(&mut self, now: Time, epoch: LoadEpoch, work: &Work) {
-        self.count(now, epoch, work.writes(), work.commands().len());
+    pub(super) fn record_work(&mut self, now: Time, epoch: LoadEpoch, work: &Work) {
+        self.add_commands(now, epoch, work.writes(), work.commands().len());
         let names = || {
             work.commands()
                 .iter()
                 .flat_map(|command| command.spec.keys(&command.args).map(|name| (command.db, &name[..])))
         };
-        let key_bounds = || names().min().zip(names().max()).map(|(first, last)| (sample_key(first), sample_key(last)));
-        self.request_samples.offer(now, key_bounds);
+        let key_bounds = || {
+            names().min().zip(names().max()).map(|(first, last)| (encode_sampled_key(first), encode_sampled_key(last)))
+        };
+        self.request_samples.push_if_due(now, key_bounds);
         if work.commands().len() > 1 || work.runs_script() {
-            self.multi_key_samples.offer(now, || key_bounds().filter(|(first, last)| first != last));
+            self.multi_key_samples.push_if_due(now, || key_bounds().filter(|(first, last)| first != last));
         }
     }
 
     /// Samples the lowest and highest key of a pipeline. A split between them would turn the pipeline into a transaction.
-    pub(super) fn note_pipeline(&mut self, now: Time, batch: &Batch) {
+    pub(super) fn sample_pipeline_bounds(&mut self, now: Time, batch: &Batch) {
         self.pipelines_seen = self.pipelines_seen.wrapping_add(1);
         if self.pipelines_seen.is_multiple_of(COMMANDS_PER_SAMPLE) {
             let names = || batch.commands().flat_map(|command| command.keys().map(|name| (command.db, &name[..])));
-            self.request_samples.offer(now, || {
-                names().min().zip(names().max()).map(|(first, last)| (sample_key(first), sample_key(last)))
+            self.request_samples.push_if_due(now, || {
+                names()
+                    .min()
+                    .zip(names().max())
+                    .map(|(first, last)| (encode_sampled_key(first), encode_sampled_key(last)))
             });
         }
     }
 
     /// Counts this range's share of a sampled cross-range transaction, as one command per key.
-    pub(super) fn count_transaction(&mut self, now: Time, epoch: LoadEpoch, part: &Part) {
+    pub(super) fn record_transaction(&mut self, now: Time, epoch: LoadEpoch, part: &Part) {
         let writes = !part.changes.is_empty();
         let keys = if writes { &part.locks.writes.keys } else { &part.locks.reads.keys };
-        self.count(now, epoch, writes, keys.len());
-        self.request_samples.offer(now, || {
+        self.add_commands(now, epoch, writes, keys.len());
+        self.request_samples.push_if_due(now, || {
             // Picks an arbitrary key: the keys are sorted, so the first would bias the sample.
             let index = (part.assumptions.date_ms as usize).checked_rem(keys.len())?;
-            key::decode(&keys[index]).ok().map(|name| sample_key((name.db, &name.key))).map(|key| (key.clone(), key))
+            key::decode(&keys[index])
+                .ok()
+                .map(|name| encode_sampled_key((name.db, &name.key)))
+                .map(|key| (key.clone(), key))
         });
     }
 
-    fn count(&mut self, now: Time, epoch: LoadEpoch, writes: bool, commands: usize) {
+    fn add_commands(&mut self, now: Time, epoch: LoadEpoch, writes: bool, commands: usize) {
         if self.epoch.replace(epoch) != Some(epoch) {
             (self.epoch_start, self.counts) = (now, Default::default());
         }
@@ -95,7 +103,7 @@ impl LoadMeter {
 
     /// The estimated reads and writes per second. Both are zero for the first second after the range's generation or
     /// Raft term changes.
-    pub(crate) fn rates(&self, now: Time, epoch: LoadEpoch) -> (u64, u64) {
+    pub(crate) fn read_write_rates(&self, now: Time, epoch: LoadEpoch) -> (u64, u64) {
         let end = now.since(self.epoch_start).as_secs();
         if self.epoch != Some(epoch) || end == 0 {
             return (0, 0);
@@ -109,18 +117,18 @@ impl LoadMeter {
     }
 
     /// The lowest and highest keys of recently sampled requests, oldest first.
-    pub(crate) fn requests(&self, now: Time) -> impl Iterator<Item = &KeyBounds> {
+    pub(crate) fn recent_request_bounds(&self, now: Time) -> impl Iterator<Item = &KeyBounds> {
         self.request_samples.recent(now)
     }
 
     /// The lowest and highest keys of recently sampled scripts and MULTIs with several keys.
-    pub(crate) fn groups(&self, now: Time) -> impl Iterator<Item = &KeyBounds> {
+    pub(crate) fn recent_multi_key_bounds(&self, now: Time) -> impl Iterator<Item = &KeyBounds> {
         self.multi_key_samples.recent(now)
     }
 }
 
-fn sample_key((db, name): (u8, &[u8])) -> Bytes {
-    key::encode(db, &name[..name.len().min(NAME_BYTES_MAX)])
+fn encode_sampled_key((db, name): (u8, &[u8])) -> Bytes {
+    key::encode(db, &name[..name.len().min(SAMPLED_KEY_BYTES_MAX)])
 }
 
 /// A bounded buffer of recent samples with their times, oldest first.
@@ -128,7 +136,7 @@ fn sample_key((db, name): (u8, &[u8])) -> Bytes {
 struct Samples<T>(VecDeque<(Time, T)>);
 
 impl<T> Samples<T> {
-    fn offer(&mut self, now: Time, sample: impl FnOnce() -> Option<T>) {
+    fn push_if_due(&mut self, now: Time, sample: impl FnOnce() -> Option<T>) {
         if self.0.back().is_none_or(|(at, _)| now.since(*at) >= SAMPLE_INTERVAL)
             && let Some(sample) = sample()
         {
@@ -153,17 +161,17 @@ mod tests {
         let mut meter = LoadMeter::default();
         for tick in 0..1000 {
             let now = Time::from_millis(500 + 10 * tick);
-            meter.count(now, (1, 1), tick % 4 == 0, 1);
-            assert_eq!(meter.rates(now, (1, 1)), if tick < 100 { (0, 0) } else { (1200, 400) });
+            meter.add_commands(now, (1, 1), tick % 4 == 0, 1);
+            assert_eq!(meter.read_write_rates(now, (1, 1)), if tick < 100 { (0, 0) } else { (1200, 400) });
         }
-        assert_eq!(meter.rates(Time::from_millis(10_500), (2, 1)), (0, 0));
-        assert_eq!(meter.rates(Time::from_millis(15_500), (1, 1)), (0, 0));
+        assert_eq!(meter.read_write_rates(Time::from_millis(10_500), (2, 1)), (0, 0));
+        assert_eq!(meter.read_write_rates(Time::from_millis(15_500), (1, 1)), (0, 0));
     }
 
     #[test]
     fn samples_are_few_and_recent() {
         let mut samples = Samples::default();
-        (0..10_000).for_each(|ms| samples.offer(Time::from_millis(ms), || Some(ms)));
+        (0..10_000).for_each(|ms| samples.push_if_due(Time::from_millis(ms), || Some(ms)));
         assert_eq!(samples.recent(Time::from_millis(10_000)).count(), SAMPLES_MAX);
         assert_eq!(samples.recent(Time::from_millis(70_000)).count(), 0);
     }

@@ -14,8 +14,8 @@
 //! confirmed. Only a few reads run at a time, since each occupies a thread, holds its reply in memory and pins old
 //! data.
 //!
-//! There are several [queues](Queue), so that a GET of a few megabytes does not wait for a scan of the whole database:
-//! a read that exceeds [`FIRST_ATTEMPT_LIMIT_FACTOR`] times the event loop's limit restarts in `Queue::Oversized`. A
+//! There are several [queues](ReadQueueKind), so that a GET of a few megabytes does not wait for a scan of the whole database:
+//! a read that exceeds [`FIRST_ATTEMPT_LIMIT_FACTOR`] times the event loop's limit restarts in `ReadQueueKind::Oversized`. A
 //! read also restarts if its reply must wait for [memory](dstore_wire::ReplyBudget).
 
 use std::collections::VecDeque;
@@ -31,18 +31,18 @@ use dstore_wire::{Batch, Claim, Done, Now, Origin, Refused, Work};
 
 use super::Executor;
 use super::searches::{CacheFillLimiter, SearchCosts, is_costly, is_search};
-use crate::eval::refusals::{RUNS_TOO_LONG, rejection_reply};
+use crate::eval::refusals::{SCRIPT_RUNS_TOO_LONG, rejection_reply};
 use crate::eval::view::OverlayView;
 use crate::eval::{BackgroundEvaluation, CancelOnDrop, Evaluator, finalize_script_calls, snapshot_for};
-use crate::job::{Answer, JobPurpose, Read, Reading, Token};
+use crate::job::{BackgroundReadResult, JobOutput, JobPurpose, RangeJob, Token};
 use crate::output::Output;
-use crate::pool::absent_keys::AbsentKeys;
+use crate::pool::absent_keys::AbsentKeyVersions;
 use crate::replica::Replica;
-use crate::scheduler::{Reason, Resume, Scheduler, Task};
+use crate::scheduler::{ResumeAction, Scheduler, Task, WaitReason};
 
 /// Maximum concurrent reads per queue, except for searches. The total stays below the number of reader threads, so that
 /// other disk reads still get a thread.
-const RUNNING_MAX: usize = 2;
+const RUNNING_PER_QUEUE_MAX: usize = 2;
 
 /// Maximum concurrent searches. High enough that each core's search thread finds its next job without waiting for the
 /// event loop.
@@ -51,17 +51,17 @@ const SEARCHES_RUNNING_MAX: usize = 16;
 /// The read limit of a first attempt on a background thread, as a multiple of the event loop's read limit.
 const FIRST_ATTEMPT_LIMIT_FACTOR: u64 = 128;
 
-/// The queued and running reads that are too long for the event loop. Their batches wait in the scheduler with [`Reason::LongRead`].
+/// The queued and running reads that are too long for the event loop. Their batches wait in the scheduler with [`WaitReason::LongRead`].
 #[derive(Default)]
-pub(crate) struct LongReads {
+pub(crate) struct BackgroundReads {
     running: Vec<RunningRead>,
-    queued: VecDeque<LongRead>,
+    queued: VecDeque<BackgroundRead>,
     pub(crate) search_costs: SearchCosts,
     cache_fill_limiter: CacheFillLimiter,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Queue {
+enum ReadQueueKind {
     /// First attempts of reads other than searches.
     Reads,
     Searches,
@@ -69,13 +69,13 @@ enum Queue {
     Oversized,
 }
 
-struct LongRead {
+struct BackgroundRead {
     token: Token,
     origin: Origin,
     batch: Arc<Batch>,
     /// The memory reservation for the reply.
     claim: Claim,
-    queue: Queue,
+    queue: ReadQueueKind,
     /// The time at which the read is cancelled, unless the client's gateway node extends it. `None` for a client of
     /// this node.
     deadline: Option<Time>,
@@ -84,13 +84,13 @@ struct LongRead {
 }
 
 struct RunningRead {
-    read: LongRead,
+    read: BackgroundRead,
     now_ms: u64,
     cancel_handle: CancelOnDrop,
     misses: Option<Misses>,
 }
 
-impl LongReads {
+impl BackgroundReads {
     /// Whether a search should go straight to another thread, without an attempt on the event loop.
     pub(crate) fn should_offload_search(
         &self,
@@ -100,7 +100,7 @@ impl LongReads {
     ) -> bool {
         let limits = &executor.settings.limits;
         let is_busy = is_costly(executor.pool.turn.read_bytes(), limits)
-            || self.running_and_queued().any(|read| read.queue == Queue::Searches);
+            || self.running_and_queued().any(|read| read.queue == ReadQueueKind::Searches);
         // A background read cannot wait for a lock, so searches start on the event loop while any transaction is
         // prepared.
         let may_be_locked = replica.state().ownership().is_some_and(|ownership| !ownership.prepared().is_empty());
@@ -119,25 +119,26 @@ impl LongReads {
         let deadline = (!task.is_local())
             .then(|| now + executor.settings.limits.request_timeout + blocking_timeout.unwrap_or_default());
         let (origin, batch, claim) = (task.origin(), task.request.batch.clone(), executor.pool.replies.claim());
-        let token = scheduler.park(now, task, Reason::LongRead, Resume::LongRead);
-        let queue = if is_search(&batch.items[0].work) { Queue::Searches } else { Queue::Reads };
-        self.queued.push_back(LongRead { token, origin, batch, claim, queue, deadline, as_of_ms: None });
+        let token = scheduler.park(now, task, WaitReason::LongRead, ResumeAction::LongRead);
+        let queue = if is_search(&batch.items[0].work) { ReadQueueKind::Searches } else { ReadQueueKind::Reads };
+        self.queued.push_back(BackgroundRead { token, origin, batch, claim, queue, deadline, as_of_ms: None });
     }
 
     /// Whether a queued read may start. If so, its memory reservation is granted.
-    fn try_admit(&self, read: &LongRead, applied: Stamp) -> bool {
+    fn try_admit(&self, read: &BackgroundRead, applied: Stamp) -> bool {
         let same_queue = self.running.iter().filter(|running| running.read.queue == read.queue);
-        let running_max = if read.queue == Queue::Searches { SEARCHES_RUNNING_MAX } else { RUNNING_MAX };
+        let running_max =
+            if read.queue == ReadQueueKind::Searches { SEARCHES_RUNNING_MAX } else { RUNNING_PER_QUEUE_MAX };
         read.as_of_ms.is_none_or(|as_of_ms| applied.ms() >= as_of_ms)
             && same_queue.count() < running_max
             && read.claim.try_grant()
     }
 
     /// Starts queued reads while there is capacity.
-    pub(crate) fn start(
+    pub(crate) fn start_queued(
         &mut self,
         now: Now,
-        absent: Option<&AbsentKeys>,
+        absent: Option<&AbsentKeyVersions>,
         replica: &Replica<impl Engine>,
         executor: &mut Executor,
         scheduler: &mut Scheduler,
@@ -146,17 +147,17 @@ impl LongReads {
             && let Some(read) = self.queued.remove(at)
         {
             mark!(LongReadElsewhere);
-            let now_ms = read.as_of_ms.unwrap_or_else(|| replica.date_ms(now));
+            let now_ms = read.as_of_ms.unwrap_or_else(|| replica.corrected_wall_clock_ms(now));
             let work = &read.batch.items[0].work;
-            let is_one_search = read.queue == Queue::Searches && matches!(work, Work::One(_));
-            let (data, misses) = if is_one_search && self.cache_fill_limiter.begin_search() {
+            let is_one_search = read.queue == ReadQueueKind::Searches && matches!(work, Work::One(_));
+            let (data, misses) = if is_one_search && self.cache_fill_limiter.admit_search_fills() {
                 let (data, misses) = replica.state().engine().freeze_with_misses();
                 (data, Some(misses))
             } else {
                 (snapshot_for(work, replica.state().engine()), None)
             };
             let running = RunningRead { read, now_ms, cancel_handle: CancelOnDrop::default(), misses };
-            running.spawn(data, absent.map(AbsentKeys::freeze), replica, executor, scheduler);
+            running.spawn(data, absent.map(AbsentKeyVersions::snapshot), replica, executor, scheduler);
             self.running.push(running);
         }
     }
@@ -166,10 +167,10 @@ impl LongReads {
     ///
     /// Returns true if the caller must log the current time, because a key has expired by the wall clock but not by the
     /// log timestamp.
-    pub(crate) fn ended(
+    pub(crate) fn handle_job_result(
         &mut self,
         token: Token,
-        answer: Option<Answer>,
+        answer: Option<BackgroundReadResult>,
         replica: &Replica<impl Engine>,
         executor: &mut Executor,
         scheduler: &mut Scheduler,
@@ -183,35 +184,35 @@ impl LongReads {
         }
         // Releases the reservation, so that other reads can build large replies if this one is queued again.
         read.claim = executor.pool.replies.claim();
-        let Some(Answer { spent, done, events, script_calls, cursors }) = answer else {
+        let Some(BackgroundReadResult { spent, done, events, script_calls, cursors }) = answer else {
             mark!(LongReadEndless);
-            self.queued.push_back(LongRead { queue: Queue::Oversized, ..read });
+            self.queued.push_back(BackgroundRead { queue: ReadQueueKind::Oversized, ..read });
             return false;
         };
-        if read.queue == Queue::Searches {
-            self.search_costs.note(&read.batch.items[0].work, spent);
+        if read.queue == ReadQueueKind::Searches {
+            self.search_costs.record_cost(&read.batch.items[0].work, spent);
         }
         if let Some(misses) = misses {
             self.cache_fill_limiter.record_fills(replica.state().engine().cache_misses(&misses));
         }
         executor.cursors.join(cursors);
         let Some(mut done) = done else {
-            self.queued.push_back(LongRead { as_of_ms: Some(now_ms), ..read });
+            self.queued.push_back(BackgroundRead { as_of_ms: Some(now_ms), ..read });
             return true;
         };
-        let mut task = scheduler.take(Reason::LongRead, token).expect("a long read is in the table").task;
+        let mut task = scheduler.take_parked(WaitReason::LongRead, token).expect("a long read is in the table").task;
         task.script_calls = script_calls.map(|calls| finalize_script_calls(calls, &mut done));
         scheduler.publish_events(&task, 0, events);
-        scheduler.finish(task, vec![done]);
+        scheduler.send_results(task, vec![done]);
         false
     }
 
     /// The batches whose reads are running on background threads.
-    pub(crate) fn running(&self) -> impl Iterator<Item = &Batch> {
+    pub(crate) fn running_batches(&self) -> impl Iterator<Item = &Batch> {
         self.running.iter().map(|running| &*running.read.batch)
     }
 
-    fn running_and_queued(&self) -> impl Iterator<Item = &LongRead> {
+    fn running_and_queued(&self) -> impl Iterator<Item = &BackgroundRead> {
         self.running.iter().map(|running| &running.read).chain(&self.queued)
     }
 
@@ -227,7 +228,7 @@ impl LongReads {
 
     /// Extends to `until` the deadline of each read from another node whose client still waits, according to
     /// `is_awaited`.
-    pub(crate) fn renew(&mut self, until: Time, is_awaited: impl Fn(Origin) -> bool) {
+    pub(crate) fn extend_deadlines(&mut self, until: Time, is_awaited: impl Fn(Origin) -> bool) {
         let running_and_queued = self.running.iter_mut().map(|running| &mut running.read).chain(&mut self.queued);
         running_and_queued
             .filter(|read| is_awaited(read.origin))
@@ -238,7 +239,7 @@ impl LongReads {
     pub(crate) fn cancel(&mut self, token: Token, reason: Refused, scheduler: &mut Scheduler) {
         self.running.retain(|running| running.read.token != token);
         self.queued.retain(|read| read.token != token);
-        scheduler.cancel(Reason::LongRead, token, reason);
+        scheduler.cancel(WaitReason::LongRead, token, reason);
     }
 
     /// Cancels the reads whose deadline has passed without a keepalive from their gateway node.
@@ -247,7 +248,7 @@ impl LongReads {
             let is_overdue = deadline.is_some_and(|deadline| deadline <= now);
             if is_overdue {
                 mark!(LongReadGivenUp);
-                scheduler.cancel(Reason::LongRead, token, Refused::Busy);
+                scheduler.cancel(WaitReason::LongRead, token, Refused::Busy);
             }
             !is_overdue
         };
@@ -258,7 +259,7 @@ impl LongReads {
     /// Cancels the reads that wait for a later log timestamp. After a step-down, the log may never reach it.
     pub(crate) fn cancel_timestamp_waits(&mut self, scheduler: &mut Scheduler) {
         for read in self.queued.iter().filter(|read| read.as_of_ms.is_some()) {
-            scheduler.cancel(Reason::LongRead, read.token, Refused::NotLeader);
+            scheduler.cancel(WaitReason::LongRead, read.token, Refused::NotLeader);
         }
         self.queued.retain(|read| read.as_of_ms.is_none());
     }
@@ -269,51 +270,57 @@ impl RunningRead {
     fn spawn(
         &self,
         data: Box<dyn Reader + Send + Sync>,
-        absent: Option<AbsentKeys>,
+        absent: Option<AbsentKeyVersions>,
         replica: &Replica<impl Engine>,
         executor: &mut Executor,
         scheduler: &mut Scheduler,
     ) {
-        let (batch, is_oversized) = (self.read.batch.clone(), self.read.queue == Queue::Oversized);
+        let (batch, is_oversized) = (self.read.batch.clone(), self.read.queue == ReadQueueKind::Oversized);
         let (range, applied, now_ms) = (replica.id(), replica.state().applied().stamp, self.now_ms);
         let (settings, work) = (executor.settings.clone(), &batch.items[0].work);
         let mut long_work = BackgroundEvaluation::new(work, self.read.claim.clone(), &self.cancel_handle);
         if !is_oversized {
-            long_work.set_limit(FIRST_ATTEMPT_LIMIT_FACTOR * settings.limits.portion_bytes_max);
+            long_work.set_read_limit(FIRST_ATTEMPT_LIMIT_FACTOR * settings.limits.portion_bytes_max);
         }
         let ownership = replica.state().ownership().cloned();
         let mut cursors = executor.cursors.branch(&work.cursors());
         let purpose = match self.read.queue {
-            Queue::Searches => JobPurpose::Search,
+            ReadQueueKind::Searches => JobPurpose::Search,
             _ if is_search(work) || work.commands().iter().any(|it| it.spec.id == CommandId::KvSizes) => {
                 JobPurpose::Scan
             }
-            Queue::Reads | Queue::Oversized => JobPurpose::Clients,
+            ReadQueueKind::Reads | ReadQueueKind::Oversized => JobPurpose::Clients,
         };
-        let job = Reading::new(range, self.read.token, move || {
-            let view = OverlayView::frozen(range, &*data).within(ownership.as_deref());
+        let job = RangeJob::new(range, self.read.token, move || {
+            let view = OverlayView::of_snapshot(range, &*data).restricted_to(ownership.as_deref());
             let (item, mut events) = (&batch.items[0], Vec::new());
             let evaluate = |meter: &Meter<'_>| {
                 let mut evaluator = Evaluator::new(now_ms, &settings, &mut cursors, meter);
                 let answer = evaluator.evaluate_read_only(item, &view, applied, absent.as_ref(), &mut events);
                 (answer, meter.take_script_calls(), meter.spent())
             };
-            let (answer, script_calls, spent) = long_work.metered(&settings.limits, None, || true, evaluate);
+            let (answer, script_calls, spent) = long_work.run_metered(&settings.limits, None, || true, evaluate);
             match answer {
-                Ok(Some(done)) if !long_work.claim().hold(done.bytes()) => Ok(Read::Stopped),
-                Err(ViewError::TooMuch) if long_work.claim().waits() => Ok(Read::Stopped),
-                Ok(done) => Ok(Read::Answer(Answer { spent, done, events, script_calls, cursors })),
+                Ok(Some(done)) if !long_work.memory_reservation().hold(done.bytes()) => Ok(JobOutput::Stopped),
+                Err(ViewError::TooMuch) if long_work.memory_reservation().waits() => Ok(JobOutput::Stopped),
+                Ok(done) => Ok(JobOutput::Answer(BackgroundReadResult { spent, done, events, script_calls, cursors })),
                 // Fails a script that has used up its budget: it may never end, and other reads need the thread.
                 Err(ViewError::TooMuch) if is_oversized && item.work.runs_script() => {
-                    let done = Some(Done::Reply(rejection_reply(RUNS_TOO_LONG)));
-                    Ok(Read::Answer(Answer { spent, done, events: Vec::new(), script_calls: None, cursors }))
+                    let done = Some(Done::Reply(rejection_reply(SCRIPT_RUNS_TOO_LONG)));
+                    Ok(JobOutput::Answer(BackgroundReadResult {
+                        spent,
+                        done,
+                        events: Vec::new(),
+                        script_calls: None,
+                        cursors,
+                    }))
                 }
-                Err(ViewError::TooMuch) => Ok(Read::Stopped),
-                Err(ViewError::NotHere) => Ok(Read::Refused(Refused::WrongRange)),
-                Err(ViewError::Locked) => Ok(Read::Refused(Refused::Locked)),
+                Err(ViewError::TooMuch) => Ok(JobOutput::Stopped),
+                Err(ViewError::NotHere) => Ok(JobOutput::Refused(Refused::WrongRange)),
+                Err(ViewError::Locked) => Ok(JobOutput::Refused(Refused::Locked)),
                 Err(error) => Err(error.into()),
             }
         });
-        scheduler.push(Output::Read(job.with_purpose(purpose)));
+        scheduler.push_output(Output::Read(job.with_purpose(purpose)));
     }
 }

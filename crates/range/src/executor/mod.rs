@@ -30,17 +30,19 @@ use dstore_wire::{Batch, Done, NodeLimits, Now, Request, Work, planted};
 
 use self::hot_keys::HotKeySampler;
 use self::load::{LoadEpoch, LoadMeter};
-use self::preload::preload_for;
+use self::preload::warm_cpu_caches;
 use crate::error::NodeError;
 use crate::eval::decided::DecidedTransactions;
-use crate::eval::ownership::{LockCheckedView, metadata_version};
+use crate::eval::ownership::{LockCheckedView, decode_metadata_version};
 use crate::eval::view::IoMode;
-use crate::eval::{Attempt, Evaluator, Settings, Versions, finalize_script_calls, loop_meter, to_item_result};
+use crate::eval::{
+    Attempt, Evaluator, KeyVersions, Settings, event_loop_read_meter, finalize_script_calls, to_item_result,
+};
 use crate::format::level;
 use crate::format::request_record::RECORD_BYTES_MAX;
 use crate::format::spans::METADATA_RANGE;
-use crate::pool::NodePool;
-use crate::pool::absent_keys::AbsentKeys;
+use crate::pool::NodeResources;
+use crate::pool::absent_keys::AbsentKeyVersions;
 use crate::pool::data_size::DataSize;
 use crate::replica::Replica;
 
@@ -56,7 +58,7 @@ pub(crate) struct Executor {
     metadata_version: u64,
     /// The range's feature level, which gates new features during a rolling upgrade. Set only on the leader.
     level: u32,
-    pool: NodePool,
+    pool: NodeResources,
     /// Counts the reloads of the cluster metadata. Callers compare it to detect that the metadata may have changed.
     metadata_reads: u64,
     cursors: Cursors,
@@ -73,7 +75,7 @@ pub(crate) struct Executor {
 }
 
 impl Executor {
-    pub(crate) fn new(mut limits: NodeLimits, pool: NodePool, seed: u64) -> Executor {
+    pub(crate) fn new(mut limits: NodeLimits, pool: NodeResources, seed: u64) -> Executor {
         // Reserves space for the deduplication record, which shares a log entry with the batch's writes.
         limits.entry_bytes_max = limits.entry_bytes_max.saturating_sub(2 * RECORD_BYTES_MAX);
         let mut state = RangeState { segments: pool.segments.clone(), ..RangeState::default() };
@@ -104,19 +106,19 @@ impl Executor {
     }
 
     /// Sets the range's feature level, on the leader.
-    pub(crate) fn set_level(&mut self, level: u32) {
+    pub(crate) fn set_feature_level(&mut self, level: u32) {
         self.level = level;
     }
 
     pub(crate) fn supports_forwarding(&self) -> bool {
-        self.level >= level::HOMES
+        self.level >= level::FORWARDED_REQUESTS
     }
 
     pub(crate) fn supports_index_sections(&self) -> bool {
-        self.level >= level::SECTIONS
+        self.level >= level::STORED_SEARCH_INDEXES
     }
 
-    pub(crate) fn pool(&self) -> &NodePool {
+    pub(crate) fn pool(&self) -> &NodeResources {
         &self.pool
     }
 
@@ -128,31 +130,31 @@ impl Executor {
         &self.hot_keys
     }
 
-    pub(crate) fn load(&self) -> &LoadMeter {
+    pub(crate) fn load_meter(&self) -> &LoadMeter {
         &self.load
     }
 
     /// Samples pipelines for the choice of a split key. After `KV.ORDER KEY`, a connection has several request streams
     /// (lanes) that are ordered only per key; only the first is sampled.
     #[inline]
-    pub(crate) fn note_pipeline(&mut self, now: Now, request: &Request) {
+    pub(crate) fn sample_pipeline_bounds(&mut self, now: Now, request: &Request) {
         if request.batch.items.len() > 1 && request.origin.lane == request.origin.lane.first() {
-            self.load.note_pipeline(now.mono, &request.batch);
+            self.load.sample_pipeline_bounds(now.mono, &request.batch);
         }
     }
 
     /// Samples the Validate and Prepare steps of transactions for the load statistics.
-    pub(crate) fn note_step(&mut self, now: Now, step: &Step, replica: &Replica<impl Engine>) {
+    pub(crate) fn sample_transaction_step(&mut self, now: Now, step: &Step, replica: &Replica<impl Engine>) {
         if let Some(Action::Validate(part) | Action::Prepare(part)) = &step.action
             && self.hot_keys.should_sample()
         {
-            self.load.count_transaction(now.mono, load_epoch(replica), part);
+            self.load.record_transaction(now.mono, load_epoch(replica), part);
         }
     }
 
     /// Sets the databases in which commands must not grow the data.
     #[inline]
-    pub(crate) fn set_full(&mut self, full: DatabaseSet) {
+    pub(crate) fn set_full_databases(&mut self, full: DatabaseSet) {
         if self.settings.state.full != full {
             self.settings_mut().state.full = full;
         }
@@ -160,18 +162,22 @@ impl Executor {
 
     /// Recomputes which databases are over their size limit. Calls `size` only if a limit is set.
     #[inline]
-    pub(crate) fn set_full_by(&mut self, size: impl FnOnce(&NodePool) -> DataSize) {
+    pub(crate) fn recompute_full_databases(&mut self, size: impl FnOnce(&NodeResources) -> DataSize) {
         let shared = &self.settings.state.shared;
-        self.set_full(if shared.has_limit() { size(&self.pool).full(shared) } else { DatabaseSet::NONE });
+        self.set_full_databases(if shared.has_limit() {
+            size(&self.pool).full_databases(shared)
+        } else {
+            DatabaseSet::NONE
+        });
     }
 
     /// Reads the cluster's settings again if applied entries may have changed them.
     pub(crate) fn refresh_settings(&mut self, replica: &mut Replica<impl Engine>) -> Result<(), NodeError> {
-        if replica.state_mut().take_new_settings() && !replica.is_system() {
+        if replica.state_mut().take_settings_changed_flag() && !replica.is_system() {
             self.reload_cluster_settings(replica)?;
             let state = &mut self.settings_mut().state;
             // Followers need this feature flag too: with `follower_reads`, they return SCAN cursors.
-            let applied = level::applied(replica.id(), replica.state().engine())?;
+            let applied = level::read_applied_level(replica.id(), replica.state().engine())?;
             state.features.has_short_cursors |=
                 level::features(applied).has_short_cursors || replica.state().span().is_some();
             // A transaction coordinator evaluates writes with its local replica's settings, so followers need this flag
@@ -186,14 +192,14 @@ impl Executor {
     }
 
     fn reload_cluster_settings(&mut self, replica: &Replica<impl Engine>) -> Result<(), NodeError> {
-        let (stored, unfinished) = (stored_metadata_version(replica)?, self.pool.unfinished_metadata());
+        let (stored, unfinished) = (stored_metadata_version(replica)?, self.pool.unapplied_metadata_change());
         let changes = if stored < unfinished.version() {
-            DecidedTransactions::of_metadata(&unfinished)
+            DecidedTransactions::from_unfinished_metadata(&unfinished)
         } else {
             DecidedTransactions::default()
         };
         let Settings { limits, state, .. } = Arc::make_mut(&mut self.settings);
-        state.shared = Shared::read(&state.shared, &changes.over(&replica.state().view(IoMode::Blocking)))?;
+        state.shared = Shared::read(&state.shared, &changes.overlay_on(&replica.state().view(IoMode::Blocking)))?;
         self.metadata_reads += 1;
         state.shared.tuning.apply(&mut limits.commands);
         // Cross-range transactions are evaluated with the metadata range's settings, possibly several times. To avoid
@@ -204,7 +210,7 @@ impl Executor {
     }
 
     /// Whether the loaded cluster metadata (users and settings) is at `version` or newer.
-    pub(crate) fn has_metadata(&self, version: u64) -> bool {
+    pub(crate) fn has_metadata_version(&self, version: u64) -> bool {
         self.metadata_version >= version
     }
 
@@ -212,18 +218,19 @@ impl Executor {
     /// that replica is older too. Also updates which databases are full.
     pub(crate) fn load_metadata(&mut self, version: u64, replica: &Replica<impl Engine>) -> Result<bool, NodeError> {
         if self.metadata_version < version {
-            self.metadata_version = stored_metadata_version(replica)?.max(self.pool.unfinished_metadata().version());
+            self.metadata_version =
+                stored_metadata_version(replica)?.max(self.pool.unapplied_metadata_change().version());
             self.reload_cluster_settings(replica)?;
         }
         // Enforces no size limit while the settings are stale, since the limit may have been raised.
         let loaded_version = self.metadata_version;
-        self.set_full_by(
-            |pool| if loaded_version < pool.latest_metadata() { DataSize::default() } else { pool.size.get() },
-        );
+        self.recompute_full_databases(|pool| {
+            if loaded_version < pool.latest_metadata_version() { DataSize::default() } else { pool.size.get() }
+        });
         Ok(self.metadata_version >= version)
     }
 
-    pub(crate) fn metadata_reads(&self) -> u64 {
+    pub(crate) fn metadata_reload_count(&self) -> u64 {
         self.metadata_reads
     }
 
@@ -237,14 +244,14 @@ impl Executor {
         self.script_calls = None;
         self.read_events.clear();
         if batch.items.len() > 1 {
-            preload_for(replica.state().engine(), batch.items.iter().flat_map(|item| item.work.commands()));
+            warm_cpu_caches(replica.state().engine(), batch.items.iter().flat_map(|item| item.work.commands()));
         }
     }
 
     /// Whether a batch must stop after `bytes` of replies: the event loop iteration has used up its budget, or the
     /// replies need too much memory.
     #[inline]
-    pub(crate) fn ends_batch(&self, bytes: usize) -> bool {
+    pub(crate) fn must_end_batch(&self, bytes: usize) -> bool {
         self.pool.turn.is_spent() || bytes > REPLIES_BYTES_MAX || !self.pool.replies.admits(|| bytes)
     }
 
@@ -262,7 +269,7 @@ impl Executor {
     /// Calls `run` with the read limit for `work`, and charges the bytes read to this event loop iteration. Returns an
     /// OOM reply instead if `work` may grow the data while the disks or its database are full.
     #[inline]
-    pub(crate) fn metered<E: Engine>(
+    pub(crate) fn run_with_read_limit<E: Engine>(
         &mut self,
         now: Now,
         work: &Work,
@@ -272,8 +279,8 @@ impl Executor {
         if let Some(refusal) = self.settings.oom_error(work) {
             return Ok(Attempt::Done(refusal, false));
         }
-        self.maybe_sample(now, work, replica);
-        let meter = loop_meter(&self.settings.limits, work);
+        self.maybe_sample_load(now, work, replica);
+        let meter = event_loop_read_meter(&self.settings.limits, work);
         let mut tried = match run(self, replica, &meter) {
             Err(ViewError::NotInMemory) => Ok(Attempt::NotInMemory),
             Err(ViewError::TooMuch) => Ok(Attempt::TooMuch),
@@ -289,7 +296,7 @@ impl Executor {
     }
 
     /// Creates an evaluator for use on the event loop. Afterwards, pass the emptied list of changes to
-    /// [`Executor::recycle`] to reuse its allocation.
+    /// [`Executor::recycle_changes`] to reuse its allocation.
     #[inline]
     pub(crate) fn evaluator<'a>(&'a mut self, now_ms: u64, meter: &'a Meter<'a>) -> Evaluator<'a> {
         let mut evaluator = Evaluator::new(now_ms, &self.settings, &mut self.cursors, meter);
@@ -299,14 +306,14 @@ impl Executor {
 
     /// Keeps the allocation of an empty list of changes for the next evaluation.
     #[inline]
-    pub(crate) fn recycle(&mut self, changes: Changes) {
+    pub(crate) fn recycle_changes(&mut self, changes: Changes) {
         self.spare_changes = changes;
     }
 
     /// Fails if the memory budget cannot hold `reply`. The command then restarts as a background job, which can wait
     /// for memory.
     #[inline]
-    pub(crate) fn admit(&self, reply: &Reply) -> Result<(), ViewError> {
+    pub(crate) fn check_reply_memory(&self, reply: &Reply) -> Result<(), ViewError> {
         if self.pool.replies.admits(|| reply.bytes_len()) { Ok(()) } else { Err(ViewError::TooMuch) }
     }
 
@@ -317,18 +324,24 @@ impl Executor {
         now: Now,
         work: &Work,
         io: IoMode,
-        absent: Option<&AbsentKeys>,
+        absent: Option<&AbsentKeyVersions>,
         replica: &mut Replica<impl Engine>,
     ) -> Result<Attempt, ViewError> {
-        self.metered(now, work, replica, |executor, replica, meter| {
+        self.run_with_read_limit(now, work, replica, |executor, replica, meter| {
             let ownership =
                 replica.state().ownership().map(Arc::as_ref).filter(|_| !planted!(replica, ReadPastPrepared));
-            executor.read_over(now, work, (&replica.state().view(io).within(ownership), meter), absent, replica)
+            executor.read_from_view(
+                now,
+                work,
+                (&replica.state().view(io).restricted_to(ownership), meter),
+                absent,
+                replica,
+            )
         })
     }
 
     /// Like `read`, but also sees the committed transactions in `decided`, and ignores the locks of the aborted ones.
-    pub(crate) fn read_decided(
+    pub(crate) fn read_with_txn_outcomes(
         &mut self,
         now: Now,
         work: &Work,
@@ -336,26 +349,29 @@ impl Executor {
         decided: &DecidedTransactions,
         replica: &mut Replica<impl Engine>,
     ) -> Result<Attempt, ViewError> {
-        self.metered(now, work, replica, |executor, replica, meter| {
+        self.run_with_read_limit(now, work, replica, |executor, replica, meter| {
             let Some(ownership) = replica.state().ownership() else { return Ok(Attempt::Locked) };
             let applied = replica.state().view(io);
-            let view =
-                LockCheckedView { below: &decided.over(&applied), ownership, barrier: &decided.undecided(ownership) };
-            executor.read_over(now, work, (&view, meter), None, replica)
+            let view = LockCheckedView {
+                below: &decided.overlay_on(&applied),
+                ownership,
+                barrier: &decided.undecided_locks(ownership),
+            };
+            executor.read_from_view(now, work, (&view, meter), None, replica)
         })
     }
 
     /// Runs read-only `work` over `view`, which must be based on the applied state.
     #[inline]
-    pub(crate) fn read_over(
+    pub(crate) fn read_from_view(
         &mut self,
         now: Now,
         work: &Work,
         (view, meter): (&impl View, &Meter<'_>),
-        absent: Option<&AbsentKeys>,
+        absent: Option<&AbsentKeyVersions>,
         replica: &Replica<impl Engine>,
     ) -> Result<Attempt, ViewError> {
-        let (applied, now_ms) = (replica.state().applied().stamp, replica.date_ms(now));
+        let (applied, now_ms) = (replica.state().applied().stamp, replica.corrected_wall_clock_ms(now));
         let by_clock = || applied.max(Stamp::from_ms(now.wall_ms()));
         let mode = Mode::Read { applied: if planted!(replica, ExpiredByClockAlone) { by_clock() } else { applied } };
         let outcome = match work {
@@ -375,11 +391,14 @@ impl Executor {
             // WATCH ignores unapplied writes, because a later GET must not see an older state than WATCH did.
             Work::Watch { db, keys } => {
                 let at = if planted!(replica, WatchMissesExpiry) { Stamp::ZERO } else { applied };
-                return Ok(Attempt::Done(Versions { view, absent, at, seen: applied, meter }.watch(*db, keys)?, false));
+                return Ok(Attempt::Done(
+                    KeyVersions { view, absent, at, seen: applied, meter }.watch(*db, keys)?,
+                    false,
+                ));
             }
         };
-        self.admit(&outcome.reply)?;
-        self.recycle(outcome.changes);
+        self.check_reply_memory(&outcome.reply)?;
+        self.recycle_changes(outcome.changes);
         self.read_events.extend(outcome.messages);
         Ok(if outcome.needs_time {
             Attempt::NeedsTime
@@ -388,31 +407,31 @@ impl Executor {
         })
     }
 
-    /// Passes a random fraction of its calls on to [`Executor::sample`]. Call it for every command or MULTI block, so
+    /// Passes a random fraction of its calls on to [`Executor::sample_load`]. Call it for every command or MULTI block, so
     /// that the estimated rates are right.
     #[inline(always)]
-    pub(crate) fn maybe_sample(&mut self, now: Now, work: &Work, replica: &Replica<impl Engine>) {
+    pub(crate) fn maybe_sample_load(&mut self, now: Now, work: &Work, replica: &Replica<impl Engine>) {
         if self.hot_keys.should_sample() {
-            self.sample(now, work, replica);
+            self.sample_load(now, work, replica);
         }
     }
 
     /// Adds `work` to the load statistics, and the first key of a single command to the hot-key counts.
     #[inline(never)]
-    pub(crate) fn sample(&mut self, now: Now, work: &Work, replica: &Replica<impl Engine>) {
-        self.load.count_work(now.mono, load_epoch(replica), work);
+    pub(crate) fn sample_load(&mut self, now: Now, work: &Work, replica: &Replica<impl Engine>) {
+        self.load.record_work(now.mono, load_epoch(replica), work);
         let Work::One(command) = work else { return };
         let Some(name) = command.spec.keys(&command.args).next() else { return };
-        self.hot_keys.count(now.mono, (command.db, name));
+        self.hot_keys.record_access(now.mono, (command.db, name));
     }
 }
 
 /// The range's descriptor generation and Raft term. The load statistics restart when either changes.
 pub(crate) fn load_epoch(replica: &Replica<impl Engine>) -> LoadEpoch {
-    (replica.state().shape().map_or(0, |shape| shape.generation), replica.raft().term().0)
+    (replica.state().descriptor().map_or(0, |shape| shape.generation), replica.raft().term().0)
 }
 
 /// The metadata version that the node's replica of the metadata range has applied.
 fn stored_metadata_version(replica: &Replica<impl Engine>) -> Result<u64, NodeError> {
-    Ok(metadata_version(replica.state().engine().get(&local::library_version_key(METADATA_RANGE))?.as_deref()))
+    Ok(decode_metadata_version(replica.state().engine().get(&local::library_version_key(METADATA_RANGE))?.as_deref()))
 }

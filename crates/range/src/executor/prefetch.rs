@@ -25,23 +25,23 @@ use dstore_storage::{Engine, Reader};
 use dstore_wire::{Item, Now, Work};
 
 use super::Executor;
-use crate::eval::read_set::{Granularity, Recorder};
+use crate::eval::read_set::{Granularity, RecordingView};
 use crate::eval::view::{IoMode, OverlayView};
-use crate::eval::{Evaluator, loop_meter};
+use crate::eval::{Evaluator, event_loop_read_meter};
 use crate::format::request_record;
-use crate::job::{Prefetched, Read, Token};
+use crate::job::{JobOutput, PrefetchedReply, Token};
 use crate::replica::Replica;
-use crate::scheduler::{Reason, Resume, Scheduler, Task};
+use crate::scheduler::{ResumeAction, Scheduler, Task, WaitReason};
 
 /// The prefetch state of one kind of internal work, such as the expiry sweep. The caller retries the work when no prefetch is running.
 #[derive(Debug, Default)]
-pub(crate) struct Prefetches {
+pub(crate) struct PrefetchState {
     /// The number of prefetches since the work last succeeded.
     count: u8,
     running: Option<Token>,
 }
 
-impl Prefetches {
+impl PrefetchState {
     pub(crate) fn start(
         &mut self,
         replica: &mut Replica<impl Engine>,
@@ -49,13 +49,13 @@ impl Prefetches {
         read: impl FnOnce(&dyn View) -> Result<(), ViewError> + Send + 'static,
     ) {
         let token = scheduler.next_token();
-        *self = Prefetches { count: self.count.saturating_add(1), running: Some(token) };
+        *self = PrefetchState { count: self.count.saturating_add(1), running: Some(token) };
         let (data, _) = replica.state().engine().freeze_inner();
-        spawn(token, data, replica, scheduler, |view| read(view).map(|()| Read::Nothing));
+        spawn(token, data, replica, scheduler, |view| read(view).map(|()| JobOutput::Nothing));
     }
 
     /// Marks the running prefetch as finished, if `token` identifies it.
-    pub(crate) fn ended(&mut self, token: Token) {
+    pub(crate) fn mark_finished(&mut self, token: Token) {
         self.running.take_if(|running| *running == token);
     }
 
@@ -64,54 +64,55 @@ impl Prefetches {
     }
 
     /// The I/O mode for the next attempt: non-blocking at first, and blocking once several prefetches have not helped.
-    pub(crate) fn io(&self) -> IoMode {
+    pub(crate) fn next_io_mode(&self) -> IoMode {
         IoMode::after_prefetches(self.count)
     }
 
     /// Resets the count of prefetches, after the work has found its data.
-    pub(crate) fn succeeded(&mut self) {
+    pub(crate) fn reset_attempts(&mut self) {
         self.count = 0;
     }
 }
 
 /// Starts a prefetch for the batch, and suspends the batch in the scheduler until the prefetch ends.
-pub(crate) fn park(
+pub(crate) fn prefetch_and_park(
     now: Now,
     mut task: Task,
-    resume: Resume,
+    resume: ResumeAction,
     replica: &mut Replica<impl Engine>,
     executor: &mut Executor,
     scheduler: &mut Scheduler,
 ) {
     task.prefetches += 1;
-    let is_single_read = resume == Resume::Read
+    let is_single_read = resume == ResumeAction::Read
         && matches!(&task.batch().items[..], [Item { work: work @ Work::One(_), .. }] if !work.runs_script());
     let engine = replica.state().engine();
     if is_single_read {
         let (read, (data, frozen_at)) = (single_read_job(now, &task, replica, executor), engine.freeze_inner());
-        let token = scheduler.park(now.mono, task, Reason::Disk, resume);
+        let token = scheduler.park(now.mono, task, WaitReason::Disk, resume);
         return spawn(token, data, replica, scheduler, move |view| read(view, frozen_at));
     }
-    let read = of_batch(now, &task, replica, executor);
+    let read = batch_dry_run(now, &task, replica, executor);
     let (data, result) = if executor.settings.limits.caches_prefetched {
         let (data, misses) = engine.freeze_inner_with_misses();
-        (data, Read::Records(misses))
+        (data, JobOutput::Records(misses))
     } else {
-        (engine.freeze_inner().0, Read::Nothing)
+        (engine.freeze_inner().0, JobOutput::Nothing)
     };
-    let token = scheduler.park(now.mono, task, Reason::Disk, resume);
+    let token = scheduler.park(now.mono, task, WaitReason::Disk, resume);
     spawn(token, data, replica, scheduler, |view| read(view).map(|()| result));
 }
 
 /// Returns the prefetch of a batch: a dry run that reads the records that the batch will need.
-pub(crate) fn of_batch<E: Engine>(
+pub(crate) fn batch_dry_run<E: Engine>(
     now: Now,
     task: &Task,
     replica: &Replica<E>,
     executor: &Executor,
 ) -> impl FnOnce(&dyn View) -> Result<(), ViewError> + Send + use<E> {
-    let (batch, remembered, owner) = (task.request.batch.clone(), task.remembered(), replica.state().owner().clone());
-    let (applied, now_ms) = (replica.state().applied().stamp, replica.date_ms(now));
+    let (batch, remembered, owner) =
+        (task.request.batch.clone(), task.dedup_origin(), replica.state().range_and_spans().clone());
+    let (applied, now_ms) = (replica.state().applied().stamp, replica.corrected_wall_clock_ms(now));
     // The dry run needs only an approximate timestamp, since its writes are discarded.
     let stamp = Stamp::next(applied.as_u64(), now_ms);
     let cursors: Vec<u64> = batch.items.iter().flat_map(|item| item.work.cursors()).collect();
@@ -123,8 +124,9 @@ pub(crate) fn of_batch<E: Engine>(
         // Stops at the read budget of one event loop iteration, as the real execution will.
         let mut read_bytes = 0;
         for item in &batch.items {
-            let meter = loop_meter(&settings.limits, &item.work);
-            let outcome = Evaluator::new(now_ms, &settings, &mut cursors, &meter).unchecked(&item.work, view, mode)?;
+            let meter = event_loop_read_meter(&settings.limits, &item.work);
+            let outcome = Evaluator::new(now_ms, &settings, &mut cursors, &meter)
+                .evaluate_without_watch_check(&item.work, view, mode)?;
             dstore_kv::settle(outcome.changes, &owner, stamp, view, &mut Vec::new())?;
             read_bytes += meter.spent();
             if read_bytes >= turn_bytes {
@@ -142,14 +144,14 @@ fn single_read_job<E: Engine>(
     task: &Task,
     replica: &Replica<E>,
     executor: &Executor,
-) -> impl FnOnce(&dyn View, EngineWrites) -> Result<Read, ViewError> + Send + use<E> {
+) -> impl FnOnce(&dyn View, EngineWrites) -> Result<JobOutput, ViewError> + Send + use<E> {
     let (batch, range, settings) = (task.request.batch.clone(), replica.id(), executor.settings.clone());
-    let (applied, now_ms) = (replica.state().applied().stamp, replica.date_ms(now));
+    let (applied, now_ms) = (replica.state().applied().stamp, replica.corrected_wall_clock_ms(now));
     let mut cursors = executor.cursors.twin(&batch.items[0].work.cursors());
     let uses_before = cursors.is_empty().then(|| cursors.uses());
     move |view, frozen_at| {
-        let (item, view) = (&batch.items[0], Recorder::new(view, Granularity::Record(range)));
-        let meter = loop_meter(&settings.limits, &item.work);
+        let (item, view) = (&batch.items[0], RecordingView::new(view, Granularity::Record(range)));
+        let meter = event_loop_read_meter(&settings.limits, &item.work);
         let mut events = Vec::new();
         let done = Evaluator::new(now_ms, &settings, &mut cursors, &meter).evaluate_read_only(
             item,
@@ -159,8 +161,8 @@ fn single_read_job<E: Engine>(
             &mut events,
         )?;
         // Discards the reply if the command used a cursor or a random number: the job has only a copy of that state.
-        let Some(done) = done.filter(|_| uses_before == Some(cursors.uses())) else { return Ok(Read::Nothing) };
-        Ok(Read::Prefetched(Box::new(Prefetched { done, events, read: view.finish(), frozen_at })))
+        let Some(done) = done.filter(|_| uses_before == Some(cursors.uses())) else { return Ok(JobOutput::Nothing) };
+        Ok(JobOutput::Prefetched(Box::new(PrefetchedReply { done, events, read: view.finish(), frozen_at })))
     }
 }
 
@@ -170,16 +172,16 @@ fn spawn(
     data: Box<dyn Reader + Send + Sync>,
     replica: &mut Replica<impl Engine>,
     scheduler: &mut Scheduler,
-    read: impl FnOnce(&dyn View) -> Result<Read, ViewError> + Send + 'static,
+    read: impl FnOnce(&dyn View) -> Result<JobOutput, ViewError> + Send + 'static,
 ) {
     replica.counts_mut().prefetches += 1;
     let range = replica.id();
     let ownership = replica.state().ownership().cloned();
-    scheduler.spawn(range, token, move || {
-        match read(&OverlayView::frozen(range, &*data).within(ownership.as_deref())) {
-            Err(ViewError::TooMuch | ViewError::NotHere | ViewError::Locked) => Ok(Read::Nothing),
+    scheduler.spawn_job(range, token, move || {
+        match read(&OverlayView::of_snapshot(range, &*data).restricted_to(ownership.as_deref())) {
+            Err(ViewError::TooMuch | ViewError::NotHere | ViewError::Locked) => Ok(JobOutput::Nothing),
             // The split that created this range's key counts may still be in the write buffer. The loop will detect real corruption.
-            Err(ViewError::Corrupt { .. }) => Ok(Read::Nothing),
+            Err(ViewError::Corrupt { .. }) => Ok(JobOutput::Nothing),
             read => Ok(read?),
         }
     });

@@ -8,7 +8,7 @@ use dstore_wire::Command;
 
 /// Preloads the records that `commands` will read into the CPU caches: first each key's head (metadata) record, then
 /// the collection members named in the arguments.
-pub fn preload_for<'a, E: Engine>(engine: &Cached<E>, commands: impl Iterator<Item = &'a Command>) {
+pub fn warm_cpu_caches<'a, E: Engine>(engine: &Cached<E>, commands: impl Iterator<Item = &'a Command>) {
     let Some(records) = engine.preloader() else { return };
     let mut members = Vec::new();
     records.preload(|load| {

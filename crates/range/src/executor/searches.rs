@@ -32,20 +32,20 @@ pub(crate) fn is_costly(cost: u64, limits: &NodeLimits) -> bool {
 /// all other clients, and use only one core.
 #[derive(Default)]
 pub(crate) struct SearchCosts {
-    /// The costs of the last two searches in each [hash bucket](bucket_of) of similar searches.
+    /// The costs of the last two searches in each [hash bucket](cost_bucket_of) of similar searches.
     recent_costs: [[u64; 2]; COST_BUCKETS],
 }
 
 impl SearchCosts {
     /// Records the cost of a finished search, on whichever thread it ran.
-    pub(crate) fn note(&mut self, search: &Work, cost: u64) {
-        let recent_costs = &mut self.recent_costs[bucket_of(search)];
+    pub(crate) fn record_cost(&mut self, search: &Work, cost: u64) {
+        let recent_costs = &mut self.recent_costs[cost_bucket_of(search)];
         *recent_costs = [recent_costs[1], cost];
     }
 
     /// Whether a search should skip the event loop. `is_busy` means that the loop is busy, or that other searches are in progress.
     pub(crate) fn should_offload(&self, search: &Work, is_busy: bool, limits: &NodeLimits) -> bool {
-        let [older, newer] = self.recent_costs[bucket_of(search)];
+        let [older, newer] = self.recent_costs[cost_bucket_of(search)];
         let (expected, read_limit) = (older.min(newer), limits.portion_bytes_max);
         older.max(newer) <= PREDICTED_COST_FACTOR_MAX * read_limit
             && (expected > read_limit || (is_busy && is_costly(expected, limits)))
@@ -53,7 +53,7 @@ impl SearchCosts {
 }
 
 /// Hashes a search's index or key and its argument count. Searches that agree in both probably come from the same application code.
-fn bucket_of(search: &Work) -> usize {
+fn cost_bucket_of(search: &Work) -> usize {
     let args = search.commands().first().map_or(&[][..], |command| &command.args[..]);
     (args.get(1).map_or(0, |name| crc32c::crc32c(name) as usize) + args.len()) % COST_BUCKETS
 }
@@ -68,7 +68,7 @@ pub(crate) struct CacheFillLimiter {
 
 impl CacheFillLimiter {
     /// Adds one search's allowance to the rate limit, and returns whether that search may fill the record cache.
-    pub(crate) fn begin_search(&mut self) -> bool {
+    pub(crate) fn admit_search_fills(&mut self) -> bool {
         self.excess_records = self.excess_records.saturating_sub(CACHE_FILLS_PER_SEARCH);
         self.excess_records == 0
     }

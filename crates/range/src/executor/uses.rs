@@ -22,9 +22,9 @@ pub(crate) const ACCESS_STATS_KEYS_MAX: usize = 1 << 14;
 impl Executor {
     /// Records a batch's key accesses once, on arrival, since the batch may be evaluated several times.
     #[inline]
-    pub(crate) fn note_batch(&self, now: Now, batch: &Batch, replica: &Replica<impl Engine>) {
+    pub(crate) fn record_batch_accesses(&self, now: Now, batch: &Batch, replica: &Replica<impl Engine>) {
         let Some(uses) = &self.settings.state.uses else { return };
-        let now_ms = replica.date_ms(now);
+        let now_ms = replica.corrected_wall_clock_ms(now);
         for item in &batch.items {
             for command in item.work.commands().iter().filter(|it| !item.no_touch || it.spec.id == CommandId::Touch) {
                 uses.note_command(now_ms, command.db, command.spec, &command.args);
@@ -33,13 +33,15 @@ impl Executor {
     }
 
     /// Records the keys that a transaction has read, at its Validate or Prepare step.
-    pub(crate) fn note_part(&self, now: Now, action: &Action, replica: &Replica<impl Engine>) {
+    pub(crate) fn record_transaction_accesses(&self, now: Now, action: &Action, replica: &Replica<impl Engine>) {
         let Some(uses) = &self.settings.state.uses else { return };
         let (part, date_ms) = match action {
-            Action::Validate(part) => (part, replica.date_ms(now)),
+            Action::Validate(part) => (part, replica.corrected_wall_clock_ms(now)),
             // Uses the time at which the write was evaluated. With a later access time, the key would seem to have been
             // read after the write.
-            Action::Prepare(part) => (part, replica.date_ms(now).min(Stamp::from_u64(part.assumptions.stamp).ms())),
+            Action::Prepare(part) => {
+                (part, replica.corrected_wall_clock_ms(now).min(Stamp::from_u64(part.assumptions.stamp).ms()))
+            }
             _ => return,
         };
         part.locks.reads.keys.iter().for_each(|data_key| uses.note(date_ms, data_key));
@@ -57,7 +59,7 @@ impl Executor {
             return;
         };
         self.next_access_report_at = now.mono + Duration::from_millis(USES_TOLD_EVERY_MS);
-        let (now_ms, raft) = (replica.date_ms(now), replica.raft());
+        let (now_ms, raft) = (replica.corrected_wall_clock_ms(now), replica.raft());
         for keys in uses.take_untold().chunks(ACCESS_STATS_KEYS_MAX) {
             let accesses = keys.iter().filter_map(|key| Some((*key, uses.get(now_ms, *key)?)));
             let peers = Vec::from_iter(raft.configuration().members().into_iter().filter(|node| *node != raft.id()));
@@ -67,7 +69,7 @@ impl Executor {
 
     /// Merges the key access statistics of another node's replica, of any range, into this node's table.
     pub(crate) fn merge_access_stats(&self, now: Now, received: &Uses, replica: &Replica<impl Engine>) {
-        let (Some(uses), now_ms) = (&self.settings.state.uses, replica.date_ms(now)) else { return };
+        let (Some(uses), now_ms) = (&self.settings.state.uses, replica.corrected_wall_clock_ms(now)) else { return };
         for ((key, idle_ms), count) in
             received.keys.iter().zip(&received.idle_ms).zip(&received.counts).take(ACCESS_STATS_KEYS_MAX)
         {
@@ -93,5 +95,5 @@ pub(crate) fn send_access_stats(
         uses.counts.push(count);
     }
     let body = USES.encode(&uses);
-    to.iter().for_each(|to| scheduler.push(Output::Send { to: *to, method: USES.number, body: body.clone() }));
+    to.iter().for_each(|to| scheduler.push_output(Output::Send { to: *to, method: USES.number, body: body.clone() }));
 }

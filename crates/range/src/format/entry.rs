@@ -65,11 +65,11 @@ pub enum EntryError {
 
 /// The encoded length of `op` in bytes.
 pub(crate) fn encoded_len(op: &WriteOp) -> usize {
-    let (_, first, second) = parts(op);
+    let (_, first, second) = op_tag_and_operands(op);
     OP_HEADER_BYTES + first.len() + second.len()
 }
 
-fn parts(op: &WriteOp) -> (u8, &[u8], &[u8]) {
+fn op_tag_and_operands(op: &WriteOp) -> (u8, &[u8], &[u8]) {
     match op {
         WriteOp::Put { key, value } => (PUT, key, value),
         WriteOp::Delete { key } => (DELETE, key, &[]),
@@ -87,7 +87,7 @@ impl Entry {
         out.put_u64_le(self.last_stamp.as_u64());
         out.put_u32_le(u32::try_from(self.ops.len()).expect("an entry's bytes are bounded far below 2^32 operations"));
         for op in &self.ops {
-            let (kind, first, second) = parts(op);
+            let (kind, first, second) = op_tag_and_operands(op);
             out.put_u8(kind);
             out.put_u32_le(u32::try_from(first.len()).expect("keys are bounded below 4 GiB"));
             out.put_u32_le(u32::try_from(second.len()).expect("values are bounded below 4 GiB"));
@@ -106,7 +106,7 @@ impl Entry {
         let count = payload.get(HEADER_BYTES - 4..HEADER_BYTES).map_or(0, |bytes| u32_at(bytes, 0));
         let mut ops = Vec::with_capacity((count as usize).min(payload.len() / OP_HEADER_BYTES));
         let share = |part: &[u8]| payload.slice_ref(part);
-        let (stamp, last_stamp) = walk(payload, |_, look| {
+        let (stamp, last_stamp) = visit_ops(payload, |_, look| {
             ops.push(match look {
                 OpRef::Put { key, value } => WriteOp::Put { key: share(key), value: share(value) },
                 OpRef::Delete { key } => WriteOp::Delete { key: share(key) },
@@ -130,7 +130,10 @@ pub(crate) enum OpRef<'a> {
 /// # Errors
 ///
 /// See [`EntryError`]. Operations before the error were passed to `show`.
-pub(crate) fn walk<'a>(payload: &'a [u8], mut show: impl FnMut(u32, OpRef<'a>)) -> Result<(Stamp, Stamp), EntryError> {
+pub(crate) fn visit_ops<'a>(
+    payload: &'a [u8],
+    mut show: impl FnMut(u32, OpRef<'a>),
+) -> Result<(Stamp, Stamp), EntryError> {
     let length = |expected| EntryError::Length { actual: payload.len(), expected };
     let version = *payload.first().ok_or(length(HEADER_BYTES))?;
     if version != VERSION {

@@ -10,11 +10,11 @@ use dstore_storage::layout::feed::{self, Feed};
 use dstore_storage::layout::{key, local};
 use dstore_storage::{RangeId, WriteOp};
 
-use super::spans::UNSHARDED;
+use super::spans::UNSPLIT_FEEDS_RANGE;
 
 /// The key under which a range stores a record of [`feed`].
 pub(crate) fn stored_key(range: RangeId, key: &[u8]) -> Bytes {
-    if range == UNSHARDED { Bytes::copy_from_slice(key) } else { local::feed_key(range, key) }
+    if range == UNSPLIT_FEEDS_RANGE { Bytes::copy_from_slice(key) } else { local::feed_key(range, key) }
 }
 
 /// A view that maps the keys of the [`feed`] module to one range's local records.
@@ -27,7 +27,7 @@ pub struct LocalFeeds<'a> {
 
 impl LocalFeeds<'_> {
     /// The change feed of an encoded prefix.
-    pub fn feed(&self, prefix: &[u8]) -> Result<Option<Feed>, ViewError> {
+    pub fn feed_for_prefix(&self, prefix: &[u8]) -> Result<Option<Feed>, ViewError> {
         Ok(self.get(&feed::feed_key(prefix))?.and_then(|record| Feed::decode(&record)))
     }
 
@@ -42,7 +42,7 @@ impl LocalFeeds<'_> {
     }
 
     /// Visits the records of a change feed that have these versions.
-    pub fn changes(&self, id: u64, versions: Range<u64>, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
+    pub fn scan_changes(&self, id: u64, versions: Range<u64>, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
         if versions.is_empty() {
             return Ok(());
         }
@@ -67,7 +67,7 @@ impl View for LocalFeeds<'_> {
 }
 
 /// Rewrites the key of an operation on a [`feed`] record to the range-local key.
-pub(crate) fn localized(range: RangeId, mut op: WriteOp) -> WriteOp {
+pub(crate) fn to_range_local_op(range: RangeId, mut op: WriteOp) -> WriteOp {
     if let WriteOp::Put { key, .. } | WriteOp::Delete { key } = &mut op {
         *key = stored_key(range, key);
     }
@@ -77,15 +77,15 @@ pub(crate) fn localized(range: RangeId, mut op: WriteOp) -> WriteOp {
 /// [`dstore_kv::sweep_feeds`] for the change feeds of a range.
 pub(crate) fn sweep(view: &dyn View, range: RangeId, now_ms: u64, max: usize) -> Result<Vec<WriteOp>, ViewError> {
     let ops = dstore_kv::sweep_feeds(&LocalFeeds { view, range }, now_ms, max)?;
-    Ok(ops.into_iter().map(|op| localized(range, op)).collect())
+    Ok(ops.into_iter().map(|op| to_range_local_op(range, op)).collect())
 }
 
 /// The encoded keys that begin with this prefix.
-pub fn span_of(prefix: &Bytes) -> Range<Bytes> {
+pub fn prefix_span(prefix: &Bytes) -> Range<Bytes> {
     prefix.clone()..key::prefix_successor(prefix).map_or_else(|| prefix.clone(), Bytes::from)
 }
 
 /// Whether a span has keys with this prefix.
-pub fn covers(prefix: &Bytes, span: &Range<Bytes>) -> bool {
+pub fn prefix_overlaps_span(prefix: &Bytes, span: &Range<Bytes>) -> bool {
     *prefix < span.end && (span.start <= *prefix || span.start.starts_with(prefix))
 }

@@ -25,10 +25,10 @@ use dstore_storage::layout::local;
 use dstore_storage::{EngineError, RangeId, Reader, WriteOp};
 
 /// The highest level that this build supports.
-pub const LEVEL: u32 = 16;
+pub const LEVEL_MAX: u32 = 16;
 
 /// The highest level that a cluster rises to by itself. A higher one waits until the operator finalizes the upgrade.
-pub const AUTOMATIC_MAX: u32 = 14;
+pub const AUTO_UPGRADE_LEVEL_MAX: u32 = 14;
 
 /// The level that adds collections.
 const COLLECTIONS: u32 = 1;
@@ -40,16 +40,16 @@ const STREAMS: u32 = 2;
 const USERS: u32 = 3;
 
 /// The level that adds deferred counting of sorted set members.
-const LATE_COUNTS: u32 = 4;
+const DEFERRED_ZSET_COUNTS: u32 = 4;
 
 /// The level that adds PUBLISH within MULTI, and ordering barriers between the Pub/Sub messages of gateway and leader.
-pub const ORDERED_MESSAGES: u32 = 5;
+pub const ORDERED_PUBSUB: u32 = 5;
 
 /// The level that adds SCAN cursors of 53 bits.
-const SHORT_CURSORS: u32 = 5;
+const SHORT_SCAN_CURSORS: u32 = 5;
 
 /// The level that adds a stored list of the replicas that failed a consistency check.
-pub(crate) const SUSPECTS: u32 = 5;
+pub(crate) const SUSPECT_REPLICAS: u32 = 5;
 
 /// The level that adds the placement of ranges on some of the nodes. Sharding needs it, and the operator's consent.
 pub const PLACEMENT: u32 = 7;
@@ -61,16 +61,16 @@ pub const REDIS_8: u32 = 8;
 pub const QUOTAS: u32 = 9;
 
 /// The level that adds forwarding of contended cross-range requests to one leader, and scatter-gather reads.
-pub const HOMES: u32 = 10;
+pub const FORWARDED_REQUESTS: u32 = 10;
 
 /// The level that lets transactions, metadata changes, splits and merges proceed while another range has lost its quorum.
-pub const ISOLATION: u32 = 11;
+pub const RANGE_FAULT_ISOLATION: u32 = 11;
 
 /// The level that adds JSON and search.
-pub const DOCUMENTS: u32 = 12;
+pub const JSON_AND_SEARCH: u32 = 12;
 
 /// The level that adds stored search indexes, suggestions and dictionaries.
-pub(crate) const SECTIONS: u32 = 13;
+pub(crate) const STORED_SEARCH_INDEXES: u32 = 13;
 
 /// The level that adds vector sets and FT.HYBRID.
 pub(crate) const VECTOR_SETS: u32 = 14;
@@ -79,7 +79,7 @@ pub(crate) const VECTOR_SETS: u32 = 14;
 pub const BACKUP_RECORDS: u32 = 14;
 
 /// The level that replicates all nodes' metric samples for the web console.
-pub const SHARED_HISTORY: u32 = 14;
+pub const REPLICATED_METRICS: u32 = 14;
 
 /// The level that packs the short members of hashes, sets and sorted sets into pages.
 const MEMBER_PAGES: u32 = 16;
@@ -90,20 +90,20 @@ pub(crate) fn features(level: u32) -> Features {
         has_collections: level >= COLLECTIONS,
         has_streams: level >= STREAMS,
         has_users: level >= USERS,
-        has_late_counts: level >= LATE_COUNTS,
-        has_short_cursors: level >= SHORT_CURSORS,
+        has_late_counts: level >= DEFERRED_ZSET_COUNTS,
+        has_short_cursors: level >= SHORT_SCAN_CURSORS,
         has_redis_8: level >= REDIS_8,
         has_quotas: level >= QUOTAS,
-        has_default_order: level >= HOMES,
-        has_documents: level >= DOCUMENTS,
-        has_sections: level >= SECTIONS,
+        has_default_order: level >= FORWARDED_REQUESTS,
+        has_documents: level >= JSON_AND_SEARCH,
+        has_sections: level >= STORED_SEARCH_INDEXES,
         has_vector_sets: level >= VECTOR_SETS,
         has_member_pages: level >= MEMBER_PAGES,
     }
 }
 
 /// The feature level in a range's applied state.
-pub(crate) fn applied(range: RangeId, engine: &impl Reader) -> Result<u32, EngineError> {
+pub(crate) fn read_applied_level(range: RangeId, engine: &impl Reader) -> Result<u32, EngineError> {
     Ok(engine.get(&local::level_key(range))?.map_or(0, |stored| decode_level(&stored)))
 }
 

@@ -1,4 +1,4 @@
-//! [`RequestRecord`]: the last results of a gateway's connection, kept so that a retried command runs only once.
+//! [`DedupRecord`]: the last results of a gateway's connection, kept so that a retried command runs only once.
 //!
 //! A batch from another node leaves a record in the same entry as its effects. A gateway sends a connection's next
 //! batch only after the previous one is answered. So one record per connection is enough, and each replaces the one
@@ -22,14 +22,14 @@ use dstore_wire::{Batch, Done, Executed, Origin};
 
 const VERSION: u8 = 1;
 const HEADER_BYTES: usize = 13;
-const TOO_LARGE: u32 = u32::MAX;
+const RESULT_TOO_LARGE_MARKER: u32 = u32::MAX;
 
 /// Maximum bytes of results in one record. Replies to writes are short; for a larger result the record only says that
 /// the work was executed.
 pub(crate) const RECORD_BYTES_MAX: usize = 64 << 10;
 
 /// A result that takes more memory than this cannot fit into a record, so it is not even encoded.
-const ENCODED_BYTES_MAX: usize = 16 * RECORD_BYTES_MAX;
+const RESULT_MEMORY_BYTES_MAX: usize = 16 * RECORD_BYTES_MAX;
 
 /// The engine key of a connection's deduplication record.
 pub(crate) fn key(range: RangeId, of: Origin) -> Bytes {
@@ -38,7 +38,7 @@ pub(crate) fn key(range: RangeId, of: Origin) -> Bytes {
 
 /// The results of a connection's last executed batch, for deduplicating retries.
 #[derive(Debug)]
-pub(crate) struct RequestRecord {
+pub(crate) struct DedupRecord {
     first: u64,
     /// Encoded results; `None` if too large.
     done: Vec<Option<Bytes>>,
@@ -62,20 +62,20 @@ pub fn encode(batch: &Batch, done: &[Done]) -> Bytes {
     out.put_u64_le(batch.first);
     out.put_u32_le(u32::try_from(done.len()).expect("batches are bounded far below 2^32 pieces"));
     for (item, done) in batch.items.iter().zip(done) {
-        let bytes = (done.bytes() <= ENCODED_BYTES_MAX).then(|| Executed::single(item.version, done));
+        let bytes = (done.bytes() <= RESULT_MEMORY_BYTES_MAX).then(|| Executed::single(item.version, done));
         if let Some(bytes) = bytes.filter(|bytes| out.len() + bytes.len() <= RECORD_BYTES_MAX) {
             out.put_u32_le(u32::try_from(bytes.len()).expect("bounded above"));
             out.put_slice(&bytes);
         } else {
-            out.put_u32_le(TOO_LARGE);
+            out.put_u32_le(RESULT_TOO_LARGE_MARKER);
         }
     }
     out.freeze()
 }
 
-impl RequestRecord {
+impl DedupRecord {
     /// Decodes a record. `None` if it is damaged or has an unknown version.
-    pub(crate) fn decode(mut stored: Bytes) -> Option<RequestRecord> {
+    pub(crate) fn decode(mut stored: Bytes) -> Option<DedupRecord> {
         if stored.len() < HEADER_BYTES || stored.get_u8() != VERSION {
             return None;
         }
@@ -84,12 +84,12 @@ impl RequestRecord {
         for _ in 0..count {
             let bytes = stored.try_get_u32_le().ok()?;
             done.push(match bytes {
-                TOO_LARGE => None,
+                RESULT_TOO_LARGE_MARKER => None,
                 bytes if bytes as usize <= stored.len() => Some(stored.split_to(bytes as usize)),
                 _ => return None,
             });
         }
-        stored.is_empty().then_some(RequestRecord { first, done })
+        stored.is_empty().then_some(DedupRecord { first, done })
     }
 
     /// The sequence number of the first item in a stored record.
@@ -110,17 +110,17 @@ impl RequestRecord {
     }
 
     /// A sort key for the records of one connection: the later record has the greater value.
-    pub(crate) fn progress(&self) -> (u64, usize) {
+    pub(crate) fn recency_key(&self) -> (u64, usize) {
         (self.first, self.done.len())
     }
 
     /// Whether the record covers the item with this sequence number.
-    pub(crate) fn has(&self, number: u64) -> bool {
+    pub(crate) fn covers_sequence_number(&self, number: u64) -> bool {
         number.checked_sub(self.first).is_some_and(|at| at < self.done.len() as u64)
     }
 
     /// Whether the record is newer than the batch that begins at `first`. If so, that batch was answered already.
-    pub(crate) fn is_later_than(&self, first: u64) -> bool {
+    pub(crate) fn is_newer_than_batch(&self, first: u64) -> bool {
         self.first > first
     }
 }
@@ -149,13 +149,13 @@ mod tests {
     #[test]
     fn a_record_finds_results_by_sequence_number_in_any_batch() {
         let done = [Done::Reply(Reply::Integer(7)), Done::Versions(vec![3])];
-        let record = RequestRecord::decode(encode(&batch(10, 3), &done)).unwrap();
+        let record = DedupRecord::decode(encode(&batch(10, 3), &done)).unwrap();
         let seven = Done::Reply(Reply::Encoded(Bytes::from_static(b":7\r\n")));
         assert_eq!(record.lookup_result(10), RecordedOutcome::Done(seven));
         assert_eq!(record.lookup_result(11), RecordedOutcome::Done(Done::Versions(vec![3])));
         assert_eq!(record.lookup_result(12), RecordedOutcome::No);
         assert_eq!(record.lookup_result(9), RecordedOutcome::No);
-        assert!(record.is_later_than(9) && !record.is_later_than(10));
+        assert!(record.is_newer_than_batch(9) && !record.is_newer_than_batch(10));
     }
 
     #[test]
@@ -163,7 +163,7 @@ mod tests {
         let long = Reply::Bulk(Bytes::from(vec![b'x'; RECORD_BYTES_MAX]));
         let stored = encode(&batch(1, 2), &[Done::Reply(long), Done::Reply(Reply::OK)]);
         assert!(stored.len() < RECORD_BYTES_MAX);
-        let record = RequestRecord::decode(stored).unwrap();
+        let record = DedupRecord::decode(stored).unwrap();
         assert_eq!(record.lookup_result(1), RecordedOutcome::Forgotten);
         assert!(matches!(record.lookup_result(2), RecordedOutcome::Done(_)));
     }
@@ -172,7 +172,7 @@ mod tests {
     fn a_corrupt_record_is_rejected() {
         let whole = encode(&batch(1, 1), &[Done::Reply(Reply::OK)]);
         for length in 0..whole.len() {
-            assert!(RequestRecord::decode(whole.slice(..length)).is_none(), "{length}");
+            assert!(DedupRecord::decode(whole.slice(..length)).is_none(), "{length}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! [`Shape`]: the keys that a range owns, and the progress of its split or merge. See `docs/internals/ranges.md`.
+//! [`LocalDescriptor`]: the keys that a range owns, and the progress of its split or merge. See `docs/internals/ranges.md`.
 //!
 //! A log entry that changes the descriptor writes it in its last operation.
 
@@ -10,43 +10,43 @@ use dstore_storage::layout::{local, tag};
 use dstore_storage::{LogIndex, RangeId, Term, WriteOp};
 use prost::Message as _;
 
-use super::spans::{METADATA_RANGE, UNSHARDED, metadata_span};
+use super::spans::{METADATA_RANGE, UNSPLIT_FEEDS_RANGE, metadata_span};
 
 /// A range's own descriptor: its key span, its generation, and its split or merge phase. Stored only if the key space is split.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Shape {
+pub struct LocalDescriptor {
     /// The encoded keys that the range owns. The start never changes.
     pub span: Range<Bytes>,
     /// The number of the range's last split or merge plan. Of two descriptors that overlap, the later one has the
     /// higher generation.
     pub generation: u64,
     /// The current step of a split or merge; none if neither is in progress.
-    pub phase: Option<Phase>,
+    pub phase: Option<SplitMergePhase>,
 }
 
 /// A step of a split or a merge.
 #[derive(Clone, PartialEq, Eq, prost::Oneof)]
-pub enum Phase {
+pub enum SplitMergePhase {
     /// The range prepares a split: it copies records for the child with this id.
     #[prost(uint64, tag = "8")]
     Dividing(u64),
     /// The range has given keys to a child, and deletes their records from its expiry index.
     #[prost(message, tag = "9")]
-    Divided(Divided),
+    Divided(SplitChildState),
     /// The cluster's first split has created the metadata range. This range is moving its change feeds to range-local keys.
     #[prost(message, tag = "10")]
     Sharded(()),
     /// The range has stopped serving, so that its left neighbour can absorb it.
     #[prost(message, tag = "11")]
-    Sealed(Sealed),
+    Sealed(FrozenForMerge),
     /// The range has taken over the keys of its right neighbour, and moves that neighbour's internal records.
     #[prost(message, tag = "12")]
-    Absorbed(Absorbed),
+    Absorbed(AbsorbedRange),
 }
 
 /// The initial state of the child of a split.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
-pub struct Divided {
+pub struct SplitChildState {
     /// The child's range id.
     #[prost(uint64, tag = "1")]
     pub child: u64,
@@ -66,14 +66,14 @@ pub struct Divided {
 
 /// The state of a range that has stopped serving for a merge.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
-pub struct Sealed {
+pub struct FrozenForMerge {
     /// The number of the merge plan.
     #[prost(uint64, tag = "1")]
     pub plan: u64,
     /// The entry that froze the range, set once all replicas have it in their logs. From then on only the left range
     /// decides the merge.
     #[prost(message, optional, tag = "2")]
-    pub seal: Option<Seal>,
+    pub seal: Option<FreezePoint>,
     /// The replicas that have the entry which froze the range.
     #[prost(fixed64, repeated, tag = "3")]
     pub members: Vec<u64>,
@@ -81,7 +81,7 @@ pub struct Sealed {
 
 /// The committed log entry at which a range stopped serving for a merge.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
-pub struct Seal {
+pub struct FreezePoint {
     /// The entry's index.
     #[prost(uint64, tag = "1")]
     pub index: u64,
@@ -92,57 +92,59 @@ pub struct Seal {
 
 /// The range that was absorbed.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
-pub struct Absorbed {
+pub struct AbsorbedRange {
     /// The absorbed range's id.
     #[prost(uint64, tag = "1")]
     pub range: u64,
     /// A node's replica of the absorbed range must apply this entry before the node merges it.
     #[prost(message, required, tag = "2")]
-    pub seal: Seal,
+    pub seal: FreezePoint,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
-struct Stored {
+struct StoredDescriptor {
     #[prost(bytes = "bytes", tag = "1")]
     start: Bytes,
     #[prost(bytes = "bytes", tag = "2")]
     end: Bytes,
     #[prost(uint64, tag = "3")]
     generation: u64,
-    #[prost(oneof = "Phase", tags = "8, 9, 10, 11, 12")]
-    phase: Option<Phase>,
+    #[prost(oneof = "SplitMergePhase", tags = "8, 9, 10, 11, 12")]
+    phase: Option<SplitMergePhase>,
 }
 
-impl From<Seal> for EntryId {
-    fn from(Seal { index, term }: Seal) -> EntryId {
+impl From<FreezePoint> for EntryId {
+    fn from(FreezePoint { index, term }: FreezePoint) -> EntryId {
         EntryId::new(Term(term), LogIndex(index))
     }
 }
 
-impl Shape {
+impl LocalDescriptor {
     /// The descriptor of a range that is created at cluster bootstrap.
-    pub fn first(span: Range<Bytes>) -> Shape {
-        Shape { span, generation: 1, phase: None }
+    pub fn at_bootstrap(span: Range<Bytes>) -> LocalDescriptor {
+        LocalDescriptor { span, generation: 1, phase: None }
     }
 
     /// Encodes the descriptor for the engine.
     pub fn encode(&self) -> Bytes {
-        let Shape { span: Range { start, end }, generation, phase } = self.clone();
-        Stored { start, end, generation, phase }.encode_to_vec().into()
+        let LocalDescriptor { span: Range { start, end }, generation, phase } = self.clone();
+        StoredDescriptor { start, end, generation, phase }.encode_to_vec().into()
     }
 
     /// Decodes a descriptor; none if it is malformed, or has an invalid span or range id.
-    pub fn decode(stored: &[u8]) -> Option<Shape> {
-        let Stored { start, end, generation, phase } = Stored::decode(stored).ok()?;
-        let shape = Shape { span: start..end, generation, phase };
+    pub fn decode(stored: &[u8]) -> Option<LocalDescriptor> {
+        let StoredDescriptor { start, end, generation, phase } = StoredDescriptor::decode(stored).ok()?;
+        let shape = LocalDescriptor { span: start..end, generation, phase };
         let is_of_users =
             |span: &Range<Bytes>| span.start >= [tag::USER][..] && !span.is_empty() && span.end <= [tag::USER + 1][..];
         let is_made_by_plan = |range: u64| (METADATA_RANGE.0 + 1..u64::MAX).contains(&range);
         let is_sound = match &shape.phase {
             None if shape.span == metadata_span() => return Some(shape),
-            None | Some(Phase::Sharded(()) | Phase::Sealed(_)) => true,
-            Some(Phase::Dividing(range) | Phase::Absorbed(Absorbed { range, .. })) => is_made_by_plan(*range),
-            Some(Phase::Divided(Divided { child, end, .. })) => {
+            None | Some(SplitMergePhase::Sharded(()) | SplitMergePhase::Sealed(_)) => true,
+            Some(SplitMergePhase::Dividing(range) | SplitMergePhase::Absorbed(AbsorbedRange { range, .. })) => {
+                is_made_by_plan(*range)
+            }
+            Some(SplitMergePhase::Divided(SplitChildState { child, end, .. })) => {
                 is_made_by_plan(*child) && is_of_users(&(shape.span.end.clone()..end.clone()))
             }
         };
@@ -150,53 +152,63 @@ impl Shape {
     }
 
     /// The operation that stores the descriptor.
-    pub(crate) fn put(&self, range: RangeId) -> WriteOp {
+    pub(crate) fn to_write_op(&self, range: RangeId) -> WriteOp {
         WriteOp::Put { key: local::span_key(range), value: self.encode() }
     }
 
     /// The descriptor that an operation stores, if any.
     #[inline]
-    pub fn written_by(op: &WriteOp) -> Option<Shape> {
+    pub fn from_write_op(op: &WriteOp) -> Option<LocalDescriptor> {
         match op {
-            WriteOp::Put { key, value } if local::is_span(key) => Shape::decode(value),
+            WriteOp::Put { key, value } if local::is_span(key) => LocalDescriptor::decode(value),
             _ => None,
         }
     }
 
     /// The other range of a split or merge in progress. This range temporarily owns its expiry index, deduplication
     /// records and change feeds.
-    pub fn annex(&self) -> Option<RangeId> {
-        if let Some(Phase::Dividing(child)) = self.phase { Some(RangeId(child)) } else { self.inherited() }
+    pub fn split_merge_partner(&self) -> Option<RangeId> {
+        if let Some(SplitMergePhase::Dividing(child)) = self.phase {
+            Some(RangeId(child))
+        } else {
+            self.inherited_records_source()
+        }
     }
 
     /// The range id under which records still wait to be moved into this range: after a merge, or after the cluster's
     /// first split.
-    pub fn inherited(&self) -> Option<RangeId> {
+    pub fn inherited_records_source(&self) -> Option<RangeId> {
         match self.phase {
-            Some(Phase::Absorbed(Absorbed { range, .. })) => Some(RangeId(range)),
-            Some(Phase::Sharded(())) => Some(UNSHARDED),
-            Some(Phase::Dividing(_) | Phase::Divided(_) | Phase::Sealed(_)) | None => None,
+            Some(SplitMergePhase::Absorbed(AbsorbedRange { range, .. })) => Some(RangeId(range)),
+            Some(SplitMergePhase::Sharded(())) => Some(UNSPLIT_FEEDS_RANGE),
+            Some(SplitMergePhase::Dividing(_) | SplitMergePhase::Divided(_) | SplitMergePhase::Sealed(_)) | None => {
+                None
+            }
         }
     }
 
     /// If this descriptor completes a split: the new range's id and descriptor.
-    pub fn child(&self) -> Option<(RangeId, Shape)> {
+    pub fn split_child(&self) -> Option<(RangeId, LocalDescriptor)> {
         let (child, span) = match &self.phase {
-            Some(Phase::Divided(Divided { child, end, .. })) => (RangeId(*child), self.span.end.clone()..end.clone()),
-            Some(Phase::Sharded(())) => (METADATA_RANGE, metadata_span()),
-            Some(Phase::Dividing(_) | Phase::Sealed(_) | Phase::Absorbed(_)) | None => return None,
+            Some(SplitMergePhase::Divided(SplitChildState { child, end, .. })) => {
+                (RangeId(*child), self.span.end.clone()..end.clone())
+            }
+            Some(SplitMergePhase::Sharded(())) => (METADATA_RANGE, metadata_span()),
+            Some(SplitMergePhase::Dividing(_) | SplitMergePhase::Sealed(_) | SplitMergePhase::Absorbed(_)) | None => {
+                return None;
+            }
         };
-        Some((child, Shape { span, generation: self.generation, phase: None }))
+        Some((child, LocalDescriptor { span, generation: self.generation, phase: None }))
     }
 
     /// Whether the range has stopped serving for a merge.
     #[inline]
-    pub fn is_sealed(&self) -> bool {
-        matches!(self.phase, Some(Phase::Sealed(_)))
+    pub fn is_frozen_for_merge(&self) -> bool {
+        matches!(self.phase, Some(SplitMergePhase::Sealed(_)))
     }
 
     /// Whether two descriptors have a key in common.
-    pub fn overlaps(&self, other: &Shape) -> bool {
+    pub fn overlaps(&self, other: &LocalDescriptor) -> bool {
         self.span.start < other.span.end && other.span.start < self.span.end
     }
 }

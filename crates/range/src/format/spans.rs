@@ -7,7 +7,7 @@ use dstore_storage::RangeId;
 use dstore_storage::layout::{index, key, local, tag};
 use dstore_storage::snapshot::Spans;
 
-use super::shape::Shape;
+use super::shape::LocalDescriptor;
 
 /// The range with the cluster's own records: its nodes and the descriptors of its ranges.
 pub const SYSTEM_RANGE: RangeId = RangeId(0);
@@ -16,7 +16,7 @@ pub const SYSTEM_RANGE: RangeId = RangeId(0);
 pub const METADATA_RANGE: RangeId = RangeId(2);
 
 /// A placeholder range id for the global keys under which a cluster that was never split stores its change feeds.
-pub const UNSHARDED: RangeId = SYSTEM_RANGE;
+pub const UNSPLIT_FEEDS_RANGE: RangeId = SYSTEM_RANGE;
 
 /// The span of the metadata range.
 pub fn metadata_span() -> Range<Bytes> {
@@ -26,7 +26,7 @@ pub fn metadata_span() -> Range<Bytes> {
 /// The key spans of a user range that a backup includes. It omits the records about replicas, nodes and connections,
 /// the change feeds and the search index data. After a merge, part of the expiry index is still under the absorbed
 /// range's id.
-pub fn backup_spans_of(range: RangeId, shape: Option<&Shape>) -> Spans {
+pub fn backup_spans_of(range: RangeId, shape: Option<&LocalDescriptor>) -> Spans {
     let whole = |tag: u8| Bytes::from(vec![tag])..Bytes::from(vec![tag + 1]);
     let local = |span: Range<Vec<u8>>| Bytes::from(span.start)..Bytes::from(span.end);
     let level = local::level_key(range);
@@ -36,14 +36,16 @@ pub fn backup_spans_of(range: RangeId, shape: Option<&Shape>) -> Spans {
         Some(shape) => spans.push(shape.span.clone()),
         None => spans.extend([tag::USER, tag::TRANSACTION, tag::LIBRARY].map(whole)),
     }
-    let annex = shape.and_then(Shape::inherited).filter(|annex| ![range, UNSHARDED].contains(annex));
+    let annex = shape
+        .and_then(LocalDescriptor::inherited_records_source)
+        .filter(|annex| ![range, UNSPLIT_FEEDS_RANGE].contains(annex));
     spans.extend(annex.map(|annex| local(local::expiry_span(annex))));
     spans.sort_by(|a, b| a.start.cmp(&b.start));
     Spans::new(spans).expect("fields and tags ascend")
 }
 
 /// The key spans of a range with this descriptor.
-pub fn spans_of(range: RangeId, shape: Option<&Shape>) -> Spans {
+pub fn spans_of(range: RangeId, shape: Option<&LocalDescriptor>) -> Spans {
     let local = |span: Range<Vec<u8>>| Bytes::from(span.start)..Bytes::from(span.end);
     let whole = |tag: u8| Bytes::from(vec![tag])..Bytes::from(vec![tag + 1]);
     let mut spans = vec![local(local::span(range))];
@@ -55,8 +57,8 @@ pub fn spans_of(range: RangeId, shape: Option<&Shape>) -> Spans {
             if key::is_users(&shape.span.start) {
                 spans.extend(index::spans(&shape.span.start..&shape.span.end));
             }
-            match shape.annex().filter(|annex| *annex != range) {
-                Some(UNSHARDED) => spans.push(whole(tag::FEED)),
+            match shape.split_merge_partner().filter(|annex| *annex != range) {
+                Some(UNSPLIT_FEEDS_RANGE) => spans.push(whole(tag::FEED)),
                 Some(annex) => spans.extend(local::annex_spans(annex).map(local)),
                 None => {}
             }

@@ -9,7 +9,7 @@ use dstore_storage::{RangeId, WriteOp};
 use dstore_wire::DATABASES;
 
 /// An upper bound for the bytes that sizes and the counts of keys with an expiry add to an entry.
-pub(crate) const SIZES_BYTES_MAX: usize = DATABASES as usize * (32 + 8) + 32;
+pub(crate) const SIZE_RECORDS_BYTES_MAX: usize = DATABASES as usize * (32 + 8) + 32;
 
 /// An in-memory copy of a range's size records: the bytes of each database.
 #[derive(Clone, Debug, Default)]
@@ -26,7 +26,7 @@ impl StoredSize {
 
     /// Updates the copy if `op` changes a size record. Must be called in log order.
     #[inline]
-    pub(crate) fn note(&mut self, op: &WriteOp) {
+    pub(crate) fn apply_op(&mut self, op: &WriteOp) {
         if let Some(&[db @ ..DATABASES]) = op.key().and_then(|key| local::size_suffix(key)) {
             self.0[usize::from(db)] = decode(if let WriteOp::Put { value, .. } = op { Some(value) } else { None });
         }
@@ -37,7 +37,7 @@ impl StoredSize {
     }
 
     /// The operation that changes the size of a database by `grown`, after emptying it if `is_emptied`. None if the size stays.
-    pub(crate) fn change(&self, range: RangeId, db: u8, is_emptied: bool, grown: i64) -> Option<WriteOp> {
+    pub(crate) fn resize_op(&self, range: RangeId, db: u8, is_emptied: bool, grown: i64) -> Option<WriteOp> {
         let before = self.0[usize::from(db)];
         match (if is_emptied { 0 } else { before }).saturating_add_signed(grown) {
             after if after == before => None,

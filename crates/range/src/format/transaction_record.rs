@@ -35,7 +35,7 @@ pub fn is_prepared(stored: &[u8]) -> bool {
 }
 
 /// The operation that adds a committed transaction to the range's [atomicity checksum](dstore_transaction::balance_of).
-pub(crate) fn add_to_balance(
+pub(crate) fn atomicity_checksum_op(
     range: RangeId,
     id: Id,
     participants: &[Participant],

@@ -14,7 +14,7 @@ use crate::context::Context;
 use crate::eval::view::OverlayView;
 use crate::executor::uses::{ACCESS_STATS_KEYS_MAX, send_access_stats};
 use crate::format::spans::METADATA_RANGE;
-use crate::job::{Read, Token};
+use crate::job::{JobOutput, Token};
 
 /// The progress of sending key access statistics to the replicas that lack them.
 #[derive(Debug, Default)]
@@ -35,7 +35,7 @@ impl AccessStatsSync {
     }
 
     /// Starts a job that reads the statistics of the next keys, if a replica needs them. Call it at each expiry sweep, which limits its rate.
-    pub(super) fn step(&mut self, context: &mut Context<'_, impl Engine>) {
+    pub(super) fn start_next_scan(&mut self, context: &mut Context<'_, impl Engine>) {
         let uses = context.executor.settings().state.uses.as_ref().filter(|_| context.replica.id() != METADATA_RANGE);
         let Some(uses) = uses.filter(|_| self.running.is_none()).cloned() else { return };
         if self.listeners.is_empty() {
@@ -52,13 +52,16 @@ impl AccessStatsSync {
             return;
         }
         let (state, token, from) = (context.replica.state(), context.scheduler.next_token(), self.next.clone());
-        let (data, owner, now_ms) =
-            (state.engine().freeze(Caching::Pass), state.owner().clone(), context.replica.date_ms(context.now));
+        let (data, owner, now_ms) = (
+            state.engine().freeze(Caching::Pass),
+            state.range_and_spans().clone(),
+            context.replica.corrected_wall_clock_ms(context.now),
+        );
         self.running = Some(token);
-        context.scheduler.spawn(owner.range, token, move || {
-            let view = OverlayView::frozen(owner.range, &*data);
+        context.scheduler.spawn_job(owner.range, token, move || {
+            let view = OverlayView::of_snapshot(owner.range, &*data);
             let (known, next) = dstore_kv::known_uses((&view, &owner), (&uses, now_ms), &from, ACCESS_STATS_KEYS_MAX)?;
-            Ok(Read::Uses(known, next))
+            Ok(JobOutput::Uses(known, next))
         });
     }
 
@@ -72,7 +75,7 @@ impl AccessStatsSync {
         if self.running.take_if(|running| *running == token).is_some() {
             mark!(MemberBriefed);
             send_access_stats(
-                context.replica.date_ms(context.now),
+                context.replica.corrected_wall_clock_ms(context.now),
                 known.into_iter(),
                 &self.listeners,
                 context.scheduler,

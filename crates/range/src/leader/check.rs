@@ -29,11 +29,11 @@ use crate::replica::Replica;
 const TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The check does not wait for replicas that were silent for this long.
-const SILENT_AFTER: Duration = Duration::from_secs(5);
+const REPLICA_SILENCE_MAX: Duration = Duration::from_secs(5);
 
 /// The status of a leader's running or last consistency check.
 #[derive(Clone, Debug)]
-pub struct CheckStatus {
+pub struct ConsistencyCheckStatus {
     /// Identifies the check: its start in milliseconds since the Unix epoch.
     pub id: u64,
     /// The log index at which replicas are compared; 0 until the leader has applied it.
@@ -78,18 +78,31 @@ impl fmt::Display for IndexVerdict {
     }
 }
 
-impl CheckStatus {
+impl ConsistencyCheckStatus {
     /// Starts a consistency check, by proposing the entry at which all replicas compute a checksum.
-    pub(super) fn begin(now: Now, proposals: &mut Proposals, replica: &mut Replica<impl Engine>) -> CheckStatus {
+    pub(super) fn begin(
+        now: Now,
+        proposals: &mut Proposals,
+        replica: &mut Replica<impl Engine>,
+    ) -> ConsistencyCheckStatus {
         let id = now.wall_ms();
         let value = Bytes::copy_from_slice(&id.to_le_bytes());
-        proposals.seal(replica);
-        proposals.put(now, WriteOp::Put { key: local::check_key(replica.id()), value }, replica);
-        proposals.seal(replica);
+        proposals.propose_open_entry(replica);
+        proposals.append_internal_op(now, WriteOp::Put { key: local::check_key(replica.id()), value }, replica);
+        proposals.propose_open_entry(replica);
         let missing = replica.raft().configuration().members().into_iter().map(|node| node.0).collect();
         let span = replica.state().span().cloned();
         let indexes = (!proposals.indexer.is_empty()).then_some(IndexVerdict::Pending);
-        CheckStatus { id, index: 0, sums: BTreeMap::new(), missing, finished: false, indexes, span, begun: now.mono }
+        ConsistencyCheckStatus {
+            id,
+            index: 0,
+            sums: BTreeMap::new(),
+            missing,
+            finished: false,
+            indexes,
+            span,
+            begun: now.mono,
+        }
     }
 
     /// Whether the check has ended, for both the replicas and the indexes.
@@ -114,7 +127,7 @@ impl CheckStatus {
         let status = replica.raft().status();
         let silent = |node: &u64| {
             let peer = status.peers.iter().find(|peer| peer.id.0 == *node);
-            *node != status.id.0 && peer.is_none_or(|peer| now.since(peer.heard_at) > SILENT_AFTER)
+            *node != status.id.0 && peer.is_none_or(|peer| now.since(peer.heard_at) > REPLICA_SILENCE_MAX)
         };
         if self.missing.iter().all(silent) || now.since(self.begun) > TIMEOUT {
             self.end(replica);
@@ -125,7 +138,7 @@ impl CheckStatus {
         let range = replica.id();
         self.finished = true;
         replica.counts_mut().checks += 1;
-        let differing = self.differing();
+        let differing = self.diverged_nodes();
         if differing.is_empty() {
             tracing::info!("replicas agree: {}", self.describe(range));
         } else {
@@ -136,7 +149,7 @@ impl CheckStatus {
     }
 
     /// The nodes whose checksum differs from the most common one.
-    pub fn differing(&self) -> Vec<u64> {
+    pub fn diverged_nodes(&self) -> Vec<u64> {
         let mut counts: BTreeMap<(u64, u64, u32), usize> = BTreeMap::new();
         let key = |sum: &SpanSum| (sum.records, sum.bytes, sum.crc32c);
         for sum in self.sums.values() {
@@ -148,11 +161,11 @@ impl CheckStatus {
 
     /// The nodes whose replicas cannot be trusted after this check, given those from `before` it. A suspect is cleared only by a
     /// checksum that agrees with a majority of the answers. Without such a majority, any replica may be the wrong one.
-    pub(crate) fn suspects(&self, mut before: BTreeSet<u64>) -> BTreeSet<u64> {
+    pub(crate) fn updated_suspect_nodes(&self, mut before: BTreeSet<u64>) -> BTreeSet<u64> {
         if !self.finished || (self.sums.len() < 2 && !self.missing.is_empty()) {
             return before;
         }
-        let differing = self.differing();
+        let differing = self.diverged_nodes();
         if 2 * differing.len() >= self.sums.len() {
             before.extend(self.sums.keys());
         } else {
@@ -176,9 +189,9 @@ impl CheckStatus {
 mod tests {
     use super::*;
 
-    fn check(sums: &[(u64, u32)]) -> CheckStatus {
+    fn check(sums: &[(u64, u32)]) -> ConsistencyCheckStatus {
         let sum = |crc32c| SpanSum { records: 1, bytes: 2, crc32c };
-        CheckStatus {
+        ConsistencyCheckStatus {
             id: 1,
             index: 5,
             span: None,
@@ -192,19 +205,23 @@ mod tests {
 
     #[test]
     fn a_suspect_stays_one_until_it_agrees_with_a_majority() {
-        let after = |check: CheckStatus| Vec::from_iter(check.suspects([3].into()));
+        let after = |check: ConsistencyCheckStatus| Vec::from_iter(check.updated_suspect_nodes([3].into()));
         assert_eq!(after(check(&[(1, 7), (2, 8), (3, 7)])), [2]);
         assert_eq!(after(check(&[(1, 7), (2, 7)])), [3], "it has not answered");
         assert_eq!(after(check(&[(1, 7), (3, 8)])), [1, 3], "either may be wrong");
-        assert_eq!(after(CheckStatus { missing: [1, 2].into(), ..check(&[(3, 8)]) }), [3], "nothing was compared");
-        assert_eq!(after(CheckStatus { finished: false, ..check(&[(1, 7), (3, 7)]) }), [3]);
+        assert_eq!(
+            after(ConsistencyCheckStatus { missing: [1, 2].into(), ..check(&[(3, 8)]) }),
+            [3],
+            "nothing was compared"
+        );
+        assert_eq!(after(ConsistencyCheckStatus { finished: false, ..check(&[(1, 7), (3, 7)]) }), [3]);
     }
 
     #[test]
     fn the_diverged_replica_is_named() {
-        assert_eq!(check(&[(1, 7), (2, 7), (3, 7)]).differing(), [0; 0]);
-        assert_eq!(check(&[(1, 7), (2, 8), (3, 7)]).differing(), [2]);
-        assert_eq!(check(&[(1, 7), (2, 8)]).differing().len(), 1);
-        assert_eq!(check(&[]).differing(), [0; 0]);
+        assert_eq!(check(&[(1, 7), (2, 7), (3, 7)]).diverged_nodes(), [0; 0]);
+        assert_eq!(check(&[(1, 7), (2, 8), (3, 7)]).diverged_nodes(), [2]);
+        assert_eq!(check(&[(1, 7), (2, 8)]).diverged_nodes().len(), 1);
+        assert_eq!(check(&[]).diverged_nodes(), [0; 0]);
     }
 }

@@ -14,10 +14,10 @@ use dstore_transaction::messages::{Part, Subject};
 use crate::concurrency::ConcurrencyManager;
 
 /// The longest delay of a commit's acknowledgement. The coordinator has long since resent its Finish message by then.
-const WAIT_MAX: Duration = Duration::from_secs(1);
+const ACK_DELAY_MAX: Duration = Duration::from_secs(1);
 
 /// A commit message (Finish) whose acknowledgement is delayed.
-struct DeferredFinish {
+struct DeferredCommitAck {
     sender: (NodeId, Subject),
     /// The keys that the transaction has pushed to and that blocked clients wait for.
     keys: Vec<Bytes>,
@@ -26,20 +26,20 @@ struct DeferredFinish {
 
 /// The commit acknowledgements that wait until the clients woken by the commit are served.
 #[derive(Default)]
-pub(super) struct DeferredFinishes {
-    links: Vec<DeferredFinish>,
+pub(super) struct DeferredCommitAcks {
+    links: Vec<DeferredCommitAck>,
 }
 
-impl DeferredFinishes {
+impl DeferredCommitAcks {
     /// Delays the acknowledgement of a commit while these keys are locked.
     pub(super) fn push(&mut self, now: Time, sender: (NodeId, Subject), keys: Vec<Bytes>) {
-        self.links.push(DeferredFinish { sender, keys, since: now });
+        self.links.push(DeferredCommitAck { sender, keys, since: now });
     }
 
-    /// Removes and returns the commits that can be acknowledged now: their keys are unlocked, or `WAIT_MAX` has passed.
-    pub(super) fn take_ended(&mut self, now: Time, concurrency: &ConcurrencyManager) -> Vec<(NodeId, Subject)> {
-        let has_ended = |link: &mut DeferredFinish| {
-            now.since(link.since) >= WAIT_MAX || !link.keys.iter().any(|key| concurrency.is_locked(key))
+    /// Removes and returns the commits that can be acknowledged now: their keys are unlocked, or `ACK_DELAY_MAX` has passed.
+    pub(super) fn take_ready(&mut self, now: Time, concurrency: &ConcurrencyManager) -> Vec<(NodeId, Subject)> {
+        let has_ended = |link: &mut DeferredCommitAck| {
+            now.since(link.since) >= ACK_DELAY_MAX || !link.keys.iter().any(|key| concurrency.is_locked(key))
         };
         self.links.extract_if(.., has_ended).map(|link| link.sender).collect()
     }
@@ -49,7 +49,7 @@ impl DeferredFinishes {
 /// wait for here.
 pub(super) fn chained_wakeup_keys(part: &Part, concurrency: &ConcurrencyManager) -> Vec<Bytes> {
     // If this range has forwarded the requests, the transaction has already served its blocked clients.
-    if !part.has_woken || !part.forwarded_requests.is_empty() || concurrency.blocked().is_empty() {
+    if !part.has_woken || !part.forwarded_requests.is_empty() || concurrency.blocked_clients().is_empty() {
         return Vec::new();
     }
     let filled = part.changes.iter().filter(|change| change.record.is_some()).map(|change| &change.key);

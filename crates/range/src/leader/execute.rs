@@ -19,24 +19,24 @@ use dstore_storage::{Engine, Position};
 use dstore_wire::{Batch, Command, Done, Hint, Now, Refused, Routing, Told, Work, planted};
 
 use super::proposals::Proposals;
-use super::results::Pending;
+use super::results::PendingResult;
 use super::{Leader, forwarded_requests, waking, watch};
-use crate::blocking::{Found, timeout_reply};
+use crate::blocking::{StillBlockedReason, timeout_reply};
 use crate::context::Context;
 use crate::error::NodeError;
 use crate::eval::view::IoMode;
 use crate::eval::{Attempt, to_item_result};
 use crate::executor::{Executor, prefetch};
 use crate::format::request_record;
-use crate::format::request_record::{RecordedOutcome, RequestRecord};
-use crate::format::shape::Shape;
+use crate::format::request_record::{DedupRecord, RecordedOutcome};
+use crate::format::shape::LocalDescriptor;
 use crate::replica::Replica;
-use crate::replica::tracking::Author;
-use crate::scheduler::{Reason, Task};
+use crate::replica::tracking::ChangeAuthor;
+use crate::scheduler::{Task, WaitReason};
 
 /// The log entry being built is proposed early once its writes exceed this size, and a command with larger arguments
 /// starts a new entry. This keeps a burst of writes from becoming one huge disk write.
-pub(super) const SHARED_BYTES_MAX: usize = 1 << 20;
+pub(super) const SHARED_ENTRY_BYTES_MAX: usize = 1 << 20;
 
 /// The outcome of the leader's attempt to execute a batch.
 enum BatchOutcome {
@@ -51,7 +51,7 @@ enum BatchOutcome {
     /// requests for a contended key.
     Redirect(Hint),
     /// Nothing has run: the first item must wait.
-    MustWait(Reason),
+    MustWait(WaitReason),
     /// Nothing has run: the first item is a blocking command that found no data. Holds the reply to send on timeout.
     BlockedOnKeys(Reply),
 }
@@ -65,17 +65,17 @@ impl Leader {
         context: &mut Context<'_, impl Engine>,
     ) -> Result<Option<Task>, NodeError> {
         let outcome = match read_dedup_record(&task, &self.proposals, context.replica) {
-            Err(NodeError::View(ViewError::NotInMemory)) => BatchOutcome::MustWait(Reason::Disk),
-            Ok(Some(record)) if record.is_later_than(task.batch().first) && !planted!(context.replica, AcceptStale) => {
+            Err(NodeError::View(ViewError::NotInMemory)) => BatchOutcome::MustWait(WaitReason::Disk),
+            Ok(Some(record))
+                if record.is_newer_than_batch(task.batch().first) && !planted!(context.replica, AcceptStale) =>
+            {
                 // The connection has since run a later batch. This happens only to a read-only batch that its gateway
                 // abandoned during leadership confirmation. A write batch is abandoned only with its connection, so a
                 // late duplicate is recognized by its older gateway epoch (`GatewayEpoch`).
                 mark!(BatchOvertaken);
                 BatchOutcome::Refused(Refused::Stale)
             }
-            Ok(_)
-                if self.participant.is_in_prepared_part(&task) && !planted!(context.replica, IgnorePreparedGuests) =>
-            {
+            Ok(_) if self.participant.is_task_prepared(&task) && !planted!(context.replica, IgnorePreparedGuests) => {
                 mark!(GuestComesAgain);
                 BatchOutcome::Refused(Refused::Lost)
             }
@@ -91,43 +91,54 @@ impl Leader {
                 let outcome = self.run_batch(&task, record.as_ref(), context)?;
                 // The deduplication record omits the commands that scripts called. Report none on a retry, or the
                 // gateway would get a partial list.
-                let is_new = || record.is_none_or(|record| !record.has(task.batch().first));
+                let is_new = || record.is_none_or(|record| !record.covers_sequence_number(task.batch().first));
                 task.script_calls = context.executor.take_script_calls().filter(|_| is_new());
                 outcome
             }
         };
         match outcome {
-            BatchOutcome::Done(begun, done) => self.proposals.answer(Pending { begun, task, done }, context),
+            BatchOutcome::Done(begun, done) => {
+                self.proposals.answer_when_applied(PendingResult { begun, task, done }, context)
+            }
             BatchOutcome::Refused(reason) => context.scheduler.refuse(task, reason),
             BatchOutcome::ToCoordinator if context.executor.supports_forwarding() => {
-                self.forwarded_requests.hand_over(context.now, task, context.scheduler)
+                self.forwarded_requests.forward_to_coordinator(context.now, task, context.scheduler)
             }
             BatchOutcome::ToCoordinator => context.scheduler.refuse(task, Refused::Unbatched),
-            BatchOutcome::Redirect(hint) => context.scheduler.refuse_with(task, Refused::Contended, hint),
+            BatchOutcome::Redirect(hint) => context.scheduler.refuse_with_hint(task, Refused::Contended, hint),
             BatchOutcome::BlockedOnKeys(on_timeout) => {
-                waking::block(task, on_timeout, &mut self.proposals, &mut self.concurrency, context)
+                waking::block_client(task, on_timeout, &mut self.proposals, &mut self.concurrency, context)
             }
-            BatchOutcome::MustWait(Reason::LongRead) => return Ok(Some(task)),
+            BatchOutcome::MustWait(WaitReason::LongRead) => return Ok(Some(task)),
             BatchOutcome::MustWait(reason) => self.park(task, reason, context),
         }
         Ok(None)
     }
 
     /// Suspends a batch on the write path. Starts a prefetch or queues a background write, if `reason` calls for one.
-    pub(crate) fn park(&mut self, task: Task, reason: Reason, context: &mut Context<'_, impl Engine>) {
-        let resume = self.gateways.resume(&task);
+    pub(crate) fn park(&mut self, task: Task, reason: WaitReason, context: &mut Context<'_, impl Engine>) {
+        let resume = self.gateways.resume_state_for(&task);
         match reason {
-            Reason::Disk => {
+            WaitReason::Disk => {
                 mark!(ColdWrite);
-                prefetch::park(context.now, task, resume, context.replica, context.executor, context.scheduler);
+                prefetch::prefetch_and_park(
+                    context.now,
+                    task,
+                    resume,
+                    context.replica,
+                    context.executor,
+                    context.scheduler,
+                );
             }
-            Reason::LongWrite => {
+            WaitReason::LongWrite => {
                 self.long_writes.push(context.now.mono, resume, task, context.executor, context.scheduler)
             }
-            Reason::NextTurn | Reason::Lock | Reason::Backlog => {
+            WaitReason::NextTurn | WaitReason::Lock | WaitReason::Backlog => {
                 _ = context.scheduler.park(context.now.mono, task, reason, resume)
             }
-            Reason::Quorum | Reason::LongRead | Reason::Key => unreachable!("{reason:?} has a way of its own"),
+            WaitReason::Quorum | WaitReason::LongRead | WaitReason::Key => {
+                unreachable!("{reason:?} has a way of its own")
+            }
         }
     }
 
@@ -135,7 +146,7 @@ impl Leader {
     fn may_need_rerouting(&self, task: &Task) -> bool {
         task.request.routing == Routing::ToHome
             || self.forwarded_requests.has_joinable_batch()
-            || self.concurrency.blocked().has_forwarded()
+            || self.concurrency.blocked_clients().has_forwarded()
     }
 
     /// Decides whether a batch on contended keys should go to the coordinator that serializes requests for those keys,
@@ -143,10 +154,10 @@ impl Leader {
     fn reroute_contended(
         &self,
         task: &Task,
-        record: Option<&RequestRecord>,
+        record: Option<&DedupRecord>,
         context: &mut Context<'_, impl Engine>,
     ) -> Option<BatchOutcome> {
-        if record.is_some_and(|record| record.has(task.batch().first)) {
+        if record.is_some_and(|record| record.covers_sequence_number(task.batch().first)) {
             return None;
         } else if self.forwarded_requests.should_join_batch(
             &task.request,
@@ -169,7 +180,7 @@ impl Leader {
     fn run_batch(
         &mut self,
         task: &Task,
-        record: Option<&RequestRecord>,
+        record: Option<&DedupRecord>,
         context: &mut Context<'_, impl Engine>,
     ) -> Result<BatchOutcome, ViewError> {
         let Batch { first, items, .. } = task.batch();
@@ -181,7 +192,7 @@ impl Leader {
             match record.map_or(RecordedOutcome::No, |record| record.lookup_result(first + at as u64)) {
                 RecordedOutcome::Done(done) => {
                     mark!(BatchRemembered);
-                    self.proposals.publish(context.now, task.request.copies(at, &done), context.replica);
+                    self.proposals.append_pubsub_messages(context.now, task.request.copies(at, &done), context.replica);
                     run.done.push(done);
                 }
                 RecordedOutcome::Forgotten => {
@@ -195,20 +206,22 @@ impl Leader {
                     }
                     Attempt::Done(Done::Question(_), _) => break,
                     // A blocking command found no data. Its side effects (creating a consumer) are idempotent.
-                    Attempt::Done(done, _) if Found::of(&item.work, &done, item.has_waited && at == 0).is_some() => {
+                    Attempt::Done(done, _)
+                        if StillBlockedReason::from_result(&item.work, &done, item.has_waited && at == 0).is_some() =>
+                    {
                         if at == 0 {
                             return Ok(BatchOutcome::BlockedOnKeys(timeout_reply(&done)));
                         }
                         break;
                     }
                     Attempt::Done(done, has_changed) => {
-                        if !has_changed && has_flushed(&item.work, &done) {
-                            context.scheduler.tell(Told::FlushedNothing);
+                        if !has_changed && has_flushed_database(&item.work, &done) {
+                            context.scheduler.notify_gateway(Told::FlushedNothing);
                         }
                         self.proposals.tag_messages_with_cause(task, at);
                         run.needs_dedup_record |= has_changed;
                         run.done.push(done);
-                        if self.concurrency.blocked().has_ready_keys() {
+                        if self.concurrency.blocked_clients().has_ready_keys() {
                             // Waking clients may start a new entry, so log the deduplication record with the writes
                             // now.
                             run.write_dedup_record(context.now, &mut self.proposals, context.replica);
@@ -222,7 +235,9 @@ impl Leader {
             }
             bytes += run.done.last().map_or(0, Done::bytes);
             // Never stop before an item that already ran: its retry could reach a range that cannot deduplicate it.
-            if context.executor.ends_batch(bytes) && !record.is_some_and(|record| record.has(first + at as u64 + 1)) {
+            if context.executor.must_end_batch(bytes)
+                && !record.is_some_and(|record| record.covers_sequence_number(first + at as u64 + 1))
+            {
                 break;
             }
         }
@@ -251,15 +266,16 @@ impl Leader {
         run: &mut BatchProgress<'_>,
         context: &mut Context<'_, impl Engine>,
     ) -> Result<Attempt, ViewError> {
-        let mut is_full = self.proposals.has_open() && work.bytes().max(self.proposals.open_bytes()) > SHARED_BYTES_MAX;
+        let mut is_full = self.proposals.has_entry_to_propose()
+            && work.bytes().max(self.proposals.open_entry_bytes()) > SHARED_ENTRY_BYTES_MAX;
         loop {
             if is_full {
                 run.write_dedup_record(context.now, &mut self.proposals, context.replica);
                 // This entry may be committed without the rest of the batch.
-                let sealed = self.proposals.seal(context.replica);
+                let sealed = self.proposals.propose_open_entry(context.replica);
                 run.begun = run.begun.or(sealed.filter(|_| !run.done.is_empty()));
             }
-            match self.try_work(work, run.task, run.task.io(), context) {
+            match self.try_run_work(work, run.task, run.task.io_mode(), context) {
                 Ok(Attempt::EntryFull) if !is_full => is_full = true,
                 tried => return tried,
             }
@@ -268,7 +284,7 @@ impl Leader {
 
     /// Runs one item of `task` in log order, or returns why it cannot run now. The commands of a MULTI block run atomically: at one
     /// timestamp, in one log entry, over one state.
-    pub(crate) fn try_work(
+    pub(crate) fn try_run_work(
         &mut self,
         work: &Work,
         task: &Task,
@@ -276,16 +292,21 @@ impl Leader {
         context: &mut Context<'_, impl Engine>,
     ) -> Result<Attempt, ViewError> {
         let (now, Context { replica, executor, .. }) = (context.now, context);
-        self.proposals.set_writer(Some(Author::Client(task.origin())));
-        let tried = executor.metered(now, work, replica, |executor, replica, meter| match work {
+        self.proposals.set_writer(Some(ChangeAuthor::Client(task.origin())));
+        let tried = executor.run_with_read_limit(now, work, replica, |executor, replica, meter| match work {
             Work::Watch { db, keys } => Ok(Attempt::Done(
-                watch::with_versions(now, (io, meter), &mut self.proposals, &self.concurrency, replica, |versions| {
-                    versions.watch(*db, keys)
-                })?,
+                watch::with_key_versions(
+                    now,
+                    (io, meter),
+                    &mut self.proposals,
+                    &self.concurrency,
+                    replica,
+                    |versions| versions.watch(*db, keys),
+                )?,
                 false,
             )),
             Work::Block { watched, .. }
-                if !watch::are_unchanged(
+                if !watch::are_watched_keys_unchanged(
                     now,
                     watched,
                     (io, meter),
@@ -303,7 +324,7 @@ impl Leader {
                         Attempt::Done(Done::Reply(reply), _) => replies.push(reply),
                         other => return Ok(other),
                     }
-                    self.proposals.seal(replica);
+                    self.proposals.propose_open_entry(replica);
                 }
                 Ok(Attempt::Done(Done::Block(Some(replies)), true))
             }
@@ -324,12 +345,12 @@ impl Leader {
         replica: &mut Replica<impl Engine>,
         executor: &mut Executor,
     ) -> Result<Attempt, ViewError> {
-        let mode = self.proposals.mode(now, replica);
+        let mode = self.proposals.next_evaluation_mode(now, replica);
         let mut outcome = {
-            let view = self.proposals.view(io, replica).within(self.proposals.ownership());
+            let view = self.proposals.view(io, replica).restricted_to(self.proposals.ownership());
             #[cfg(feature = "planted")]
             let applied = replica.state().view(io);
-            let mut evaluator = executor.evaluator(replica.date_ms(now), meter);
+            let mut evaluator = executor.evaluator(replica.corrected_wall_clock_ms(now), meter);
             #[cfg(feature = "planted")]
             {
                 evaluator.planted = replica.planted;
@@ -340,17 +361,17 @@ impl Leader {
                 block => evaluator.evaluate_multi(block.commands(), &view, mode),
             }?
         };
-        executor.admit(&outcome.reply)?;
+        executor.check_reply_memory(&outcome.reply)?;
         if let Some(ownership) = self.proposals.ownership() {
             ownership.check_changes(&outcome.changes)?;
         }
-        if self.concurrency.forbids(&outcome.changes) && !planted!(replica, IgnoreLocks) {
+        if self.concurrency.blocks_changes(&outcome.changes) && !planted!(replica, IgnoreLocks) {
             return Ok(Attempt::Locked);
         }
         let Some(has_changed) = self.proposals.append(now, &mut outcome, io, &mut self.concurrency, replica)? else {
             return Ok(Attempt::EntryFull);
         };
-        executor.recycle(outcome.changes);
+        executor.recycle_changes(outcome.changes);
         if planted!(replica, KeepHalfBlock) && matches!((work, &outcome.reply), (Work::Block { .. }, Reply::Null)) {
             return Ok(Attempt::NotInMemory);
         }
@@ -372,19 +393,19 @@ impl BatchProgress<'_> {
     #[inline]
     fn write_dedup_record(&mut self, now: Now, proposals: &mut Proposals, replica: &mut Replica<impl Engine>) {
         if std::mem::take(&mut self.needs_dedup_record) {
-            proposals.remember(now, self.task, &self.done, replica);
+            proposals.write_dedup_record(now, self.task, &self.done, replica);
         }
     }
 }
 
-fn reason_to_wait(tried: &Attempt, work: &Work) -> Reason {
+fn reason_to_wait(tried: &Attempt, work: &Work) -> WaitReason {
     match tried {
-        Attempt::TooMuch if work.writes() => Reason::LongWrite,
-        Attempt::TooMuch => Reason::LongRead,
-        Attempt::NotInMemory => Reason::Disk,
+        Attempt::TooMuch if work.writes() => WaitReason::LongWrite,
+        Attempt::TooMuch => WaitReason::LongRead,
+        Attempt::NotInMemory => WaitReason::Disk,
         Attempt::Locked => {
             mark!(BatchWaitsForLock);
-            Reason::Lock
+            WaitReason::Lock
         }
         Attempt::Done(..) | Attempt::NotHere | Attempt::NeedsTime | Attempt::EntryFull => {
             unreachable!("no wait helps with these")
@@ -393,7 +414,7 @@ fn reason_to_wait(tried: &Attempt, work: &Work) -> Reason {
 }
 
 /// Whether the work has run a FLUSHDB or FLUSHALL, even on an empty database.
-fn has_flushed(work: &Work, done: &Done) -> bool {
+fn has_flushed_database(work: &Work, done: &Done) -> bool {
     let flushes = |command: &Command| matches!(command.spec.id, CommandId::FlushAll | CommandId::FlushDb);
     let succeeded = matches!(done, Done::Reply(reply) if *reply == Reply::OK) || matches!(done, Done::Block(Some(_)));
     succeeded && work.commands().iter().any(flushes)
@@ -405,12 +426,14 @@ fn read_dedup_record(
     task: &Task,
     proposals: &Proposals,
     replica: &Replica<impl Engine>,
-) -> Result<Option<RequestRecord>, NodeError> {
-    let Some(origin) = task.remembered().filter(|_| !planted!(replica, ForgetRequests)) else { return Ok(None) };
+) -> Result<Option<DedupRecord>, NodeError> {
+    let Some(origin) = task.dedup_origin().filter(|_| !planted!(replica, ForgetRequests)) else { return Ok(None) };
     let read = |range| {
-        let stored = proposals.view(task.io(), replica).get(&request_record::key(range, origin))?;
-        stored.map(|stored| RequestRecord::decode(stored).ok_or(NodeError::RequestRecord { range })).transpose()
+        let stored = proposals.view(task.io_mode(), replica).get(&request_record::key(range, origin))?;
+        stored.map(|stored| DedupRecord::decode(stored).ok_or(NodeError::RequestRecord { range })).transpose()
     };
-    let Some(source_range) = replica.state().shape().and_then(Shape::inherited) else { return read(replica.id()) };
-    Ok([read(replica.id())?, read(source_range)?].into_iter().flatten().max_by_key(RequestRecord::progress))
+    let Some(source_range) = replica.state().descriptor().and_then(LocalDescriptor::inherited_records_source) else {
+        return read(replica.id());
+    };
+    Ok([read(replica.id())?, read(source_range)?].into_iter().flatten().max_by_key(DedupRecord::recency_key))
 }

@@ -14,11 +14,11 @@ use dstore_wire::Now;
 
 use super::proposals::Proposals;
 use super::steps::Response;
-use crate::blocking::Awaited;
+use crate::blocking::WakeCondition;
 use crate::concurrency::{ConcurrencyManager, RemoteWait};
 use crate::context::Context;
 use crate::eval::view::IoMode;
-use crate::format::feeds::{LocalFeeds, span_of};
+use crate::format::feeds::{LocalFeeds, prefix_span};
 use crate::replica::Replica;
 
 /// Creates or renews the change feeds that a validated transaction asks for. It has read the feeds' keys, so no change
@@ -34,23 +34,23 @@ pub(super) fn renew_feeds(
     if part.feeds.is_empty() {
         return Ok(());
     }
-    proposals.pass(now, Stamp::from_u64(part.assumptions.end()), replica);
+    proposals.advance_clock_past(now, Stamp::from_u64(part.assumptions.end()), replica);
     for prefix in part.feeds.iter().filter(|prefix| key::is_users(prefix) && prefix.len() >= 2) {
         // Add no feed on the keys of a prepared transaction, which has reserved log space only for the feeds that
         // existed at its Prepare. No correct coordinator asks for that.
-        if proposals.shard().locked().meets(&KeySet::from(span_of(prefix))) {
+        if proposals.expect_ownership().locked_keys().meets(&KeySet::from(prefix_span(prefix))) {
             continue;
         }
-        let (known, from) = (feed(prefix, proposals, replica)?, part.assumptions.stamp);
-        let id = proposals.reserve(now, 1, replica);
+        let (known, from) = (read_feed(prefix, proposals, replica)?, part.assumptions.stamp);
+        let id = proposals.reserve_versions(now, 1, replica);
         let feed = known.map_or(Feed { id, from, asked_ms: 0 }, |known| Feed { from: from.min(known.from), ..known });
         put_feed(now, prefix, feed, proposals, replica);
         if known.is_none_or(|known| from < known.from) {
             // Invalidate earlier reads of the prefix: they may have reported the feed as missing (GONE).
-            concurrency.invalidate_span(proposals.stamp(now, replica), span_of(prefix));
+            concurrency.invalidate_span(proposals.next_command_timestamp(now, replica), prefix_span(prefix));
         }
     }
-    proposals.read_feeds(replica)
+    proposals.reload_feeds(replica)
 }
 
 /// Reports an upper bound for the versions of a change feed's acknowledged changes, and renews the feed if that is due.
@@ -60,14 +60,14 @@ pub(super) fn last_feed_version(
     proposals: &mut Proposals,
     replica: &mut Replica<impl Engine>,
 ) -> Result<Response, ViewError> {
-    let date_ms = replica.date_ms(now);
+    let date_ms = replica.corrected_wall_clock_ms(now);
     if let Some(feed) =
-        feed(prefix, proposals, replica)?.filter(|feed| date_ms.saturating_sub(feed.asked_ms) > FEED_RENEWAL_MS)
+        read_feed(prefix, proposals, replica)?.filter(|feed| date_ms.saturating_sub(feed.asked_ms) > FEED_RENEWAL_MS)
     {
         put_feed(now, prefix, feed, proposals, replica);
     }
     let end = Verdict::Granted(Grant { changed_at: proposals.last_version(), date_ms });
-    Ok(if replica.is_latest(now, proposals.term()) { Response::Now(end) } else { Response::AfterCommit(end) })
+    Ok(if replica.has_valid_lease(now, proposals.term()) { Response::Now(end) } else { Response::AfterCommit(end) })
 }
 
 /// Registers a change feed's reader as a blocked client. Answers with a conflict instead if the change feed is gone or
@@ -80,9 +80,9 @@ pub(super) fn wait_for_feed(
     context: &mut Context<'_, impl Engine>,
 ) -> Result<Response, ViewError> {
     let feeds = LocalFeeds { view: &proposals.view(IoMode::Blocking, context.replica), range: context.replica.id() };
-    let Some(feed) = feeds.feed(prefix)? else { return Ok(Response::Now(Verdict::CONFLICT)) };
+    let Some(feed) = feeds.feed_for_prefix(prefix)? else { return Ok(Response::Now(Verdict::CONFLICT)) };
     let mut has_news = false;
-    feeds.changes(feed.id, cursor.saturating_add(1)..u64::MAX, &mut |_, _| {
+    feeds.scan_changes(feed.id, cursor.saturating_add(1)..u64::MAX, &mut |_, _| {
         has_news = true;
         ControlFlow::Break(())
     })?;
@@ -91,19 +91,19 @@ pub(super) fn wait_for_feed(
     }
     let token = context.scheduler.next_token();
     let wait =
-        RemoteWait { keys: vec![key::named_like(prefix)], kind: Awaited::Feed, home: None, claim_interval: None };
+        RemoteWait { keys: vec![key::named_like(prefix)], kind: WakeCondition::Feed, home: None, claim_interval: None };
     concurrency.block_remote(context.now.mono, (context.now.mono, token), subject, wait);
     Ok(Response::Nothing)
 }
 
-fn feed(prefix: &[u8], proposals: &Proposals, replica: &Replica<impl Engine>) -> Result<Option<Feed>, ViewError> {
-    LocalFeeds { view: &proposals.view(IoMode::Blocking, replica), range: replica.id() }.feed(prefix)
+fn read_feed(prefix: &[u8], proposals: &Proposals, replica: &Replica<impl Engine>) -> Result<Option<Feed>, ViewError> {
+    LocalFeeds { view: &proposals.view(IoMode::Blocking, replica), range: replica.id() }.feed_for_prefix(prefix)
 }
 
 /// Logs a change feed's record, with the current time as its last access.
 fn put_feed(now: Now, prefix: &[u8], feed: Feed, proposals: &mut Proposals, replica: &mut Replica<impl Engine>) {
     proposals.make_room_for_cleanup(replica);
-    let value = Feed { asked_ms: proposals.stamp(now, replica).ms(), ..feed }.encode();
+    let value = Feed { asked_ms: proposals.next_command_timestamp(now, replica).ms(), ..feed }.encode();
     let key = local::feed_key(replica.id(), &feed::feed_key(prefix));
-    proposals.put(now, WriteOp::Put { key, value }, replica);
+    proposals.append_internal_op(now, WriteOp::Put { key, value }, replica);
 }

@@ -23,18 +23,18 @@ use dstore_wire::{Batch, Now, Origin, Refused, Request, Routing, joining, plante
 use super::Leader;
 use super::proposals::Proposals;
 use super::steps::{Response, refusal};
-use crate::blocking::destination;
+use crate::blocking::move_destination_key;
 use crate::concurrency::{ConcurrencyManager, LockOwner};
 use crate::eval::view::IoMode;
-use crate::format::request_record::{self, RequestRecord};
+use crate::format::request_record::{self, DedupRecord};
 use crate::job::Token;
 use crate::output::Output;
 use crate::replica::Replica;
-use crate::scheduler::{Reason, Scheduler, Task};
+use crate::scheduler::{Scheduler, Task, WaitReason};
 
 /// The permission to commit a forwarded request expires after this time or the request timeout, whichever is longer. A
 /// blocked request renews it.
-const TICKET_TTL: Duration = Duration::from_secs(3);
+const COMMIT_TICKET_TTL: Duration = Duration::from_secs(3);
 
 /// The commit permissions (tickets) of the requests that this leader has forwarded to its node's coordinator.
 #[derive(Debug, Default)]
@@ -62,7 +62,7 @@ impl ForwardedRequests {
     }
 
     /// Notes that the prepared transaction `id` has replaced the unreplicated lock `lock_id`.
-    pub(super) fn note_prepared(&mut self, lock_id: Id, id: Id) {
+    pub(super) fn mark_batch_prepared(&mut self, lock_id: Id, id: Id) {
         if self.joinable_batch == Some(LockOwner::Unreplicated(lock_id.into())) {
             self.joinable_batch = Some(LockOwner::Prepared(id));
         }
@@ -70,8 +70,8 @@ impl ForwardedRequests {
 
     /// Expires the commit permissions of requests that no gateway waits for any more. Most were never used: the request
     /// only read, or was rerouted.
-    pub(super) fn expire(&mut self, now: Time, timeout: Duration) {
-        let timeout = timeout.max(TICKET_TTL);
+    pub(super) fn expire_tickets(&mut self, now: Time, timeout: Duration) {
+        let timeout = timeout.max(COMMIT_TICKET_TTL);
         if !self.tickets.is_empty() && now >= self.expires_at {
             self.expires_at = now + timeout;
             self.tickets.retain(|_, (_, issued_at)| now.since(*issued_at) < timeout);
@@ -91,7 +91,7 @@ impl ForwardedRequests {
         if let Some(tickets) = self.invalid_tickets(part).filter(|_| !planted!(replica, IgnoreTickets)) {
             return Some(Response::Now(RefusalReason::Dismissed(tickets).into()));
         }
-        let awaited = awaited_keys(id.node, part, concurrency);
+        let awaited = keys_overtaking_waiters(id.node, part, concurrency);
         (!awaited.is_empty() && !planted!(replica, PassBlockedClients))
             .then(|| refusal(Some(RefusalReason::Observed(())), awaited))
     }
@@ -115,7 +115,7 @@ impl ForwardedRequests {
     }
 
     /// Hands the first items of a batch to the coordinator. The gateway sends the rest again.
-    pub(super) fn hand_over(&mut self, now: Now, task: Task, scheduler: &mut Scheduler) {
+    pub(super) fn forward_to_coordinator(&mut self, now: Now, task: Task, scheduler: &mut Scheduler) {
         let items = &task.batch().items;
         let count = if task.batch().blocking_pop().is_some() { 1 } else { joining(items).count() };
         let batch = match count {
@@ -124,12 +124,14 @@ impl ForwardedRequests {
             _ => task.request.batch.clone(),
         };
         mark!(BatchHandedOver);
-        let ticket = Some(self.issue(now, task.origin(), scheduler.next_token()));
-        scheduler
-            .push(Output::ForwardedRequest(Box::new(Member { request: Request { batch, ..task.request }, ticket })));
+        let ticket = Some(self.issue_ticket(now, task.origin(), scheduler.next_token()));
+        scheduler.push_output(Output::ForwardedRequest(Box::new(Member {
+            request: Request { batch, ..task.request },
+            ticket,
+        })));
     }
 
-    fn issue(&mut self, now: Now, origin: Origin, token: Token) -> Ticket {
+    fn issue_ticket(&mut self, now: Now, origin: Origin, token: Token) -> Ticket {
         self.tickets.insert(origin, (token, now.mono));
         self.ticket(token)
     }
@@ -138,7 +140,7 @@ impl ForwardedRequests {
         Ticket { term: self.term, number: token.0 }
     }
 
-    fn is_valid(&self, origin: Origin, ticket: Ticket) -> bool {
+    fn is_ticket_valid(&self, origin: Origin, ticket: Ticket) -> bool {
         self.tickets.get(&origin).is_some_and(|(token, _)| self.ticket(*token) == ticket)
     }
 
@@ -152,7 +154,7 @@ impl ForwardedRequests {
 
     /// Renews the commit permission of a forwarded request that is blocked on data. False if the permission has ended.
     pub(crate) fn renew_ticket(&mut self, now: Time, Member { request, ticket }: &Member) -> bool {
-        let is_valid = ticket.is_some_and(|ticket| self.is_valid(request.origin, ticket));
+        let is_valid = ticket.is_some_and(|ticket| self.is_ticket_valid(request.origin, ticket));
         self.tickets.get_mut(&request.origin).filter(|_| is_valid).map(|(_, at)| *at = now).is_some()
     }
 
@@ -163,15 +165,17 @@ impl ForwardedRequests {
 
     /// Takes back a forwarded request that has not run, and revokes its commit permission. True if that was still
     /// valid, so that the request may run here.
-    pub(crate) fn reclaim(&mut self, Member { request, ticket }: &Member) -> bool {
-        let is_valid = ticket.is_some_and(|ticket| self.is_valid(request.origin, ticket));
+    pub(crate) fn reclaim_request(&mut self, Member { request, ticket }: &Member) -> bool {
+        let is_valid = ticket.is_some_and(|ticket| self.is_ticket_valid(request.origin, ticket));
         is_valid && self.tickets.remove(&request.origin).is_some()
     }
 
     /// The invalid commit permissions among a Prepare's forwarded requests, or None if all are valid.
     fn invalid_tickets(&self, part: &Part) -> Option<Tickets> {
-        let invalid =
-            part.forwarded_requests.iter().filter(|forwarded| !self.is_valid(forwarded.origin, forwarded.ticket));
+        let invalid = part
+            .forwarded_requests
+            .iter()
+            .filter(|forwarded| !self.is_ticket_valid(forwarded.origin, forwarded.ticket));
         Some(Tickets { all: invalid.map(|forwarded| forwarded.ticket).collect() })
             .filter(|tickets| !tickets.all.is_empty())
     }
@@ -179,22 +183,22 @@ impl ForwardedRequests {
 
 impl Leader {
     /// Notes that a connection is closed, so that no deduplication record is stored for its prepared request.
-    pub(crate) fn forget_forwarded(&mut self, origin: Origin) {
-        self.participant.forget_forwarded(origin);
+    pub(crate) fn drop_forwarded_dedup_records(&mut self, origin: Origin) {
+        self.participant.drop_forwarded_dedup_records(origin);
     }
 
     /// The blocked clients that a cross-range batch must serve when it pushes to a key. `forwarded` looks up a client
     /// that waits at this node's coordinator.
-    pub(crate) fn waiters(
+    pub(crate) fn clients_blocked_on(
         &self,
         data_key: &[u8],
         forwarded: impl Fn(Subject) -> Option<Waiter>,
         scheduler: &Scheduler,
     ) -> Option<Waiters> {
-        let waiter = |token| match self.concurrency.blocked().remote(token) {
+        let waiter = |token| match self.concurrency.blocked_clients().remote_wait(token) {
             Some((subject, ..)) => forwarded(subject),
             None => {
-                let request = scheduler.waiting(Reason::Key).get(&token)?.task.request.clone();
+                let request = scheduler.parked_tasks(WaitReason::Key).get(&token)?.task.request.clone();
                 Some(Waiter {
                     member: Member { request, ticket: Some(self.forwarded_requests.ticket(token)) },
                     transaction: None,
@@ -202,31 +206,31 @@ impl Leader {
             }
         };
         self.concurrency
-            .blocked()
-            .next(data_key, None)
-            .map(|_| Waiters::of(self.concurrency.blocked().queue(data_key).map(waiter)))
+            .blocked_clients()
+            .next_waiter(data_key, None)
+            .map(|_| Waiters::of(self.concurrency.blocked_clients().waiters_for_key(data_key).map(waiter)))
     }
 
     pub(crate) fn has_blocked_clients(&self) -> bool {
-        !self.concurrency.blocked().is_empty()
+        !self.concurrency.blocked_clients().is_empty()
     }
 
     /// Dequeues the blocked clients that a cross-range batch has served, and permits it to commit their pops. Does
     /// nothing and returns false unless all of them still wait.
-    pub(crate) fn hand_over_woken(&mut self, now: Now, woken: &[Waiter], scheduler: &mut Scheduler) -> bool {
+    pub(crate) fn forward_woken_clients(&mut self, now: Now, woken: &[Waiter], scheduler: &mut Scheduler) -> bool {
         let own = || woken.iter().filter(|woken| woken.transaction.is_none()).map(|woken| &woken.member);
         let tickets = || own().filter_map(|member| Some((member.request.origin, member.ticket?)));
         let waits = |ticket: Ticket| {
             ticket == self.forwarded_requests.ticket(Token(ticket.number))
-                && scheduler.waiting(Reason::Key).contains_key(&Token(ticket.number))
+                && scheduler.parked_tasks(WaitReason::Key).contains_key(&Token(ticket.number))
         };
         if !tickets().all(|(_, ticket)| waits(ticket)) {
             return false;
         }
         for (origin, ticket) in tickets() {
             mark!(ClientServedInBatch);
-            self.concurrency.blocked_mut().take(Token(ticket.number), scheduler);
-            self.forwarded_requests.issue(now, origin, Token(ticket.number));
+            self.concurrency.blocked_clients_mut().take(Token(ticket.number), scheduler);
+            self.forwarded_requests.issue_ticket(now, origin, Token(ticket.number));
         }
         true
     }
@@ -240,18 +244,23 @@ pub(super) fn find_forwarded_blocked_key(
     concurrency: &ConcurrencyManager,
     scheduler: &Scheduler,
 ) -> Option<(Bytes, RangeId)> {
-    if !concurrency.blocked().has_forwarded() || !batch.writes() || !batch.may_join() {
+    if !concurrency.blocked_clients().has_forwarded() || !batch.writes() || !batch.may_join() {
         return None;
     }
     // The first client that is blocked on this key may be a BLMOVE, with forwarded requests blocked on its destination.
     let home_behind = |data_key: &[u8]| {
-        let first = scheduler.waiting(Reason::Key).get(&concurrency.blocked().queue(data_key).next()?)?;
-        concurrency.blocked().forwarding_range_of(&destination(first.task.batch())?).filter(|home| *home == own)
+        let first = scheduler
+            .parked_tasks(WaitReason::Key)
+            .get(&concurrency.blocked_clients().waiters_for_key(data_key).next()?)?;
+        concurrency
+            .blocked_clients()
+            .forwarding_range_of_key(&move_destination_key(first.task.batch())?)
+            .filter(|home| *home == own)
     };
     batch.data_keys().find_map(|key| {
         concurrency
-            .blocked()
-            .forwarding_range_of(&key)
+            .blocked_clients()
+            .forwarding_range_of_key(&key)
             .or_else(|| home_behind(&key))
             .map(|home| (Bytes::copy_from_slice(&key), home))
     })
@@ -259,22 +268,25 @@ pub(super) fn find_forwarded_blocked_key(
 
 /// Whether a batch that needs keys of other ranges begins with a script whose declared keys are all in this range.
 pub(super) fn owns_declared_script_keys(batch: &Batch, proposals: &Proposals) -> bool {
-    let (work, ownership) = (&batch.items[0].work, proposals.shard().span());
+    let (work, ownership) = (&batch.items[0].work, proposals.expect_ownership().span());
     let is_own = |key: &[u8]| ownership.start[..] <= *key && *key < ownership.end[..];
     work.runs_script() && work.commands().iter().all(|command| command.data_keys().all(|key| is_own(&key)))
 }
 
 /// The keys of a Prepare from `node` on which its cross-range batch would overtake a blocked client.
-fn awaited_keys(node: NodeId, part: &Part, concurrency: &ConcurrencyManager) -> Vec<Bytes> {
-    let is_of_node = |token| concurrency.blocked().remote(token).is_some_and(|(subject, ..)| subject.id.node == node);
-    let is_forwarded_by_it = |token| is_of_node(token) && concurrency.blocked().home(token) == part.home.map(RangeId);
-    let has_others = |key: &&Bytes| !concurrency.blocked().queue(key).all(is_forwarded_by_it);
-    let reused = part.reused.iter().filter(|key| concurrency.blocked().next(key, None).is_some());
+fn keys_overtaking_waiters(node: NodeId, part: &Part, concurrency: &ConcurrencyManager) -> Vec<Bytes> {
+    let is_of_node =
+        |token| concurrency.blocked_clients().remote_wait(token).is_some_and(|(subject, ..)| subject.id.node == node);
+    let is_forwarded_by_it = |token| {
+        is_of_node(token) && concurrency.blocked_clients().forwarding_range_of_client(token) == part.home.map(RangeId)
+    };
+    let has_others = |key: &&Bytes| !concurrency.blocked_clients().waiters_for_key(key).all(is_forwarded_by_it);
+    let reused = part.reused.iter().filter(|key| concurrency.blocked_clients().next_waiter(key, None).is_some());
     reused.chain(part.served.iter().filter(has_others)).cloned().collect()
 }
 
 /// Stores the deduplication records of a committed transaction's forwarded requests.
-pub(super) fn store_request_records(
+pub(super) fn store_dedup_records(
     now: Now,
     forwarded_requests: &[ForwardedRequest],
     proposals: &mut Proposals,
@@ -285,9 +297,9 @@ pub(super) fn store_request_records(
         let key = request_record::key(replica.id(), *origin);
         // The client got its reply before this commit is logged, so a later request may already have stored a newer record.
         let stored = proposals.view(IoMode::Blocking, replica).get(&key)?;
-        if stored.is_none_or(|stored| RequestRecord::first_sequence_number(&stored) < Some(*end)) {
+        if stored.is_none_or(|stored| DedupRecord::first_sequence_number(&stored) < Some(*end)) {
             proposals.make_room_for_cleanup(replica);
-            proposals.put(now, WriteOp::Put { key, value }, replica);
+            proposals.append_internal_op(now, WriteOp::Put { key, value }, replica);
         }
     }
     Ok(())

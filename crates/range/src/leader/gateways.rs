@@ -18,12 +18,12 @@ use super::proposals::Proposals;
 use crate::error::NodeError;
 use crate::eval::view::IoMode;
 use crate::format::request_record;
-use crate::format::shape::Shape;
+use crate::format::shape::LocalDescriptor;
 use crate::replica::Replica;
-use crate::scheduler::{GatewayEpoch, Resume, Task};
+use crate::scheduler::{GatewayEpoch, ResumeAction, Task};
 
 /// Deduplication records of one node deleted per second. More than most gateways have connections.
-const DELETES_PER_SECOND: usize = 1000;
+const DEDUP_DELETES_PER_SECOND: usize = 1000;
 
 /// The latest `GatewayEpoch` of each gateway (its process incarnation and connection epoch), and the progress of deleting its
 /// old deduplication records.
@@ -40,8 +40,8 @@ pub(crate) struct GatewayTable {
 impl GatewayTable {
     /// The state with which a waiting write batch will resume. It has a remote gateway's incarnation and connection
     /// epoch, to detect a restart or reconnect during the wait.
-    pub(super) fn resume(&self, task: &Task) -> Resume {
-        Resume::Write(self.lives.get(&task.origin().node).copied().filter(|_| !task.is_local()))
+    pub(super) fn resume_state_for(&self, task: &Task) -> ResumeAction {
+        ResumeAction::Write(self.lives.get(&task.origin().node).copied().filter(|_| !task.is_local()))
     }
 
     /// Records a gateway's incarnation and connection epoch. False if later ones are known, so that the request is stale, unless `accepts_stale`.
@@ -63,14 +63,14 @@ impl GatewayTable {
     }
 
     /// Deletes the deduplication records that gateways left before they restarted.
-    pub(crate) fn forget_old_incarnations(
+    pub(crate) fn delete_stale_dedup_records(
         &mut self,
         now: Now,
         proposals: &mut Proposals,
         replica: &mut Replica<impl Engine>,
     ) -> Result<(), NodeError> {
         for (node, start) in self.restarted.clone() {
-            if forget_requests(now, node, start, proposals, replica)? {
+            if delete_dedup_records_before(now, node, start, proposals, replica)? {
                 mark!(GatewayRestarted);
             } else {
                 self.restarted.remove(&node);
@@ -80,14 +80,16 @@ impl GatewayTable {
     }
 
     /// Deletes the deduplication records of a removed node. It sends no new requests, so this repeats until no record is found.
-    pub(crate) fn forget_node(
+    pub(crate) fn delete_node_dedup_records(
         &mut self,
         now: Now,
         node: NodeId,
         proposals: &mut Proposals,
         replica: &mut Replica<impl Engine>,
     ) -> Result<(), NodeError> {
-        if !self.forgotten.contains(&node) && !forget_requests(now, node, Incarnation(u64::MAX), proposals, replica)? {
+        if !self.forgotten.contains(&node)
+            && !delete_dedup_records_before(now, node, Incarnation(u64::MAX), proposals, replica)?
+        {
             self.forgotten.insert(node);
         }
         Ok(())
@@ -95,27 +97,27 @@ impl GatewayTable {
 }
 
 /// Deletes the deduplication records of closed connections.
-pub(crate) fn forget_connections(
+pub(crate) fn delete_client_dedup_records(
     now: Now,
     origins: impl Iterator<Item = Origin>,
     proposals: &mut Proposals,
     replica: &mut Replica<impl Engine>,
 ) -> Result<(), NodeError> {
     proposals.make_room_for_cleanup(replica);
-    let ranges = [Some(replica.id()), replica.state().shape().and_then(Shape::inherited)];
+    let ranges = [Some(replica.id()), replica.state().descriptor().and_then(LocalDescriptor::inherited_records_source)];
     for key in
         origins.flat_map(|origin| ranges.into_iter().flatten().map(move |range| request_record::key(range, origin)))
     {
         if proposals.view(IoMode::Blocking, replica).get(&key)?.is_some() {
             mark!(ForgottenConnections);
-            proposals.put(now, WriteOp::Delete { key }, replica);
+            proposals.append_internal_op(now, WriteOp::Delete { key }, replica);
         }
     }
     Ok(())
 }
 
-/// Deletes up to `DELETES_PER_SECOND` deduplication records of a node's incarnations before `start`. False if there were none.
-fn forget_requests(
+/// Deletes up to `DEDUP_DELETES_PER_SECOND` deduplication records of a node's incarnations before `start`. False if there were none.
+fn delete_dedup_records_before(
     now: Now,
     node: NodeId,
     start: Incarnation,
@@ -125,14 +127,14 @@ fn forget_requests(
     let [first, end] = [0, start.0].map(|start| local::request_bound(replica.id(), node.0, start));
     let mut keys = Vec::new();
     let mut cursor = replica.state().engine().scan(&first..&end, Direction::Forward)?;
-    while let Some((key, _)) = cursor.entry().filter(|_| keys.len() < DELETES_PER_SECOND) {
+    while let Some((key, _)) = cursor.entry().filter(|_| keys.len() < DEDUP_DELETES_PER_SECOND) {
         keys.push(Bytes::copy_from_slice(key));
         cursor.advance()?;
     }
     drop(cursor);
     let found = !keys.is_empty();
     proposals.make_room_for_cleanup(replica);
-    keys.into_iter().for_each(|key| proposals.put(now, WriteOp::Delete { key }, replica));
+    keys.into_iter().for_each(|key| proposals.append_internal_op(now, WriteOp::Delete { key }, replica));
     Ok(found)
 }
 

@@ -11,7 +11,7 @@ use super::Leader;
 use super::check::IndexVerdict;
 use crate::context::Context;
 use crate::eval::view::OverlayView;
-use crate::job::{JobPurpose, Read, Reading, Token};
+use crate::job::{JobOutput, JobPurpose, RangeJob, Token};
 use crate::output::Output;
 
 /// The progress of comparing a range's search indexes with their documents.
@@ -27,7 +27,7 @@ pub(super) struct IndexChecker {
 
 impl IndexChecker {
     /// Stores the result of a step. Ignores a job of an earlier check.
-    pub(super) fn handle_step(&mut self, token: Token, (check, found): (IndexCheck, Option<Disagreement>)) {
+    pub(super) fn store_step_result(&mut self, token: Token, (check, found): (IndexCheck, Option<Disagreement>)) {
         if self.job.take_if(|job| *job == token).is_some() {
             self.check = Some(check);
             self.found.extend(found);
@@ -38,14 +38,14 @@ impl IndexChecker {
         let (range, state) = (context.replica.id(), context.replica.state());
         let data = self.data.get_or_insert_with(|| state.engine().freeze(Caching::Pass).into()).clone();
         let (begun, span, settings) =
-            (self.check.take(), state.owner().span.clone(), context.executor.settings().clone());
-        let job = Reading::new(range, *self.job.insert(context.scheduler.next_token()), move || {
-            let view = OverlayView::frozen(range, &*data);
+            (self.check.take(), state.range_and_spans().span.clone(), context.executor.settings().clone());
+        let job = RangeJob::new(range, *self.job.insert(context.scheduler.next_token()), move || {
+            let view = OverlayView::of_snapshot(range, &*data);
             let mut check = begun.map_or_else(|| IndexCheck::begin(&view, &span), Ok)?;
             let found = check.step(&view, &settings.limits.commands)?;
-            Ok(Read::IndexChecked((check, found).into()))
+            Ok(JobOutput::IndexChecked((check, found).into()))
         });
-        context.scheduler.push(Output::Read(job.with_purpose(JobPurpose::Check)));
+        context.scheduler.push_output(Output::Read(job.with_purpose(JobPurpose::Check)));
     }
 }
 
@@ -53,7 +53,7 @@ impl Leader {
     /// Advances the index check, at the end of an event loop iteration.
     #[inline(never)]
     pub(super) fn check_indexes(&mut self, context: &mut Context<'_, impl Engine>) {
-        let serves = self.serves(context.replica);
+        let serves = self.is_serving(context.replica);
         let (Some(status), Some(checker)) = (&mut self.check, &mut self.index_checker) else { return };
         if !serves || !status.finished || checker.job.is_some() {
             return;
@@ -61,7 +61,7 @@ impl Leader {
         let mut verdict = if checker.check.as_ref().is_some_and(IndexCheck::is_done) {
             mark!(CheckOfIndexes);
             IndexVerdict::Agree
-        } else if !status.differing().is_empty() {
+        } else if !status.diverged_nodes().is_empty() {
             // The leader's documents may be the wrong ones. A repair would bring them into the index of every replica.
             IndexVerdict::Skipped("the replicas differ")
         } else if context.executor.settings().state.growth.is_some() {
@@ -76,7 +76,7 @@ impl Leader {
             let (names, sections): (_, Vec<_>) = checker.found.drain(..).map(|it| (it.name, it.section)).unzip();
             verdict = IndexVerdict::Differ(names);
             tracing::error!("INDEXES DIFFER: range {}: {verdict}", context.replica.id());
-            self.indexing.rebuild(&sections, &mut self.proposals, context);
+            self.indexing.discard_corrupt_sections(&sections, &mut self.proposals, context);
         }
         status.indexes = Some(verdict);
         self.index_checker = None;

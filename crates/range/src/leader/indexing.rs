@@ -15,9 +15,9 @@ use super::Leader;
 use super::proposals::Proposals;
 use crate::context::Context;
 use crate::eval::view::{IoMode, OverlayView};
-use crate::format::shape::Phase;
+use crate::format::shape::SplitMergePhase;
 use crate::format::spans::METADATA_RANGE;
-use crate::job::{JobPurpose, Read, Reading, Token};
+use crate::job::{JobOutput, JobPurpose, RangeJob, Token};
 use crate::output::Output;
 use crate::replica::Replica;
 
@@ -31,11 +31,11 @@ const SECTIONS_PER_POLL: u32 = 200;
 const CORRUPTION_BACKOFF: Duration = Duration::from_secs(1);
 /// Index definitions are reread when the cluster metadata changes, and also at this interval, because the node may learn of
 /// a change before it has stored it.
-const CATALOG_INTERVAL: Duration = Duration::from_secs(30);
+const CATALOG_RELOAD_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Schedules a leader's background jobs for search indexes, one at a time.
 #[derive(Debug, Default)]
-pub(super) struct Indexing {
+pub(super) struct IndexScheduler {
     job: Option<Token>,
     /// The last log entry with writes of the indexer. The next step waits until it is applied.
     logged: LogIndex,
@@ -48,30 +48,31 @@ pub(super) struct Indexing {
 }
 
 /// Loads the state of the range's search indexes, for a new leader.
-pub(super) fn read_sections(replica: &Replica<impl Engine>) -> Result<Indexer, ViewError> {
-    if !has_documents(replica) {
+pub(super) fn load_indexer(replica: &Replica<impl Engine>) -> Result<Indexer, ViewError> {
+    if !may_hold_documents(replica) {
         return Ok(Indexer::default());
     }
-    let indexer = Indexer::read(&replica.state().view(IoMode::Blocking), replica.state().owner().span.clone())?;
+    let indexer =
+        Indexer::read(&replica.state().view(IoMode::Blocking), replica.state().range_and_spans().span.clone())?;
     Ok(if planted!(replica, ForgetSections) && !indexer.is_empty() { Indexer::default() } else { indexer })
 }
 
-fn has_documents(replica: &Replica<impl Engine>) -> bool {
+fn may_hold_documents(replica: &Replica<impl Engine>) -> bool {
     !replica.is_system() && replica.id() != METADATA_RANGE
 }
 
-impl Indexing {
+impl IndexScheduler {
     /// Passes a job's result to the indexer. Ignores a job of an earlier leader.
-    pub(super) fn handle_read(
+    pub(super) fn handle_job_result(
         &mut self,
         token: Token,
-        read: Read,
+        read: JobOutput,
         indexer: &mut Indexer,
         context: &mut Context<'_, impl Engine>,
     ) {
         match self.job.take_if(|job| *job == token).map(|_| read) {
-            Some(Read::Catalog(catalog)) => indexer.set_catalog(catalog),
-            Some(Read::Indexed(done)) => {
+            Some(JobOutput::Catalog(catalog)) => indexer.set_catalog(catalog),
+            Some(JobOutput::Indexed(done)) => {
                 if done.is_damaged {
                     let range = context.replica.id();
                     tracing::error!("range {range}: a section of an index cannot be read, and is built again");
@@ -85,7 +86,7 @@ impl Indexing {
     }
 
     /// Discards the parts of search indexes that were found wrong. Searches scan the documents until these are rebuilt.
-    pub(super) fn rebuild(
+    pub(super) fn discard_corrupt_sections(
         &mut self,
         sections: &[SectionId],
         proposals: &mut Proposals,
@@ -94,41 +95,43 @@ impl Indexing {
         context.replica.counts_mut().sections_rebuilt += sections.len() as u64;
         for op in proposals.indexer.discard(sections) {
             proposals.make_room_for_cleanup(context.replica);
-            proposals.put(context.now, op, context.replica);
+            proposals.append_internal_op(context.now, op, context.replica);
         }
-        proposals.seal(context.replica);
-        self.logged = context.replica.state().last();
+        proposals.propose_open_entry(context.replica);
+        self.logged = context.replica.state().last_index();
     }
 
     /// Logs the next writes of the indexer, in an entry of their own. False if it has none.
-    fn log_portion(&mut self, proposals: &mut Proposals, context: &mut Context<'_, impl Engine>) -> bool {
+    fn log_next_chunk(&mut self, proposals: &mut Proposals, context: &mut Context<'_, impl Engine>) -> bool {
         let limits = &context.executor.settings().limits;
         let bytes_max = (limits.portion_bytes_max as usize).min(limits.entry_bytes_max / 4);
         let Some(first) = proposals.indexer.next_write() else { return false };
-        proposals.seal(context.replica);
-        proposals.put(context.now, first, context.replica);
-        while proposals.open_bytes() < bytes_max
+        proposals.propose_open_entry(context.replica);
+        proposals.append_internal_op(context.now, first, context.replica);
+        while proposals.open_entry_bytes() < bytes_max
             && let Some(op) = proposals.indexer.next_write()
         {
-            proposals.put(context.now, op, context.replica);
+            proposals.append_internal_op(context.now, op, context.replica);
         }
-        proposals.seal(context.replica);
-        self.logged = context.replica.state().last();
+        proposals.propose_open_entry(context.replica);
+        self.logged = context.replica.state().last_index();
         true
     }
 
     /// Starts a job that reads the index definitions if they may have changed; true if it did. Waits until the node's metadata is as
     /// new as the range's, because older metadata would lack indexes that the range has built.
-    fn read_catalog(&mut self, context: &mut Context<'_, impl Engine>) -> bool {
-        let (now, reads, state) = (context.now.mono, context.executor.metadata_reads(), context.replica.state());
+    fn maybe_reload_catalog(&mut self, context: &mut Context<'_, impl Engine>) -> bool {
+        let (now, reads, state) = (context.now.mono, context.executor.metadata_reload_count(), context.replica.state());
         let is_due = !self.is_catalog_new
             && self.catalog.is_none_or(|(known, until)| known != reads || until <= now)
-            && state.ownership().is_none_or(|ownership| context.executor.has_metadata(ownership.metadata_version()));
+            && state
+                .ownership()
+                .is_none_or(|ownership| context.executor.has_metadata_version(ownership.metadata_version()));
         if is_due {
             self.is_catalog_new = true;
-            let span = state.owner().span.clone();
-            self.catalog = Some((reads, now + CATALOG_INTERVAL));
-            self.spawn(JobPurpose::Clients, context, move |view| Catalog::read(view, &span).map(Read::Catalog));
+            let span = state.range_and_spans().span.clone();
+            self.catalog = Some((reads, now + CATALOG_RELOAD_INTERVAL));
+            self.spawn(JobPurpose::Clients, context, move |view| Catalog::read(view, &span).map(JobOutput::Catalog));
         }
         is_due
     }
@@ -141,14 +144,14 @@ impl Indexing {
             return;
         };
         #[cfg(feature = "marks")]
-        mark_of(step.work()).reach();
+        coverage_mark_of(step.work()).reach();
         let purpose = match step.work() {
             IndexWork::Flush | IndexWork::Collect | IndexWork::Remove => JobPurpose::Clients,
             IndexWork::Fill | IndexWork::TakeOver | IndexWork::Merge => JobPurpose::Indexing,
         };
         self.spawn(purpose, context, move |view| {
             let (limits, cache) = (&settings.limits, settings.state.segments.clone());
-            Ok(Read::Indexed(
+            Ok(JobOutput::Indexed(
                 step.run(view, STEP_BUDGET_FACTOR * limits.portion_bytes_max, &limits.commands, cache)?.into(),
             ))
         });
@@ -158,17 +161,17 @@ impl Indexing {
         &mut self,
         purpose: JobPurpose,
         context: &mut Context<'_, impl Engine>,
-        work: impl FnOnce(&dyn View) -> Result<Read, ViewError> + Send + 'static,
+        work: impl FnOnce(&dyn View) -> Result<JobOutput, ViewError> + Send + 'static,
     ) {
         let (range, token) = (context.replica.id(), *self.job.insert(context.scheduler.next_token()));
         let data = context.replica.state().engine().freeze(Caching::Keep);
-        let job = Reading::new(range, token, move || Ok(work(&OverlayView::frozen(range, &*data))?));
-        context.scheduler.push(Output::Read(job.with_purpose(purpose)));
+        let job = RangeJob::new(range, token, move || Ok(work(&OverlayView::of_snapshot(range, &*data))?));
+        context.scheduler.push_output(Output::Read(job.with_purpose(purpose)));
     }
 }
 
 #[cfg(feature = "marks")]
-fn mark_of(work: IndexWork) -> crate::marks::Mark {
+fn coverage_mark_of(work: IndexWork) -> crate::marks::Mark {
     use crate::marks::Mark;
     match work {
         IndexWork::Flush => Mark::JournalFlushed,
@@ -195,26 +198,26 @@ impl Leader {
 
     #[inline(never)]
     fn step_indexing(&mut self, context: &mut Context<'_, impl Engine>) {
-        let (serves, state) = (self.serves(context.replica), context.replica.state());
+        let (serves, state) = (self.is_serving(context.replica), context.replica.state());
         let Leader { indexing, proposals, reshaper, .. } = self;
         proposals.indexer.set_growth(context.executor.settings().state.growth.as_ref());
         let waits = indexing.job.is_some()
             || context.now.mono < indexing.polls_at
             || state.applied().position.index < indexing.logged;
-        if waits || !serves || !has_documents(context.replica) || !context.executor.supports_index_sections() {
+        if waits || !serves || !may_hold_documents(context.replica) || !context.executor.supports_index_sections() {
             return;
         }
         // A new leader must not discard the index data that was built for a split whose plan it has not seen yet.
         let lacks_split_key = reshaper.split_key().is_none()
-            && state.shape().is_some_and(|it| matches!(it.phase, Some(Phase::Dividing(_))));
-        if indexing.log_portion(proposals, context) || indexing.read_catalog(context) {
+            && state.descriptor().is_some_and(|it| matches!(it.phase, Some(SplitMergePhase::Dividing(_))));
+        if indexing.log_next_chunk(proposals, context) || indexing.maybe_reload_catalog(context) {
             return;
         }
         if !lacks_split_key {
             proposals.indexer.set_split_key(reshaper.split_key());
             proposals.indexer.lay_out();
         }
-        if !indexing.log_portion(proposals, context) {
+        if !indexing.log_next_chunk(proposals, context) {
             indexing.begin_step(&mut proposals.indexer, context);
         }
     }
@@ -227,7 +230,7 @@ impl Leader {
     }
 
     /// Whether a transaction's Prepare writes a key whose search index lags too far behind the writes.
-    pub(crate) fn index_lags_for_step(&self, step: &Step) -> bool {
+    pub(crate) fn index_lags_for_prepare(&self, step: &Step) -> bool {
         let (indexer, Some(Action::Prepare(part))) = (&self.proposals.indexer, &step.action) else { return false };
         !indexer.is_empty() && part.changes.iter().any(|change| indexer.is_outrun_at(&change.key))
     }

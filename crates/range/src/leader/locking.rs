@@ -13,18 +13,18 @@ use dstore_wire::Now;
 
 use super::participant::ParticipantState;
 use super::proposals::Proposals;
-use super::steps::{CONFLICT, Response, answer, refusal};
+use super::steps::{CONFLICT, Response, answer_output, refusal};
 use super::{Leader, validation};
-use crate::blocking::{Awaited, Found};
+use crate::blocking::{StillBlockedReason, WakeCondition};
 use crate::concurrency::{Blocker, ConcurrencyManager, LockOwner, LockStatus, RemoteWait, WakeOutcome};
 use crate::context::Context;
 use crate::eval::view::IoMode;
 use crate::job::Token;
 use crate::replica::Replica;
-use crate::scheduler::{Reason, Resume};
+use crate::scheduler::{ResumeAction, WaitReason};
 
 impl Leader {
-    pub(super) fn lock(
+    pub(super) fn handle_lock_request(
         &mut self,
         subject: Subject,
         request: &LockRequest,
@@ -32,8 +32,9 @@ impl Leader {
     ) -> Response {
         let locks = Locks::from(request);
         if request.is_reservation {
-            let (free, taken) = self.concurrency.reserve(context.now.mono, subject, locks);
-            let grant = grant(context.now, subject, free, &mut self.proposals, &mut self.concurrency, context.replica);
+            let (free, taken) = self.concurrency.try_lock(context.now.mono, subject, locks);
+            let grant =
+                grant_lock(context.now, subject, free, &mut self.proposals, &mut self.concurrency, context.replica);
             return Response::Now(
                 taken.map_or(Verdict::Granted(grant), |taken| Verdict::Reserved(Reserved { grant, taken })),
             );
@@ -45,7 +46,7 @@ impl Leader {
         let blocker = self.concurrency.blocker(&locks);
         match blocker {
             Some(Blocker::InDoubt(id)) => {
-                return refusal(self.participant.in_doubt(id), keys_of(LockOwner::Prepared(id)));
+                return refusal(self.participant.in_doubt_refusal(id), keys_of(LockOwner::Prepared(id)));
             }
             Some(Blocker::LongWork(owner)) if request.is_for_batch => {
                 return refusal(Some(RefusalReason::Stalled(subject.range.0)), keys_of(owner));
@@ -56,10 +57,15 @@ impl Leader {
             self.forwarded_requests.set_joinable_batch(subject.id);
         }
         let tells_wait = blocker.is_some() || (request.is_parallel && self.concurrency.waits_for_holder(&locks));
-        let writes_wait =
-            || context.scheduler.waiting(Reason::Lock).values().any(|it| matches!(it.resume, Resume::Write(_)));
-        match self.concurrency.request(context.now.mono, subject, locks, request.is_for_batch, writes_wait) {
-            Some(locks) => Response::Now(Verdict::Granted(grant(
+        let writes_wait = || {
+            context
+                .scheduler
+                .parked_tasks(WaitReason::Lock)
+                .values()
+                .any(|it| matches!(it.resume, ResumeAction::Write(_)))
+        };
+        match self.concurrency.request_lock(context.now.mono, subject, locks, request.is_for_batch, writes_wait) {
+            Some(locks) => Response::Now(Verdict::Granted(grant_lock(
                 context.now,
                 subject,
                 locks,
@@ -67,17 +73,21 @@ impl Leader {
                 &mut self.concurrency,
                 context.replica,
             ))),
-            None if tells_wait => {
-                Response::Now(renew(context.now, subject.id, &self.participant, &mut self.concurrency, context.replica))
-            }
+            None if tells_wait => Response::Now(renew_lock(
+                context.now,
+                subject.id,
+                &self.participant,
+                &mut self.concurrency,
+                context.replica,
+            )),
             None => Response::Nothing,
         }
     }
 
     /// Grants the queued unreplicated locks that no longer conflict. Call it after locks were released.
     pub(crate) fn grant_locks(&mut self, context: &mut Context<'_, impl Engine>) {
-        for (subject, locks) in self.concurrency.dequeue() {
-            let granted = Verdict::Granted(grant(
+        for (subject, locks) in self.concurrency.dequeue_grantable_locks() {
+            let granted = Verdict::Granted(grant_lock(
                 context.now,
                 subject,
                 locks,
@@ -85,12 +95,12 @@ impl Leader {
                 &mut self.concurrency,
                 context.replica,
             ));
-            context.scheduler.push(answer(subject.id.node, subject, granted));
+            context.scheduler.push_output(answer_output(subject.id.node, subject, granted));
         }
     }
 }
 
-fn grant(
+fn grant_lock(
     now: Now,
     subject: Subject,
     locks: Locks,
@@ -101,46 +111,55 @@ fn grant(
     // A metadata change that is left in doubt blocks all later ones. So its coordinator first waits for a new entry, which proves a quorum.
     let new_entry = locks.writes.covers(&KeySet::everything()).then(|| {
         proposals.log_timestamp(now, replica);
-        proposals.stamp(now, replica)
+        proposals.next_command_timestamp(now, replica)
     });
     let needs = concurrency.grant(subject.id, locks, replica.state().applied().stamp, new_entry);
-    Grant { changed_at: needs.as_u64(), date_ms: replica.next_stamp(now).ms() }
+    Grant { changed_at: needs.as_u64(), date_ms: replica.next_timestamp(now).ms() }
 }
 
 /// Renews an unreplicated lock, and returns its state.
-pub(super) fn renew(
+pub(super) fn renew_lock(
     now: Now,
     id: Id,
     participant: &ParticipantState,
     concurrency: &mut ConcurrencyManager,
     replica: &Replica<impl Engine>,
 ) -> Verdict {
-    match concurrency.renew(now.mono, id) {
+    match concurrency.renew_lock(now.mono, id) {
         LockStatus::Ended => Verdict::CONFLICT,
         LockStatus::Granted(changed_at) => {
-            Verdict::Granted(Grant { changed_at: changed_at.as_u64(), date_ms: replica.next_stamp(now).ms() })
+            Verdict::Granted(Grant { changed_at: changed_at.as_u64(), date_ms: replica.next_timestamp(now).ms() })
         }
         LockStatus::Waiting(Some(Blocker::InDoubt(other))) => {
-            participant.in_doubt(other).map_or(Verdict::Waiting(()), Verdict::from)
+            participant.in_doubt_refusal(other).map_or(Verdict::Waiting(()), Verdict::from)
         }
         LockStatus::Waiting(_) => Verdict::Waiting(()),
     }
 }
 
 /// Queues a client that is blocked at a coordinator on its keys in this range, if its reads are still valid.
-pub(super) fn wait(
+pub(super) fn register_blocked_client(
     subject: Subject,
     wait: Wait,
     proposals: &mut Proposals,
     concurrency: &mut ConcurrencyManager,
     context: &mut Context<'_, impl Engine>,
 ) -> Response {
-    let kind = Awaited::decode(wait.kind);
-    let (reads, is_unchecked) = (KeySet::from(&wait.part.locks.reads), wait.is_unchecked && kind != Awaited::AnyChange);
-    let is_current =
-        validation::check_reads(context.now, subject.id, &wait.part, &reads, proposals, concurrency, context.replica)
-            .is_some();
-    let is_covered = |key: &Bytes| if is_unchecked { proposals.shard().has(key) } else { reads.has(key) };
+    let kind = WakeCondition::decode(wait.kind);
+    let (reads, is_unchecked) =
+        (KeySet::from(&wait.part.locks.reads), wait.is_unchecked && kind != WakeCondition::AnyChange);
+    let is_current = validation::validate_reads_and_unlock(
+        context.now,
+        subject.id,
+        &wait.part,
+        &reads,
+        proposals,
+        concurrency,
+        context.replica,
+    )
+    .is_some();
+    let is_covered =
+        |key: &Bytes| if is_unchecked { proposals.expect_ownership().contains_key(key) } else { reads.has(key) };
     if !(is_current || is_unchecked) || !wait.keys.iter().all(is_covered) {
         return CONFLICT;
     }
@@ -152,23 +171,23 @@ pub(super) fn wait(
     for key in wait.keys.iter().filter(|_| is_unchecked) {
         // If a prepared transaction writes the key, its commit will wake the client too.
         if !matches!(proposals.view(IoMode::NonBlocking, context.replica).get(key), Ok(None)) {
-            concurrency.blocked_mut().signal(key);
+            concurrency.blocked_clients_mut().signal_key_ready(key);
         }
     }
     Response::Nothing
 }
 
 /// Wakes a client that is blocked at a coordinator. Locks those of its keys that have data, so that the clients queued after it wait.
-pub(super) fn offer(
+pub(super) fn wake_client_at_coordinator(
     token: Token,
     proposals: &mut Proposals,
     concurrency: &mut ConcurrencyManager,
     context: &mut Context<'_, impl Engine>,
 ) -> Result<WakeOutcome, ViewError> {
-    let (subject, kind, keys) = concurrency.blocked().remote(token).expect("it waits at a coordinator");
-    if kind == Awaited::Feed {
+    let (subject, kind, keys) = concurrency.blocked_clients().remote_wait(token).expect("it waits at a coordinator");
+    if kind == WakeCondition::Feed {
         concurrency.unlock(subject.id);
-        context.scheduler.push(answer(subject.id.node, subject, Verdict::CONFLICT));
+        context.scheduler.push_output(answer_output(subject.id.node, subject, Verdict::CONFLICT));
         return Ok(WakeOutcome::Done);
     }
     let (mut offered, mut are_absent) = (KeySet::default(), true);
@@ -179,15 +198,19 @@ pub(super) fn offer(
             offered.add(key);
         }
     }
-    let writes = if kind.writes() { offered.clone() } else { KeySet::default() };
+    let writes = if kind.waiter_may_write() { offered.clone() } else { KeySet::default() };
     let locks = Locks { reads: offered, writes };
     if locks.reads.is_empty() {
-        let is_last = are_absent && kind.writes();
-        return Ok(WakeOutcome::Found(if is_last { Found::Nothing } else { Found::NothingForItself }));
+        let is_last = are_absent && kind.waiter_may_write();
+        return Ok(WakeOutcome::Found(if is_last {
+            StillBlockedReason::Nothing
+        } else {
+            StillBlockedReason::NothingForItself
+        }));
     } else if !concurrency.try_wake_remote(token, &locks) {
         return Ok(WakeOutcome::Locked);
     }
-    let granted = Verdict::Granted(grant(context.now, subject, locks, proposals, concurrency, context.replica));
-    context.scheduler.push(answer(subject.id.node, subject, granted));
+    let granted = Verdict::Granted(grant_lock(context.now, subject, locks, proposals, concurrency, context.replica));
+    context.scheduler.push_output(answer_output(subject.id.node, subject, granted));
     Ok(WakeOutcome::Done)
 }

@@ -1,4 +1,4 @@
-//! [`LongWrites`]: writes that are too long for the event loop. Each is an optimistic transaction whose only participant is this range.
+//! [`BackgroundWrites`]: writes that are too long for the event loop. Each is an optimistic transaction whose only participant is this range.
 //!
 //! ```text
 //!  the log is applied ──> evaluated over a snapshot, on another thread ───> validated ──> portions ──> one entry
@@ -17,7 +17,7 @@
 //! 2. No starvation. The second attempt locks the keys of the first, and the [third](LOCK_ALL_AFTER_ATTEMPTS) locks all keys.
 //! 3. Only the first write has an unreplicated lock, and it never waits for long: the others wait behind it. It goes to a coordinator instead.
 //! 4. All of this is only in the leader's memory. When leadership is lost, gateways send their batches to the next leader.
-//! 5. The work ends when its client no longer waits for it (`Range::leave`: CLIENT KILL, or a closed connection).
+//! 5. The work ends when its client no longer waits for it (`Range::cancel_connection_work`: CLIENT KILL, or a closed connection).
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -32,42 +32,42 @@ use dstore_wire::{Batch, Claim, Done, Refused, Work, planted};
 
 use super::proposals::Proposals;
 use super::{waking, watch};
-use crate::blocking::{Found, timeout_reply};
+use crate::blocking::{StillBlockedReason, timeout_reply};
 use crate::concurrency::{ConcurrencyManager, LockHolder, LockStatus, Validation};
 use crate::context::Context;
-use crate::eval::refusals::{EXPIRES_TOO_FAST, rejection_reply};
-use crate::eval::staged::Staged;
+use crate::eval::refusals::{READ_KEYS_EXPIRE_TOO_FAST, rejection_reply};
+use crate::eval::staged::StagedValues;
 use crate::eval::view::{IoMode, OverlayView};
 use crate::eval::{
-    BackgroundEvaluation, CancelOnDrop, Evaluator, encoded_for, finalize_script_calls, limit_error, snapshot_for,
-    to_item_result, unmetered,
+    BackgroundEvaluation, CancelOnDrop, Evaluator, encode_large_item_replies, finalize_script_calls, limit_error,
+    snapshot_for, to_item_result, unlimited_meter,
 };
 use crate::executor::Executor;
-use crate::job::{Read, Token, Written};
-use crate::replica::tracking::Author;
-use crate::scheduler::{Reason, Resume, Scheduler, Task};
+use crate::job::{BackgroundWriteResult, JobOutput, Token};
+use crate::replica::tracking::ChangeAuthor;
+use crate::scheduler::{ResumeAction, Scheduler, Task, WaitReason};
 
 /// After this many failed attempts, a long write locks all keys of the range.
 const LOCK_ALL_AFTER_ATTEMPTS: u32 = 2;
 
 /// A long write gives up after this many attempts: the keys that it reads expire faster than it can run, or it keeps meeting locks.
-const TRIES_MAX: u32 = 8;
+const ATTEMPTS_MAX: u32 = 8;
 
 /// A partly logged large value is garbage collected if no further chunk or commit follows within this many request timeouts.
-const STAGED_TTL_TIMEOUTS: u32 = 2;
+const STAGED_TTL_IN_TIMEOUTS: u32 = 2;
 
-/// The queue of the batches that wait with [`Reason::LongWrite`], and the progress of the first.
+/// The queue of the batches that wait with [`WaitReason::LongWrite`], and the progress of the first.
 #[derive(Default)]
-pub(super) struct LongWrites {
+pub(super) struct BackgroundWrites {
     /// The long writes in order. Only the first is in progress.
-    queue: VecDeque<LongWrite>,
+    queue: VecDeque<BackgroundWrite>,
     /// The phase of the first write in the queue.
     phase: Phase,
     /// The current attempt reads a state that has all changes up to this timestamp.
     since: Stamp,
 }
 
-struct LongWrite {
+struct BackgroundWrite {
     token: Token,
     batch: Arc<Batch>,
     /// The memory reservation for the write's reply, changes and Pub/Sub messages.
@@ -88,44 +88,44 @@ enum Phase {
     Running { _handle: CancelOnDrop },
     /// The write is evaluated, and its large values are being logged in chunks. The next chunk follows once it is
     /// loaded and this index is applied.
-    Staging(Box<Written>, LogIndex),
+    Staging(Box<BackgroundWriteResult>, LogIndex),
 }
 
 /// What the leader must do next for the first long write.
 pub(super) enum Step {
     /// Nothing can be done yet.
     Wait,
-    /// Call [`LongWrites::validate`] with this result.
-    Validate(Box<Written>),
+    /// Call [`BackgroundWrites::validate`] with this result.
+    Validate(Box<BackgroundWriteResult>),
     /// Log the write's changes, in a new entry.
-    Commit(Box<Written>),
+    Commit(Box<BackgroundWriteResult>),
     /// Send this reply. The write has changed nothing.
     Refuse(Done),
     /// Return the batch to its gateway, for this reason.
     Return(Refused),
 }
 
-impl LongWrites {
+impl BackgroundWrites {
     /// Parks a batch, and queues its first item as a long write.
     pub(super) fn push(
         &mut self,
         now: Time,
-        resume: Resume,
+        resume: ResumeAction,
         task: Task,
         executor: &Executor,
         scheduler: &mut Scheduler,
     ) {
         let (batch, claim) = (task.request.batch.clone(), executor.pool().replies.claim());
-        let token = scheduler.park(now, task, Reason::LongWrite, resume);
-        self.queue.push_back(LongWrite { token, batch, claim, tries: 0, has_met_lock: false });
+        let token = scheduler.park(now, task, WaitReason::LongWrite, resume);
+        self.queue.push_back(BackgroundWrite { token, batch, claim, tries: 0, has_met_lock: false });
     }
 
-    pub(super) fn first(&self) -> Option<Token> {
+    pub(super) fn first_token(&self) -> Option<Token> {
         self.queue.front().map(|write| write.token)
     }
 
     /// The batch that is being evaluated, or is about to be.
-    pub(super) fn running(&self) -> Option<&Batch> {
+    pub(super) fn running_batch(&self) -> Option<&Batch> {
         self.queue.front().filter(|_| !matches!(self.phase, Phase::Staging(..))).map(|write| &*write.batch)
     }
 
@@ -134,18 +134,18 @@ impl LongWrites {
     }
 
     /// Ends a write and its unreplicated lock. Its thread stops.
-    pub(super) fn take(
+    pub(super) fn remove_and_unlock(
         &mut self,
         token: Token,
         concurrency: &mut ConcurrencyManager,
         scheduler: &mut Scheduler,
     ) -> Task {
-        if self.first() == Some(token) {
+        if self.first_token() == Some(token) {
             self.phase = Phase::Idle;
             concurrency.unlock(LockHolder::LongWrite(token));
         }
         self.queue.retain(|write| write.token != token);
-        scheduler.take(Reason::LongWrite, token).expect("a long write is in the table").task
+        scheduler.take_parked(WaitReason::LongWrite, token).expect("a long write is in the table").task
     }
 
     /// Advances the first write, as far as its lock, its memory reservation and the applied index allow.
@@ -156,7 +156,7 @@ impl LongWrites {
         context: &mut Context<'_, impl Engine>,
     ) -> Result<Step, ViewError> {
         if matches!(self.phase, Phase::Idle) {
-            let next = match concurrency.status(LockHolder::LongWrite(self.queue[0].token)) {
+            let next = match concurrency.lock_status(LockHolder::LongWrite(self.queue[0].token)) {
                 LockStatus::Waiting(Some(_)) => return Ok(Step::Return(Refused::Locked)),
                 LockStatus::Waiting(None) => None,
                 LockStatus::Granted(_) => self.queue[0].claim.try_grant().then_some(0),
@@ -165,16 +165,16 @@ impl LongWrites {
             };
             let Some(next) = next else { return Ok(Step::Wait) };
             self.queue.make_contiguous()[..=next].rotate_right(1);
-            proposals.seal(context.replica);
-            self.since = context.replica.state().last_stamp();
+            proposals.propose_open_entry(context.replica);
+            self.since = context.replica.state().last_timestamp();
             concurrency.pin_history(self.since);
-            self.phase = Phase::Draining(context.replica.state().last());
+            self.phase = Phase::Draining(context.replica.state().last_index());
         }
         if let Phase::Staging(written, _) = &mut self.phase
             && let Some(load) = written.staged.portions.take_load()
         {
-            let load = move || Ok(load.run().map(|()| Read::Nothing)?);
-            context.scheduler.spawn(context.replica.id(), self.queue[0].token, load);
+            let load = move || Ok(load.run().map(|()| JobOutput::Nothing)?);
+            context.scheduler.spawn_job(context.replica.id(), self.queue[0].token, load);
         }
         let applied = context.replica.state().applied().position.index;
         match std::mem::take(&mut self.phase) {
@@ -201,8 +201,15 @@ impl LongWrites {
             return Ok(Step::Refuse(refusal));
         }
         if let Work::Block { watched, .. } = work {
-            let reading = (IoMode::Blocking, &unmetered());
-            match watch::are_unchanged(context.now, watched, reading, proposals, concurrency, context.replica) {
+            let reading = (IoMode::Blocking, &unlimited_meter());
+            match watch::are_watched_keys_unchanged(
+                context.now,
+                watched,
+                reading,
+                proposals,
+                concurrency,
+                context.replica,
+            ) {
                 Ok(true) => {}
                 Ok(false) => return Ok(Step::Refuse(Done::Block(None))),
                 Err(ViewError::NotHere) => return Ok(Step::Return(Refused::WrongRange)),
@@ -218,7 +225,7 @@ impl LongWrites {
     /// retries the write.
     pub(super) fn validate(
         &mut self,
-        mut written: Box<Written>,
+        mut written: Box<BackgroundWriteResult>,
         proposals: &mut Proposals,
         concurrency: &mut ConcurrencyManager,
         context: &mut Context<'_, impl Engine>,
@@ -231,21 +238,21 @@ impl LongWrites {
             return Ok(Step::Wait);
         }
         #[cfg(feature = "planted")]
-        super::planted::report_kill(context.replica.planted, &write.batch.items[0].work, &mut written.outcome);
+        super::planted::report_script_killed(context.replica.planted, &write.batch.items[0].work, &mut written.outcome);
         let Some(Outcome { versions_used, .. }) = written.outcome else {
-            return Ok(refusal(limit_error(&write.batch.items[0].work)));
+            return Ok(refusal_step(limit_error(&write.batch.items[0].work)));
         };
         // The write gets a log entry of its own, with the full size available and a later timestamp than the current log entry.
-        proposals.seal(context.replica);
-        let next_ms = context.replica.next_stamp(context.now).ms();
-        let is_current = write.is_current(&written, self.since, proposals, concurrency, context);
-        let Written { locks, staged, expires_at_ms, stamp, .. } = &mut *written;
-        if !is_current || expires_at_ms.is_some_and(|at_ms| at_ms <= next_ms) || staged.is_overdue(next_ms) {
+        proposals.propose_open_entry(context.replica);
+        let next_ms = context.replica.next_timestamp(context.now).ms();
+        let is_current = write.passes_validation(&written, self.since, proposals, concurrency, context);
+        let BackgroundWriteResult { locks, staged, expires_at_ms, stamp, .. } = &mut *written;
+        if !is_current || expires_at_ms.is_some_and(|at_ms| at_ms <= next_ms) || staged.is_cleanup_due(next_ms) {
             return Ok(write.retry(written.locks, concurrency, context.executor));
         } else if staged.portions.is_empty() {
             return Ok(Step::Commit(written));
         } else if !staged.portions.has_begun() {
-            concurrency.grant_to_long_write(write.token, write.wanted(locks.clone()));
+            concurrency.grant_to_background_write(write.token, write.locks_for_retry(locks.clone()));
         }
         mark!(LongWriteStaged);
         let mut changes = staged.portions.changes().expect("the portion is loaded").clone();
@@ -258,103 +265,112 @@ impl LongWrites {
         if matches!(portion.reply, Reply::Error(_)) {
             return Ok(Step::Refuse(Done::Reply(portion.reply)));
         }
-        let timeout = STAGED_TTL_TIMEOUTS * context.executor.settings().limits.request_timeout;
-        for op in staged.keep(context.replica.id(), next_ms, timeout) {
-            proposals.put(context.now, op, context.replica);
+        let timeout = STAGED_TTL_IN_TIMEOUTS * context.executor.settings().limits.request_timeout;
+        for op in staged.postpone_cleanup(context.replica.id(), next_ms, timeout) {
+            proposals.append_internal_op(context.now, op, context.replica);
         }
-        self.phase = Phase::Staging(written, context.replica.state().last().next());
+        self.phase = Phase::Staging(written, context.replica.state().last_index().next());
         Ok(Step::Wait)
     }
 
     /// Logs the changes of the first write, which is validated, and ends it.
     pub(super) fn commit(
         &mut self,
-        written: Written,
+        written: BackgroundWriteResult,
         proposals: &mut Proposals,
         concurrency: &mut ConcurrencyManager,
         context: &mut Context<'_, impl Engine>,
     ) -> Result<(), ViewError> {
-        let mut task = self.take(self.queue[0].token, concurrency, context.scheduler);
-        let Written { outcome, staged, script_calls, stamp, cursors, .. } = written;
+        let mut task = self.remove_and_unlock(self.queue[0].token, concurrency, context.scheduler);
+        let BackgroundWriteResult { outcome, staged, script_calls, stamp, cursors, .. } = written;
         let (mut outcome, state) = (outcome.expect("it is validated"), context.replica.state());
         context.executor.cursors().join(cursors);
-        concurrency.note_late_changes(&outcome.changes, stamp, state.last_stamp(), state.applied().stamp);
-        proposals.set_writer(Some(Author::Client(task.origin())));
+        concurrency.record_late_changes(&outcome.changes, stamp, state.last_timestamp(), state.applied().stamp);
+        proposals.set_writer(Some(ChangeAuthor::Client(task.origin())));
         let has_changed = proposals.append_evaluated(context.now, &mut outcome, stamp, concurrency, context.replica)?;
         proposals.set_writer(None);
         for op in staged.cancel_cleanup_ops().filter(|_| has_changed) {
-            proposals.put(context.now, op, context.replica);
+            proposals.append_internal_op(context.now, op, context.replica);
         }
         let mut done = to_item_result(&task.batch().items[0].work, outcome.reply);
         task.script_calls = script_calls.map(|calls| finalize_script_calls(calls, &mut done));
-        if Found::of(&task.batch().items[0].work, &done, false).is_some() {
-            waking::block(task, timeout_reply(&done), proposals, concurrency, context);
+        if StillBlockedReason::from_result(&task.batch().items[0].work, &done, false).is_some() {
+            waking::block_client(task, timeout_reply(&done), proposals, concurrency, context);
         } else {
             proposals.tag_messages_with_cause(&task, 0);
-            proposals.answer_one(task, (done, has_changed), context);
+            proposals.answer_first_item(task, (done, has_changed), context);
         }
         Ok(())
     }
 }
 
-impl LongWrite {
+impl BackgroundWrite {
     /// Evaluates the write on another thread, over a snapshot of the current data.
     fn spawn(&self, context: &mut Context<'_, impl Engine>) -> CancelOnDrop {
         mark!(LongWriteElsewhere);
         let Context { now, replica, executor, scheduler } = context;
         let (batch, work, handle) = (self.batch.clone(), &self.batch.items[0].work, CancelOnDrop::default());
         #[cfg(feature = "planted")]
-        let batch = super::planted::hide_kill(replica.planted, batch);
+        let batch = super::planted::suppress_script_kill(replica.planted, batch);
         let (long, pool) = (
-            BackgroundEvaluation::new(work, self.claim.clone(), &handle).within_write_limit(),
+            BackgroundEvaluation::new(work, self.claim.clone(), &handle).with_write_command_read_limit(),
             executor.pool().clone(),
         );
-        let (range, settings, now_ms) = (replica.id(), executor.settings().clone(), replica.date_ms(*now));
+        let (range, settings, now_ms) =
+            (replica.id(), executor.settings().clone(), replica.corrected_wall_clock_ms(*now));
         let stamp = Stamp::next(replica.state().applied().stamp.as_u64(), now_ms);
         let (data, ownership) = (snapshot_for(work, replica.state().engine()), replica.state().ownership().cloned());
         let mut cursors = executor.cursors().branch(&work.cursors());
-        scheduler.spawn(range, self.token, move || {
-            let (limits, item, claim) = (&settings.limits, &batch.items[0], long.claim());
-            let memory = long.memory(pool, limits);
-            let view = OverlayView::frozen(range, &*data).within(ownership.as_deref());
+        scheduler.spawn_job(range, self.token, move || {
+            let (limits, item, claim) = (&settings.limits, &batch.items[0], long.memory_reservation());
+            let memory = long.new_memory_budget(pool, limits);
+            let view = OverlayView::of_snapshot(range, &*data).restricted_to(ownership.as_deref());
             let evaluate = |meter: &Meter<'_>| {
                 let mut evaluator = Evaluator::new(now_ms, &settings, &mut cursors, meter);
-                (evaluator.optimistic(&item.work, &view, stamp, Some(&memory)), meter.take_script_calls())
+                (evaluator.evaluate_optimistically(&item.work, &view, stamp, Some(&memory)), meter.take_script_calls())
             };
-            let ((result, read), script_calls) = long.metered(limits, Some(&memory), || true, evaluate);
-            let expires_at_ms = read.first_deadline_ms();
-            let (mut locks, mut staged) = (Locks::shared(read.into_keys()), Staged::default());
+            let ((result, read), script_calls) = long.run_metered(limits, Some(&memory), || true, evaluate);
+            let expires_at_ms = read.earliest_expiry_ms();
+            let (mut locks, mut staged) = (Locks::shared(read.into_keys()), StagedValues::default());
             let are_foreign = |changes: &[Change]| ownership.iter().any(|own| own.check_changes(changes).is_err());
             let outcome = match result {
                 Ok((outcome, new)) if are_foreign(&outcome.changes) || are_foreign(&new.changes) => {
-                    return Ok(Read::Refused(Refused::WrongRange));
+                    return Ok(JobOutput::Refused(Refused::WrongRange));
                 }
                 Ok((outcome, _)) if !claim.hold(outcome.reply.bytes_len()) => None,
                 Ok((mut outcome, new)) => {
-                    outcome.reply = encoded_for(item, outcome.reply);
+                    outcome.reply = encode_large_item_replies(item, outcome.reply);
                     for change in &outcome.changes {
                         locks.writes.add_change(change);
                     }
-                    staged = Staged::new(range, new, &outcome.changes, stamp, limits, &memory)?;
+                    staged = StagedValues::new(range, new, &outcome.changes, stamp, limits, &memory)?;
                     // The evaluation may have needed much more memory than its result does.
                     claim.clear();
-                    claim.hold(bytes_of(&outcome)).then_some(outcome)
+                    claim.hold(outcome_memory_bytes(&outcome)).then_some(outcome)
                 }
                 Err(ViewError::TooMuch) => None,
-                Err(ViewError::NotHere) => return Ok(Read::Refused(Refused::WrongRange)),
-                Err(ViewError::Locked) => return Ok(Read::Refused(Refused::Locked)),
+                Err(ViewError::NotHere) => return Ok(JobOutput::Refused(Refused::WrongRange)),
+                Err(ViewError::Locked) => return Ok(JobOutput::Refused(Refused::Locked)),
                 Err(error) => return Err(error.into()),
             };
-            Ok(Read::Written(Box::new(Written { outcome, staged, script_calls, stamp, locks, expires_at_ms, cursors })))
+            Ok(JobOutput::Written(Box::new(BackgroundWriteResult {
+                outcome,
+                staged,
+                script_calls,
+                stamp,
+                locks,
+                expires_at_ms,
+                cursors,
+            })))
         });
         handle
     }
 
     /// Whether the write's reads at timestamp `since` are still valid, and no lock forbids its next log entry.
     #[cfg_attr(not(feature = "planted"), expect(unused_variables))]
-    fn is_current(
+    fn passes_validation(
         &mut self,
-        Written { outcome, locks, staged, .. }: &Written,
+        BackgroundWriteResult { outcome, locks, staged, .. }: &BackgroundWriteResult,
         since: Stamp,
         proposals: &Proposals,
         concurrency: &mut ConcurrencyManager,
@@ -365,13 +381,13 @@ impl LongWrite {
             return true;
         }
         let Validation { is_unchanged, was_locked } =
-            concurrency.validate(LockHolder::LongWrite(self.token), &locks.reads, since, &[]);
+            concurrency.validate_reads_and_unlock(LockHolder::LongWrite(self.token), &locks.reads, since, &[]);
         let is_free = if staged.portions.is_empty() {
             // The commit takes no locks, so it obeys those of others like any command. But a write that held a lock
             // ignores the reservations of woken clients.
-            let is_forbidden = outcome.as_ref().is_some_and(|outcome| concurrency.forbids(&outcome.changes));
+            let is_forbidden = outcome.as_ref().is_some_and(|outcome| concurrency.blocks_changes(&outcome.changes));
             (!is_forbidden || (was_locked && concurrency.may_lock(locks, was_locked)))
-                && !proposals.ownership().is_some_and(|own| own.locked().meets(&locks.reads))
+                && !proposals.ownership().is_some_and(|own| own.locked_keys().meets(&locks.reads))
         } else {
             concurrency.may_lock(locks, was_locked)
         };
@@ -381,27 +397,28 @@ impl LongWrite {
 
     /// The locks to request for the next attempt. They are only read locks, so that transactions can still read the
     /// keys, unless a transaction's lock has already failed an attempt.
-    fn wanted(&self, mut locks: Locks) -> Locks {
+    fn locks_for_retry(&self, mut locks: Locks) -> Locks {
         if !self.has_met_lock {
             locks.reads.join(&std::mem::take(&mut locks.writes));
         }
         locks
     }
 
-    /// Handles a conflict of the attempt that needed `locks`: requests an unreplicated lock for the next attempt, or gives up after `TRIES_MAX`.
+    /// Handles a conflict of the attempt that needed `locks`: requests an unreplicated lock for the next attempt, or gives up after `ATTEMPTS_MAX`.
     fn retry(&mut self, locks: Locks, concurrency: &mut ConcurrencyManager, executor: &Executor) -> Step {
         mark!(LongWriteAgain);
         self.claim.clear();
         self.tries += 1;
         let reads = match self.tries {
             // Each attempt wrote different keys, which transactions had read. So the write is rerun as a transaction at a coordinator.
-            TRIES_MAX.. if self.has_met_lock => return Step::Return(Refused::Locked),
-            TRIES_MAX.. => return refusal(EXPIRES_TOO_FAST),
+            ATTEMPTS_MAX.. if self.has_met_lock => return Step::Return(Refused::Locked),
+            ATTEMPTS_MAX.. => return refusal_step(READ_KEYS_EXPIRE_TOO_FAST),
             LOCK_ALL_AFTER_ATTEMPTS.. => KeySet::everything(),
             _ => locks.reads,
         };
-        concurrency.request_for_long_write(self.token, self.wanted(Locks { reads, writes: locks.writes }));
-        if let LockStatus::Waiting(_) = concurrency.status(LockHolder::LongWrite(self.token)) {
+        concurrency
+            .request_background_write_lock(self.token, self.locks_for_retry(Locks { reads, writes: locks.writes }));
+        if let LockStatus::Waiting(_) = concurrency.lock_status(LockHolder::LongWrite(self.token)) {
             // Release the memory reservation: the work ahead in the lock queue may need it.
             self.claim = executor.pool().replies.claim();
         }
@@ -410,11 +427,11 @@ impl LongWrite {
 }
 
 /// The memory of a reply with its changes and messages.
-fn bytes_of(outcome: &Outcome) -> usize {
+fn outcome_memory_bytes(outcome: &Outcome) -> usize {
     let messages = outcome.messages.iter().map(|message| message.channel.len() + message.payload.len());
     outcome.reply.bytes_len() + outcome.changes.iter().map(Change::bytes_len).chain(messages).sum::<usize>()
 }
 
-fn refusal(why: &str) -> Step {
+fn refusal_step(why: &str) -> Step {
     Step::Refuse(Done::Reply(rejection_reply(why)))
 }

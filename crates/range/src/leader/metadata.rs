@@ -13,10 +13,10 @@ pub(super) fn catch_up_metadata(
     proposals: &mut Proposals,
     context: &mut Context<'_, impl Engine>,
 ) -> Result<(), NodeError> {
-    let Some(own) = proposals.ownership().filter(|it| !it.shape().is_sealed()) else {
+    let Some(own) = proposals.ownership().filter(|it| !it.descriptor().is_frozen_for_merge()) else {
         return Ok(());
     };
-    context.executor.load_metadata(context.executor.pool().latest_metadata(), context.replica)?;
+    context.executor.load_metadata(context.executor.pool().latest_metadata_version(), context.replica)?;
     // The metadata range itself must get the new version together with the changed records, when their transaction commits.
     let lacks_records = context.replica.id() == METADATA_RANGE && own.is_metadata_changing();
     if own.metadata_version() < context.executor.metadata_version() && !lacks_records {
@@ -25,7 +25,7 @@ pub(super) fn catch_up_metadata(
             local::encode_count(context.executor.metadata_version()),
         );
         proposals.make_room_for_cleanup(context.replica);
-        proposals.put(context.now, WriteOp::Put { key, value }, context.replica);
+        proposals.append_internal_op(context.now, WriteOp::Put { key, value }, context.replica);
     }
     Ok(())
 }

@@ -46,47 +46,47 @@ use dstore_transaction::messages::Id;
 use dstore_wire::{Now, Refused, planted};
 
 use self::access_stats_sync::AccessStatsSync;
-use self::check::CheckStatus;
-use self::deferred_finishes::DeferredFinishes;
+use self::check::ConsistencyCheckStatus;
+use self::deferred_finishes::DeferredCommitAcks;
 use self::eviction::Eviction;
 use self::forwarded_requests::ForwardedRequests;
 use self::gateways::GatewayTable;
 use self::index_check::IndexChecker;
-use self::indexing::Indexing;
-use self::long_writes::{LongWrites, Step};
+use self::indexing::IndexScheduler;
+use self::long_writes::{BackgroundWrites, Step};
 use self::participant::ParticipantState;
 use self::proposals::Proposals;
 use self::reshape::SplitMergeDriver;
 use self::results::InDoubtResults;
-use self::sizes::Sizes;
+use self::sizes::DatabaseSizes;
 use self::sweep::Sweeper;
 use crate::concurrency::ConcurrencyManager;
 use crate::context::Context;
 use crate::error::NodeError;
 use crate::executor::Executor;
-use crate::job::{Read, Token};
-use crate::pool::absent_keys::AbsentKeys;
+use crate::job::{JobOutput, Token};
+use crate::pool::absent_keys::AbsentKeyVersions;
 use crate::replica::Replica;
-use crate::scheduler::{GatewayEpoch, ParkedTask, Reason, Scheduler};
+use crate::scheduler::{GatewayEpoch, ParkedTask, Scheduler, WaitReason};
 
 /// The in-memory state of a range's leader for one Raft term: its proposals, locks, transactions and background jobs.
 pub(crate) struct Leader {
     proposals: Proposals,
     concurrency: ConcurrencyManager,
     participant: ParticipantState,
-    long_writes: LongWrites,
+    long_writes: BackgroundWrites,
     gateways: GatewayTable,
     forwarded_requests: ForwardedRequests,
-    deferred_finishes: DeferredFinishes,
+    deferred_finishes: DeferredCommitAcks,
     /// While the log has unapplied entries: the applied index, and the time since which it has not advanced.
     stall: Option<(LogIndex, Time)>,
     sweeper: Sweeper,
     eviction: Eviction,
     access_stats_sync: AccessStatsSync,
-    indexing: Indexing,
+    indexing: IndexScheduler,
     reshaper: SplitMergeDriver,
     /// The running or last consistency check of the replicas.
-    check: Option<CheckStatus>,
+    check: Option<ConsistencyCheckStatus>,
     /// Compares the search indexes with their documents. Set from the start of a consistency check until that comparison ends.
     index_checker: Option<Box<IndexChecker>>,
     /// This leader's share of the node's log cache. None for the system range, which logs too little to need one.
@@ -103,28 +103,29 @@ impl Leader {
         let pool = executor.pool();
         let mut proposals = Proposals::new(term, executor.settings().limits.entry_bytes_max, pool.replies.clone());
         if !planted!(replica, ForgetFeeds) {
-            proposals.read_feeds(replica)?;
+            proposals.reload_feeds(replica)?;
         }
-        *proposals.sizes_mut() = Sizes::read(replica)?;
-        proposals.indexer = indexing::read_sections(replica)?;
+        *proposals.sizes_mut() = DatabaseSizes::read(replica)?;
+        proposals.indexer = indexing::load_indexer(replica)?;
         let history = unsplit::track_ownership(&mut proposals, replica);
-        let absent = AbsentKeys::new(pool.key_turnover.clone(), term).with(replica.state().creations().cloned());
+        let absent = AbsentKeyVersions::new(pool.key_turnover.clone(), term)
+            .with_creation_times(replica.state().key_creation_times().cloned());
         let (mut concurrency, mut participant) =
             (ConcurrencyManager::new(history, absent), ParticipantState::default());
-        participant.inherit(now, &mut concurrency, replica)?;
+        participant.load_from_earlier_terms(now, &mut concurrency, replica)?;
         Ok(Leader {
             proposals,
             concurrency,
             participant,
-            long_writes: LongWrites::default(),
+            long_writes: BackgroundWrites::default(),
             gateways: GatewayTable::default(),
             forwarded_requests: ForwardedRequests::new(term),
-            deferred_finishes: DeferredFinishes::default(),
+            deferred_finishes: DeferredCommitAcks::default(),
             stall: None,
             sweeper: Sweeper::new(now),
             eviction: Eviction::default(),
             access_stats_sync: AccessStatsSync::default(),
-            indexing: Indexing::default(),
+            indexing: IndexScheduler::default(),
             reshaper: SplitMergeDriver::new(now, replica),
             check: None,
             index_checker: None,
@@ -135,13 +136,13 @@ impl Leader {
     /// Ends the leader's term. The results of unapplied entries are not sent, because they are now in doubt: see [`InDoubtResults`].
     pub(crate) fn step_down(self, unresolved: &mut InDoubtResults, scheduler: &mut Scheduler) {
         scheduler.cancel_writes();
-        self.proposals.into_results().abandon(unresolved, scheduler);
+        self.proposals.into_results().handle_step_down(unresolved, scheduler);
     }
 
     /// Whether the leader may execute commands. False during a leadership transfer, while paused for a split or merge, and once Raft
     /// knows that the term is over.
-    pub(crate) fn serves(&self, replica: &Replica<impl Engine>) -> bool {
-        replica.leads_in(self.proposals.term()) && !self.reshaper.is_paused()
+    pub(crate) fn is_serving(&self, replica: &Replica<impl Engine>) -> bool {
+        replica.is_leader_in_term(self.proposals.term()) && !self.reshaper.is_paused()
     }
 
     pub(crate) fn proposals(&self) -> &Proposals {
@@ -152,8 +153,8 @@ impl Leader {
         &mut self.proposals
     }
 
-    pub(crate) fn absent(&self) -> &AbsentKeys {
-        self.concurrency.absent()
+    pub(crate) fn absent_key_versions(&self) -> &AbsentKeyVersions {
+        self.concurrency.absent_keys()
     }
 
     pub(crate) fn concurrency_mut(&mut self) -> &mut ConcurrencyManager {
@@ -179,76 +180,80 @@ impl Leader {
         self.forwarded_requests.revoke_node_tickets(peer);
     }
 
-    pub(crate) fn prepared(&self) -> impl Iterator<Item = PreparedPart<'_>> {
-        self.participant.prepared()
+    pub(crate) fn prepared_transactions(&self) -> impl Iterator<Item = PreparedPart<'_>> {
+        self.participant.prepared_transactions()
     }
 
     /// `Some(true)` if readers may treat a transaction as committed although the applied state still shows it as prepared; otherwise None.
-    pub(crate) fn outcome(&self, id: Id, replica: &Replica<impl Engine>) -> Option<bool> {
+    pub(crate) fn transaction_outcome(&self, id: Id, replica: &Replica<impl Engine>) -> Option<bool> {
         let is_committed = self.participant.is_committed(id, replica.state().applied().stamp);
         (is_committed || planted!(replica, ReadUndecided)).then_some(true)
     }
 
-    pub(crate) fn check(&self) -> Option<&CheckStatus> {
+    pub(crate) fn consistency_check(&self) -> Option<&ConsistencyCheckStatus> {
         self.check.as_ref()
     }
 
-    pub(crate) fn running_check(&mut self) -> Option<&mut CheckStatus> {
+    pub(crate) fn running_consistency_check(&mut self) -> Option<&mut ConsistencyCheckStatus> {
         self.check.as_mut().filter(|check| !check.finished)
     }
 
     /// Starts a consistency check of the replicas, unless one is running. Returns its id.
-    pub(crate) fn begin_check(&mut self, now: Now, replica: &mut Replica<impl Engine>) -> Option<u64> {
-        if self.check.as_ref().is_none_or(CheckStatus::has_ended) && self.serves(replica) {
-            self.check = Some(CheckStatus::begin(now, &mut self.proposals, replica));
+    pub(crate) fn begin_consistency_check(&mut self, now: Now, replica: &mut Replica<impl Engine>) -> Option<u64> {
+        if self.check.as_ref().is_none_or(ConsistencyCheckStatus::has_ended) && self.is_serving(replica) {
+            self.check = Some(ConsistencyCheckStatus::begin(now, &mut self.proposals, replica));
             self.index_checker = (!self.proposals.indexer.is_empty()).then(Box::default);
         }
         self.check.as_ref().filter(|check| !check.has_ended()).map(|check| check.id)
     }
 
     /// Borrows the gateway table together with the proposals, through which it deletes deduplication records.
-    pub(crate) fn gateways(&mut self) -> (&mut GatewayTable, &mut Proposals) {
+    pub(crate) fn gateways_and_proposals_mut(&mut self) -> (&mut GatewayTable, &mut Proposals) {
         (&mut self.gateways, &mut self.proposals)
     }
 
     /// Checks that another node's request is meant for this term, and is not from an earlier process or connection (`GatewayEpoch`) of its gateway.
-    pub(crate) fn admit(
+    pub(crate) fn admit_remote_request(
         &mut self,
         term: Term,
         node: NodeId,
         life: GatewayEpoch,
         replica: &Replica<impl Engine>,
     ) -> Result<(), Refused> {
-        if term != self.proposals.term() || !self.serves(replica) {
+        if term != self.proposals.term() || !self.is_serving(replica) {
             return Err(Refused::NotLeader);
         }
         self.gateways.record_epoch(node, life, planted!(replica, AcceptStale)).then_some(()).ok_or(Refused::Stale)
     }
 
     /// Checks that a parked batch may still run: the leader serves, and the batch's gateway has neither restarted nor reconnected.
-    pub(crate) fn readmit(&self, waiter: &ParkedTask, replica: &Replica<impl Engine>) -> Result<(), Refused> {
-        if !self.serves(replica) {
+    pub(crate) fn readmit_parked_task(
+        &self,
+        waiter: &ParkedTask,
+        replica: &Replica<impl Engine>,
+    ) -> Result<(), Refused> {
+        if !self.is_serving(replica) {
             return Err(Refused::NotLeader);
         }
-        (self.gateways.resume(&waiter.task) == waiter.resume).then_some(()).ok_or(Refused::Stale)
+        (self.gateways.resume_state_for(&waiter.task) == waiter.resume).then_some(()).ok_or(Refused::Stale)
     }
 
     /// Ends a waiting batch whose client is gone.
-    pub(crate) fn cancel(&mut self, reason: Reason, token: Token, scheduler: &mut Scheduler) {
+    pub(crate) fn cancel_parked_task(&mut self, reason: WaitReason, token: Token, scheduler: &mut Scheduler) {
         let task = match reason {
-            Reason::Key => {
+            WaitReason::Key => {
                 mark!(ClientLeftLine);
-                self.concurrency.blocked_mut().take(token, scheduler).map(|(task, _)| task)
+                self.concurrency.blocked_clients_mut().take(token, scheduler).map(|(task, _)| task)
             }
-            Reason::LongWrite => {
+            WaitReason::LongWrite => {
                 mark!(LongWriteEnded);
-                Some(self.long_writes.take(token, &mut self.concurrency, scheduler))
+                Some(self.long_writes.remove_and_unlock(token, &mut self.concurrency, scheduler))
             }
-            Reason::Disk | Reason::NextTurn | Reason::Lock | Reason::Backlog => {
+            WaitReason::Disk | WaitReason::NextTurn | WaitReason::Lock | WaitReason::Backlog => {
                 mark!(ColdBatchDropped);
-                scheduler.take(reason, token).map(|waiter| waiter.task)
+                scheduler.take_parked(reason, token).map(|waiter| waiter.task)
             }
-            Reason::Quorum | Reason::LongRead => unreachable!("reads need no leader"),
+            WaitReason::Quorum | WaitReason::LongRead => unreachable!("reads need no leader"),
         };
         if let Some(task) = task {
             scheduler.refuse(task, Refused::Cancelled);
@@ -256,7 +261,12 @@ impl Leader {
     }
 
     /// Whether entries have waited for two election timeouts, and none was applied. The log or the engine may be the cause.
-    pub(crate) fn check_stall(&mut self, now: Time, replica: &Replica<impl Engine>, executor: &Executor) -> bool {
+    pub(crate) fn detect_apply_stall(
+        &mut self,
+        now: Time,
+        replica: &Replica<impl Engine>,
+        executor: &Executor,
+    ) -> bool {
         let applied = replica.state().applied().position.index;
         let (_, since) = self.stall.filter(|(index, _)| *index == applied).unwrap_or((applied, now));
         self.stall = (applied < replica.raft().last_index()).then_some((applied, since));
@@ -272,29 +282,30 @@ impl Leader {
     /// jobs. True if more work can be done at once.
     pub(crate) fn end_turn(&mut self, context: &mut Context<'_, impl Engine>) -> Result<bool, NodeError> {
         self.maintain_size_counter(context)?;
-        self.proposals.results().note_waits(context.now.mono, context.replica);
-        self.proposals.release(context.replica, context.scheduler);
-        self.participant.release(context.now.mono, context.replica, context.scheduler);
-        if self.long_writes.first().is_some() && self.serves(context.replica) {
+        self.proposals.results().record_commit_waits(context.now.mono, context.replica);
+        self.proposals.send_applied_results(context.replica, context.scheduler);
+        self.participant.send_applied_answers(context.now.mono, context.replica, context.scheduler);
+        if self.long_writes.first_token().is_some() && self.is_serving(context.replica) {
             let step = self.long_writes.poll(&mut self.proposals, &mut self.concurrency, context)?;
-            self.step_long_write(step, context)?;
+            self.step_background_write(step, context)?;
         }
         self.maintain_indexes(context);
         if self.index_checker.is_some() {
             self.check_indexes(context);
         }
         if self.reshaper.is_busy() {
-            self.reshape(context)?;
+            self.step_split_or_merge(context)?;
         }
         // Reads that a quorum has confirmed meanwhile may have opened an entry. The next iteration must not reuse its timestamp.
-        self.proposals.keep_open();
-        Ok(self.concurrency.has_released() || self.can_wake(context.replica, context.executor))
+        self.proposals.keep_entry_open();
+        Ok(self.concurrency.has_released_locks() || self.can_wake_clients(context.replica, context.executor))
     }
 
     /// Whether the next event loop iteration has work: blocked clients that exceeded this iteration's budget, or a step of a split or merge.
-    pub(crate) fn waits_for_turn(&self, replica: &Replica<impl Engine>, executor: &Executor) -> bool {
-        let wakes = self.concurrency.blocked().has_ready_keys() && executor.pool().turn.is_spent_on_waking();
-        (wakes && self.serves(replica)) || (self.reshaper.is_busy() && self.reshaper.has_more())
+    pub(crate) fn has_deferred_work(&self, replica: &Replica<impl Engine>, executor: &Executor) -> bool {
+        let wakes =
+            self.concurrency.blocked_clients().has_ready_keys() && executor.pool().turn.is_wakeup_budget_spent();
+        (wakes && self.is_serving(replica)) || (self.reshaper.is_busy() && self.reshaper.has_more_work())
     }
 
     pub(crate) fn waits_for_memory(&self) -> bool {
@@ -304,7 +315,7 @@ impl Leader {
     /// The next time at which [`Leader::handle_timeout`] has work.
     pub(crate) fn deadline(&self, replica: &Replica<impl Engine>) -> Time {
         let sweep = if replica.is_system() { Time::FAR_FUTURE } else { self.sweeper.deadline() };
-        self.concurrency.blocked().deadline().map_or(sweep, |deadline| deadline.min(sweep))
+        self.concurrency.blocked_clients().deadline().map_or(sweep, |deadline| deadline.min(sweep))
     }
 
     /// Runs the leader's timers: expires locks, commit permissions and keys, and answers blocked clients that have
@@ -321,84 +332,90 @@ impl Leader {
             context.executor.settings().limits.election_timeout,
             in_doubt,
         );
-        self.forwarded_requests.expire(context.now.mono, context.executor.settings().limits.request_timeout);
-        self.check_stall(context.now.mono, context.replica, context.executor);
+        self.forwarded_requests.expire_tickets(context.now.mono, context.executor.settings().limits.request_timeout);
+        self.detect_apply_stall(context.now.mono, context.replica, context.executor);
         metadata::catch_up_metadata(&mut self.proposals, context)?;
-        self.eviction.hold(suspends_sweeps);
-        let is_held_up = suspends_sweeps || context.replica.state().is_behind();
+        self.eviction.set_suspended(suspends_sweeps);
+        let is_held_up = suspends_sweeps || context.replica.state().has_apply_backlog();
         if !context.replica.is_system()
-            && self.sweeper.is_due(context.now.mono)
+            && self.sweeper.reschedule_if_due(context.now.mono)
             && !is_held_up
-            && let Some(is_sweeping) = self.sweeper.sweep_keys(&mut self.proposals, &mut self.concurrency, context)?
+            && let Some(is_sweeping) =
+                self.sweeper.sweep_expired_keys(&mut self.proposals, &mut self.concurrency, context)?
         {
             self.proposals.make_room_for_cleanup(context.replica);
             let has_more = self.sweeper.sweep_feeds(&mut self.proposals, context)?;
             // Under the unreplicated lock of a long write, the expiry sweep may have skipped records that eviction
             // counts as freed.
-            if !self.concurrency.is_locked_by_long_write() {
+            if !self.concurrency.is_locked_by_background_write() {
                 self.eviction.record_sweep(context.now.mono, is_sweeping);
             }
-            self.access_stats_sync.step(context);
+            self.access_stats_sync.start_next_scan(context);
             if has_more || is_sweeping {
                 self.sweeper.schedule_soon(context.now.mono);
             }
         }
-        self.concurrency.blocked_mut().signal_claimers(context.now.mono);
+        self.concurrency.blocked_clients_mut().signal_due_stream_claims(context.now.mono);
         let until = if planted!(context.replica, EndWaitsEarly) { Time::FAR_FUTURE } else { context.now.mono };
-        while let Some(token) = self.concurrency.blocked().timed_out(until) {
-            self.unblock(token, None, context);
+        while let Some(token) = self.concurrency.blocked_clients().next_timed_out(until) {
+            self.unblock_client(token, None, context);
         }
         Ok(())
     }
 
     /// Dispatches the result of a background job. A job of an earlier term is ignored, because no component knows its token.
-    pub(crate) fn handle_read(
+    pub(crate) fn handle_job_result(
         &mut self,
         token: Token,
-        read: Read,
+        read: JobOutput,
         context: &mut Context<'_, impl Engine>,
     ) -> Result<(), NodeError> {
-        self.concurrency.blocked_mut().prefetches().ended(token);
+        self.concurrency.blocked_clients_mut().prefetches().mark_finished(token);
         self.eviction.prefetch_ended(token);
         self.sweeper.prefetch_ended(token);
         self.reshaper.prefetch_ended(token);
-        let is_long_write = self.long_writes.first() == Some(token);
+        let is_long_write = self.long_writes.first_token() == Some(token);
         match read {
-            Read::KeyStats(tally) => self.proposals.sizes_mut().add_snapshot_counts(token, *tally),
-            Read::EvictionSample(sampled) => self.eviction.take_sample(context.now.mono, token, *sampled),
-            Read::Catalog(_) | Read::Indexed(_) => {
-                self.indexing.handle_read(token, read, &mut self.proposals.indexer, context)
+            JobOutput::KeyStats(tally) => self.proposals.sizes_mut().add_snapshot_counts(token, *tally),
+            JobOutput::EvictionSample(sampled) => self.eviction.store_scan_result(context.now.mono, token, *sampled),
+            JobOutput::Catalog(_) | JobOutput::Indexed(_) => {
+                self.indexing.handle_job_result(token, read, &mut self.proposals.indexer, context)
             }
-            Read::IndexChecked(checked) => {
+            JobOutput::IndexChecked(checked) => {
                 if let Some(checker) = &mut self.index_checker {
-                    checker.handle_step(token, *checked);
+                    checker.store_step_result(token, *checked);
                 }
             }
-            Read::Uses(known, next) => self.access_stats_sync.send(token, (known, next), context),
-            Read::Refused(why) if is_long_write => self.step_long_write(Step::Return(why), context)?,
-            Read::Written(written) if is_long_write => self.step_long_write(Step::Validate(written), context)?,
+            JobOutput::Uses(known, next) => self.access_stats_sync.send(token, (known, next), context),
+            JobOutput::Refused(why) if is_long_write => self.step_background_write(Step::Return(why), context)?,
+            JobOutput::Written(written) if is_long_write => {
+                self.step_background_write(Step::Validate(written), context)?
+            }
             _ => {}
         }
         Ok(())
     }
 
-    pub(crate) fn long_write(&self) -> Option<&dstore_wire::Batch> {
-        self.long_writes.running()
+    pub(crate) fn running_background_write(&self) -> Option<&dstore_wire::Batch> {
+        self.long_writes.running_batch()
     }
 
     /// Carries out steps of the first long write until it waits or ends.
-    fn step_long_write(&mut self, step: Step, context: &mut Context<'_, impl Engine>) -> Result<(), ViewError> {
-        let Some(token) = self.long_writes.first() else { return Ok(()) };
+    fn step_background_write(&mut self, step: Step, context: &mut Context<'_, impl Engine>) -> Result<(), ViewError> {
+        let Some(token) = self.long_writes.first_token() else { return Ok(()) };
         match step {
             Step::Wait => {}
             Step::Validate(written) => {
-                let next = match self.readmit(&context.scheduler.waiting(Reason::LongWrite)[&token], context.replica) {
+                let next = match self.readmit_parked_task(
+                    &context.scheduler.parked_tasks(WaitReason::LongWrite)[&token],
+                    context.replica,
+                ) {
                     Ok(()) => {
                         self.long_writes.validate(written, &mut self.proposals, &mut self.concurrency, context)?
                     }
                     Err(_) => Step::Return(Refused::NotLeader),
                 };
-                self.step_long_write(next, context)?;
+                self.step_background_write(next, context)?;
             }
             Step::Commit(written) => {
                 // The long write may have set expiry times that are already past.
@@ -406,11 +423,11 @@ impl Leader {
                 self.long_writes.commit(*written, &mut self.proposals, &mut self.concurrency, context)?;
             }
             Step::Refuse(done) => {
-                let task = self.long_writes.take(token, &mut self.concurrency, context.scheduler);
-                self.proposals.answer_one(task, (done, false), context);
+                let task = self.long_writes.remove_and_unlock(token, &mut self.concurrency, context.scheduler);
+                self.proposals.answer_first_item(task, (done, false), context);
             }
             Step::Return(why) => {
-                let task = self.long_writes.take(token, &mut self.concurrency, context.scheduler);
+                let task = self.long_writes.remove_and_unlock(token, &mut self.concurrency, context.scheduler);
                 context.scheduler.refuse(task, why);
             }
         }

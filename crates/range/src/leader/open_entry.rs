@@ -13,7 +13,7 @@ pub(super) struct OpenEntry {
     pub(super) first_stamp: Stamp,
     /// The timestamp of the current event loop iteration.
     pub(super) stamp: Stamp,
-    /// Whether the iteration of `stamp` has ended. If so, call [`OpenEntry::resume`] before the next command.
+    /// Whether the iteration of `stamp` has ended. If so, call [`OpenEntry::refresh_timestamp`] before the next command.
     pub(super) is_kept: bool,
     /// The version for the next written key.
     pub(super) next_version: u64,
@@ -35,13 +35,13 @@ impl OpenEntry {
     }
 
     /// Takes a new timestamp, for another event loop iteration.
-    pub(super) fn resume(&mut self, date_ms: u64) {
-        self.stamp = Stamp::next(self.last_stamp().as_u64(), date_ms);
+    pub(super) fn refresh_timestamp(&mut self, date_ms: u64) {
+        self.stamp = Stamp::next(self.last_timestamp().as_u64(), date_ms);
         (self.next_version, self.is_kept) = (self.stamp.as_u64(), false);
     }
 
     /// The highest timestamp or version so far.
-    pub(super) fn last_stamp(&self) -> Stamp {
+    pub(super) fn last_timestamp(&self) -> Stamp {
         Stamp::from_u64(self.next_version - 1).max(self.stamp)
     }
 

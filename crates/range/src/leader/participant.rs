@@ -17,9 +17,9 @@ use dstore_transaction::{Locks, Overdue, PreparedPart};
 use dstore_wire::{Now, Origin, planted};
 use prost::Message as _;
 
-use super::execute::SHARED_BYTES_MAX;
+use super::execute::SHARED_ENTRY_BYTES_MAX;
 use super::proposals::Proposals;
-use super::steps::{Response, answer};
+use super::steps::{Response, answer_output};
 use super::{forwarded_requests, portions};
 use crate::concurrency::ConcurrencyManager;
 use crate::context::Context;
@@ -29,7 +29,7 @@ use crate::eval::view::IoMode;
 use crate::format::transaction_record;
 use crate::output::Output;
 use crate::replica::Replica;
-use crate::replica::commits::Uncommitted;
+use crate::replica::commits::UncommittedCounts;
 use crate::scheduler::{Scheduler, Task};
 
 /// The maximum number of coordinators in `vote_floors`. No term sees this many, so a peer that names more is faulty.
@@ -69,7 +69,7 @@ pub(super) struct ParticipantState {
 
 impl ParticipantState {
     /// Loads the transaction records of earlier terms, and rebuilds their locks.
-    pub(super) fn inherit(
+    pub(super) fn load_from_earlier_terms(
         &mut self,
         now: Time,
         concurrency: &mut ConcurrencyManager,
@@ -95,7 +95,7 @@ impl ParticipantState {
         self.records.is_empty()
     }
 
-    pub(super) fn has(&self, id: Id) -> bool {
+    pub(super) fn has_record(&self, id: Id) -> bool {
         self.records.contains_key(&id)
     }
 
@@ -105,10 +105,10 @@ impl ParticipantState {
 
     fn insert(&mut self, now: Time, id: Id, record: Record) {
         let overdue_at = now + Duration::from_millis(record.part.timeout_ms);
-        self.put(id, record, overdue_at);
+        self.insert_with_deadline(id, record, overdue_at);
     }
 
-    fn put(&mut self, id: Id, record: Record, overdue_at: Time) {
+    fn insert_with_deadline(&mut self, id: Id, record: Record, overdue_at: Time) {
         self.with_forwarded.extend((!record.part.forwarded_requests.is_empty()).then_some(id));
         self.records.insert(id, (record, overdue_at));
     }
@@ -116,7 +116,7 @@ impl ParticipantState {
     /// Whether a prepared or aborting transaction has a forwarded request of this connection that reaches sequence
     /// number `number`.
     #[inline]
-    fn has_forwarded(&self, origin: Origin, number: u64) -> bool {
+    fn has_forwarded_request(&self, origin: Origin, number: u64) -> bool {
         let prepared = self.with_forwarded.iter().flat_map(|id| &self.records[id].0.part.forwarded_requests);
         let mut forwarded_requests = prepared.chain(self.aborting.iter().map(|(_, forwarded)| forwarded));
         forwarded_requests.any(|forwarded| forwarded.origin == origin && number < forwarded.end)
@@ -124,7 +124,7 @@ impl ParticipantState {
 
     /// Drops the deduplication records of a closed connection from the prepared transactions. Nobody would delete them
     /// once stored.
-    pub(super) fn forget_forwarded(&mut self, origin: Origin) {
+    pub(super) fn drop_forwarded_dedup_records(&mut self, origin: Origin) {
         for id in &self.with_forwarded {
             let forwarded_requests =
                 self.records.get_mut(id).into_iter().flat_map(|(record, _)| &mut record.part.forwarded_requests);
@@ -135,7 +135,7 @@ impl ParticipantState {
     }
 
     /// Keeps the forwarded requests of an aborted transaction until the entry with this timestamp is applied.
-    fn note_aborted(&mut self, stamp: Stamp, forwarded_requests: Vec<ForwardedRequest>) {
+    fn retain_aborted_requests(&mut self, stamp: Stamp, forwarded_requests: Vec<ForwardedRequest>) {
         self.aborting.extend(forwarded_requests.into_iter().map(|forwarded| (stamp, forwarded)));
     }
 
@@ -144,18 +144,18 @@ impl ParticipantState {
         self.woke_at <= applied && self.records.get(&id).is_some_and(|(record, _)| record.is_committed)
     }
 
-    fn note_woken(&mut self, stamp: Stamp) {
+    fn record_client_wakeup(&mut self, stamp: Stamp) {
         self.woke_at = stamp;
     }
 
     /// Whether a transaction that committed after this timestamp has woken blocked clients.
-    pub(super) fn has_woken_after(&self, stamp: Stamp) -> bool {
+    pub(super) fn has_woken_clients_after(&self, stamp: Stamp) -> bool {
         self.woke_at > stamp
     }
 
     /// Restores the record of a transaction whose commit could not be logged. The transaction is in doubt at once.
-    fn put_back(&mut self, now: Time, id: Id, record: Record) {
-        self.put(id, record, now);
+    fn restore_as_in_doubt(&mut self, now: Time, id: Id, record: Record) {
+        self.insert_with_deadline(id, record, now);
     }
 
     /// Removes and returns a transaction's record, if its state matches `is_committed`.
@@ -165,7 +165,7 @@ impl ParticipantState {
         self.records.remove(&id).map(|(record, _)| record)
     }
 
-    pub(super) fn prepared(&self) -> impl Iterator<Item = PreparedPart<'_>> {
+    pub(super) fn prepared_transactions(&self) -> impl Iterator<Item = PreparedPart<'_>> {
         let prepared = self.records.iter().filter(|(_, (record, _))| !record.is_committed);
         prepared.map(|(id, (record, overdue_at))| PreparedPart { id: *id, part: &record.part, overdue_at: *overdue_at })
     }
@@ -189,19 +189,24 @@ impl ParticipantState {
         for (&id, (Record { part, is_committed, .. }, _)) in self.records.iter().filter(|(_, (_, at))| *at <= now) {
             in_doubt.extend((!is_committed).then_some(id));
             let (participants, is_revocable) = (part.participants.clone(), part.is_revocable);
-            scheduler.push(Output::Overdue(Overdue { id, participants, is_committed: *is_committed, is_revocable }));
+            scheduler.push_output(Output::Overdue(Overdue {
+                id,
+                participants,
+                is_committed: *is_committed,
+                is_revocable,
+            }));
         }
         in_doubt
     }
 
     /// The refusal for work that meets the locks of this overdue transaction.
-    pub(super) fn in_doubt(&self, id: Id) -> Option<RefusalReason> {
+    pub(super) fn in_doubt_refusal(&self, id: Id) -> Option<RefusalReason> {
         Some(RefusalReason::InDoubt(InDoubt { id, participants: self.get(id)?.part.participants.clone() }))
     }
 
     /// Adds the answers that clients wait for to the group commit counters in `load`. `sealed` is the timestamp of the
     /// last proposed entry. True if the unproposed entry has a commit or cleanup that no client waits for.
-    pub(super) fn count(&self, sealed: Stamp, load: &mut Uncommitted) -> bool {
+    pub(super) fn count_pending_answers(&self, sealed: Stamp, load: &mut UncommittedCounts) -> bool {
         let sealed_answers = self.answers.partition_point(|held| held.stamp <= sealed);
         load.sealed_writers += sealed_answers;
         load.open_writers += self.answers.len() - sealed_answers;
@@ -210,26 +215,31 @@ impl ParticipantState {
 
     /// Sends the answers whose entries are applied.
     #[inline]
-    pub(super) fn release(&mut self, now: Time, replica: &Replica<impl Engine>, scheduler: &mut Scheduler) {
+    pub(super) fn send_applied_answers(
+        &mut self,
+        now: Time,
+        replica: &Replica<impl Engine>,
+        scheduler: &mut Scheduler,
+    ) {
         let applied = replica.state().applied().stamp;
         while self.aborting.pop_front_if(|(stamp, _)| *stamp <= applied).is_some() {}
         while let Some(mut held) = self.answers.pop_front_if(|held| held.stamp <= applied) {
-            held.answer.waits = replica.commits().waits.explain(held.since, now, replica.raft().id());
-            scheduler.push(Output::Answer(held.to, held.answer));
+            held.answer.waits = replica.commit_latency().waits.latency_breakdown(held.since, now, replica.raft().id());
+            scheduler.push_output(Output::Answer(held.to, held.answer));
         }
         while let Some(held) = self.receipts.pop_front_if(|held| held.stamp <= applied) {
-            scheduler.push(Output::Answer(held.to, held.answer));
+            scheduler.push_output(Output::Answer(held.to, held.answer));
         }
     }
 
     #[inline]
-    pub(super) fn is_in_prepared_part(&self, task: &Task) -> bool {
-        task.remembered().is_some_and(|origin| self.has_forwarded(origin, task.batch().first))
+    pub(super) fn is_task_prepared(&self, task: &Task) -> bool {
+        task.dedup_origin().is_some_and(|origin| self.has_forwarded_request(origin, task.batch().first))
     }
 
     /// Whether a coordinator asks for a vote whose record may already be deleted, so that a No could be wrong. Records are deleted
     /// without waiting for a coordinator that was removed from the cluster.
-    pub(super) fn may_be_forgotten(
+    pub(super) fn may_have_forgotten_vote(
         &self,
         from: NodeId,
         id: Id,
@@ -238,7 +248,7 @@ impl ParticipantState {
         replica: &Replica<impl Engine>,
     ) -> Result<bool, ViewError> {
         let is_first_vote = matches!(action, Action::Prepare(_)) && self.is_above_vote_floor(id);
-        if from != id.node || is_first_vote || self.has(id) {
+        if from != id.node || is_first_vote || self.has_record(id) {
             return Ok(false);
         }
         Ok(proposals.view(IoMode::Blocking, replica).get(&local::removed_key(replica.id(), from.0))?.is_some())
@@ -253,7 +263,7 @@ impl ParticipantState {
     ) {
         match response {
             Response::Nothing => {}
-            Response::Now(verdict) => context.scheduler.push(answer(from, subject, verdict)),
+            Response::Now(verdict) => context.scheduler.push_output(answer_output(from, subject, verdict)),
             Response::AfterCommit(verdict) => {
                 self.answer_after_commit(context.now, (from, subject), verdict, true, proposals, context.replica)
             }
@@ -274,20 +284,21 @@ impl ParticipantState {
     ) {
         proposals.log_timestamp(now, replica);
         let answer = Box::new(Answer::new(subject, verdict));
-        let held = DeferredAnswer { stamp: proposals.stamp(now, replica), since: now.mono, to, answer };
+        let held =
+            DeferredAnswer { stamp: proposals.next_command_timestamp(now, replica), since: now.mono, to, answer };
         if is_awaited { &mut self.answers } else { &mut self.receipts }.push_back(held);
     }
 
     #[cfg_attr(not(feature = "planted"), expect(unused_variables))]
-    pub(super) fn probe(&mut self, id: Id, replica: &Replica<impl Engine>) -> Response {
+    pub(super) fn handle_recovery_probe(&mut self, id: Id, replica: &Replica<impl Engine>) -> Response {
         if !planted!(replica, PrepareBehindFence) {
             self.raise_vote_floor(id);
         }
-        Response::AfterCommit(if self.has(id) { Verdict::YES } else { Verdict::CONFLICT })
+        Response::AfterCommit(if self.has_record(id) { Verdict::YES } else { Verdict::CONFLICT })
     }
 
     /// Aborts a prepared transaction at its coordinator's request, unless recovery may have decided to commit it.
-    pub(super) fn revoke(
+    pub(super) fn try_abort_prepared(
         &mut self,
         id: Id,
         proposals: &mut Proposals,
@@ -302,32 +313,32 @@ impl ParticipantState {
         if self.get(id).is_some_and(is_final) {
             return Ok(Response::AfterCommit(Verdict::Confirmed(())));
         }
-        self.finish(id, false, proposals, concurrency, context)?;
+        self.commit_or_abort(id, false, proposals, concurrency, context)?;
         Ok(Response::AfterCommit(Verdict::CONFLICT))
     }
 
     /// Logs that the coordinator can no longer abort a prepared transaction, so that recovery may commit it.
-    pub(super) fn confirm(
+    pub(super) fn mark_irrevocable(
         &mut self,
         id: Id,
         proposals: &mut Proposals,
         context: &mut Context<'_, impl Engine>,
     ) -> Response {
-        let Some(record) = self.get(id) else { return self.probe(id, context.replica) };
+        let Some(record) = self.get(id) else { return self.handle_recovery_probe(id, context.replica) };
         if !record.is_confirmed
             && let Some(record) = self.take(id, false)
         {
-            if proposals.open_bytes() + record.encoded_len()
-                > SHARED_BYTES_MAX.min(context.executor.settings().limits.entry_bytes_max)
+            if proposals.open_entry_bytes() + record.encoded_len()
+                > SHARED_ENTRY_BYTES_MAX.min(context.executor.settings().limits.entry_bytes_max)
             {
-                proposals.seal(context.replica);
+                proposals.propose_open_entry(context.replica);
             }
-            self.store(context.now, id, Some(Record { is_confirmed: true, ..record }), proposals, context.replica);
+            self.log_record(context.now, id, Some(Record { is_confirmed: true, ..record }), proposals, context.replica);
         }
         Response::AfterCommit(Verdict::Confirmed(()))
     }
 
-    pub(super) fn forget_record(
+    pub(super) fn delete_record(
         &mut self,
         now: Now,
         id: Id,
@@ -336,13 +347,13 @@ impl ParticipantState {
     ) -> Response {
         if self.take(id, true).is_some() {
             proposals.make_room_for_cleanup(replica);
-            self.store(now, id, None, proposals, replica);
+            self.log_record(now, id, None, proposals, replica);
         }
         Response::Receipt(Verdict::Forgotten(()))
     }
 
     /// Writes or drops the changes of a prepared transaction, and releases its locks.
-    pub(super) fn finish(
+    pub(super) fn commit_or_abort(
         &mut self,
         id: Id,
         commits: bool,
@@ -355,51 +366,56 @@ impl ParticipantState {
             return Ok(Response::Receipt(Verdict::Finished(())));
         };
         proposals.make_room_for_cleanup(context.replica);
-        concurrency.set_finishing(record.part.assumptions.is_batch.then_some(id));
+        concurrency.set_committing_batch(record.part.assumptions.is_batch.then_some(id));
         let bytes_max = context.executor.settings().limits.entry_bytes_max;
         let drops_changes =
             !commits || (planted!(context.replica, FinishOnlyBatches) && !record.part.assumptions.is_batch);
         let is_written = drops_changes
-            || portions::write_changes(context.now, &record.part, bytes_max, proposals, concurrency, context.replica)?;
-        concurrency.set_finishing(None);
+            || portions::log_committed_changes(
+                context.now,
+                &record.part,
+                bytes_max,
+                proposals,
+                concurrency,
+                context.replica,
+            )?;
+        concurrency.set_committing_batch(None);
         if !is_written {
             tracing::warn!(
                 "range {}: the keys of transaction {id} stay locked, because a member is too long for a log entry; \
                  raise value_bytes_max and log_segment_bytes to what they were",
                 context.replica.id()
             );
-            self.put_back(context.now.mono, id, record);
+            self.restore_as_in_doubt(context.now.mono, id, record);
             return Ok(Response::Nothing);
         }
         let part = record.part;
         concurrency.release_prepared(id);
         if commits {
             proposals.attribute_writes(&part.writers, context.replica);
-            forwarded_requests::store_request_records(
-                context.now,
-                &part.forwarded_requests,
-                proposals,
-                context.replica,
-            )?;
+            forwarded_requests::store_dedup_records(context.now, &part.forwarded_requests, proposals, context.replica)?;
             let view = proposals.view(IoMode::Blocking, context.replica);
-            let op = transaction_record::add_to_balance(context.replica.id(), id, &part.participants, &view)?;
-            proposals.put(context.now, op, context.replica);
+            let op = transaction_record::atomicity_checksum_op(context.replica.id(), id, &part.participants, &view)?;
+            proposals.append_internal_op(context.now, op, context.replica);
         }
         let left = Part { participants: part.participants, timeout_ms: part.timeout_ms, ..Part::default() };
         let keeps_record = commits && !planted!(context.replica, ForgetAtFinish);
-        self.store(
+        self.log_record(
             context.now,
             id,
             keeps_record.then_some(Record { part: left, is_committed: true, is_confirmed: false }),
             proposals,
             context.replica,
         );
-        if concurrency.blocked().has_ready_keys() {
-            self.note_woken(proposals.stamp(context.now, context.replica));
+        if concurrency.blocked_clients().has_ready_keys() {
+            self.record_client_wakeup(proposals.next_command_timestamp(context.now, context.replica));
         }
         let (finished, frees_forwarded) = (Verdict::Finished(()), !commits && !part.forwarded_requests.is_empty());
         if frees_forwarded {
-            self.note_aborted(proposals.stamp(context.now, context.replica), part.forwarded_requests);
+            self.retain_aborted_requests(
+                proposals.next_command_timestamp(context.now, context.replica),
+                part.forwarded_requests,
+            );
         }
         Ok(if part.is_awaited || frees_forwarded {
             Response::AfterCommit(finished)
@@ -409,7 +425,7 @@ impl ParticipantState {
     }
 
     /// Logs a transaction's record, or its deletion.
-    pub(super) fn store(
+    pub(super) fn log_record(
         &mut self,
         now: Now,
         id: Id,
@@ -418,8 +434,8 @@ impl ParticipantState {
         replica: &mut Replica<impl Engine>,
     ) {
         let key = transaction_record::key(replica.id(), id);
-        let Some(record) = record else { return proposals.put(now, WriteOp::Delete { key }, replica) };
-        proposals.put(now, WriteOp::Put { key, value: record.encode_to_vec().into() }, replica);
+        let Some(record) = record else { return proposals.append_internal_op(now, WriteOp::Delete { key }, replica) };
+        proposals.append_internal_op(now, WriteOp::Put { key, value: record.encode_to_vec().into() }, replica);
         self.insert(now.mono, id, record);
     }
 }

@@ -18,48 +18,51 @@ pub(crate) fn inject_bug(bug: Planted, range: RangeId, stamp: Stamp, effects: &m
             effects.extend(wrong);
         }
         Planted::LoseMembers | Planted::ForgetDetachedPages => {
-            let table = if bug == Planted::LoseMembers { MEMBERS } else { collection::DETACHED_TABLE };
-            effects.retain(|op| !matches!(op, WriteOp::Put { key, .. } if table_of(key) == Some(table)));
+            let table = if bug == Planted::LoseMembers { MEMBERS_TABLE } else { collection::DETACHED_TABLE };
+            effects.retain(|op| !matches!(op, WriteOp::Put { key, .. } if collection_table_of(key) == Some(table)));
         }
         Planted::KeepMergedPage => {
-            effects.retain(|op| !matches!(op, WriteOp::Delete { key } if table_of(key) == Some(MEMBER_PAGES)));
+            effects.retain(
+                |op| !matches!(op, WriteOp::Delete { key } if collection_table_of(key) == Some(MEMBER_PAGES_TABLE)),
+            );
         }
-        Planted::OrphansUnnamed => effects.retain(|op| !schedules_orphans(op) && !removes_chunk(op)),
+        Planted::OrphansUnnamed => effects.retain(|op| !schedules_orphan_cleanup(op) && !removes_chunk(op)),
         Planted::LoseLateCounts => effects.iter_mut().for_each(drop_deferred_counts),
         _ => {}
     }
 }
 
 /// The size of a large sorted set's head fields, which precede its deferred count updates (late changes): see `dstore_kv`.
-const SORTED_SET_BYTES: usize = 14;
+const SORTED_SET_HEAD_BYTES: usize = 14;
 
 fn drop_deferred_counts(op: &mut WriteOp) {
     if let WriteOp::Put { key, value } = op
-        && let Some(head) = head_of(key, value).filter(|head| head.kind == Kind::SortedSet && head.generation.is_some())
+        && let Some(head) =
+            decode_key_head(key, value).filter(|head| head.kind == Kind::SortedSet && head.generation.is_some())
     {
-        value.truncate(head.encoded_len() + SORTED_SET_BYTES);
+        value.truncate(head.encoded_len() + SORTED_SET_HEAD_BYTES);
     }
 }
 
 /// Decodes a record as a user key's head (its main record). None for any other record.
-fn head_of(key: &[u8], value: &[u8]) -> Option<Head> {
+fn decode_key_head(key: &[u8], value: &[u8]) -> Option<Head> {
     let is_head = key::is_users(key) && key::decode(key).is_ok_and(|decoded| decoded.sub.is_empty());
     is_head.then(|| Head::decode(value).ok())?
 }
 
 /// The tables of members in a large collection: see `dstore_kv`.
-const MEMBERS: u8 = 1;
-const MEMBER_PAGES: u8 = 35;
+const MEMBERS_TABLE: u8 = 1;
+const MEMBER_PAGES_TABLE: u8 = 35;
 
 /// The table of a large collection that a record belongs to.
-fn table_of(key: &[u8]) -> Option<u8> {
+fn collection_table_of(key: &[u8]) -> Option<u8> {
     collection::decode(key::decode(key).ok()?.sub).map(|(_, table, _)| table)
 }
 
 /// An injected bug: a write that schedules the live chunks of a string, or members of a collection, for garbage collection.
 fn orphan_live_records(range: RangeId, stamp: Stamp, op: &WriteOp, of_strings: bool) -> Option<WriteOp> {
     let WriteOp::Put { key, value } = op else { return None };
-    let head = head_of(key, value).filter(|head| (head.kind == Kind::String) == of_strings)?;
+    let head = decode_key_head(key, value).filter(|head| (head.kind == Kind::String) == of_strings)?;
     let living = head.sub_records().filter(|_| head.generation != Some(head.version))?;
     let key = local::expiry_key(range, stamp.ms() + 1, &living.prefix(key));
     Some(WriteOp::Put { key, value: Bytes::new() })
@@ -70,14 +73,14 @@ fn removes_chunk(op: &WriteOp) -> bool {
     key::is_users(key) && key::decode(key).is_ok_and(|decoded| chunk::decode(decoded.sub).is_some())
 }
 
-fn schedules_orphans(op: &WriteOp) -> bool {
+fn schedules_orphan_cleanup(op: &WriteOp) -> bool {
     let WriteOp::Put { key, .. } = op else { return false };
     let named = local::decode_expiry(key).and_then(|(_, data_key)| key::decode(data_key).ok());
     named.is_some_and(|decoded| !decoded.sub.is_empty())
 }
 
 /// The first half of [`Planted::KeepKilledChanges`]: the script runs to its end.
-pub(super) fn hide_kill(bug: Option<Planted>, batch: Arc<Batch>) -> Arc<Batch> {
+pub(super) fn suppress_script_kill(bug: Option<Planted>, batch: Arc<Batch>) -> Arc<Batch> {
     if bug != Some(Planted::KeepKilledChanges) {
         return batch;
     }
@@ -89,7 +92,7 @@ pub(super) fn hide_kill(bug: Option<Planted>, batch: Arc<Batch>) -> Arc<Batch> {
 }
 
 /// The second half of `Planted::KeepKilledChanges`: reports the script as killed, but keeps its changes.
-pub(super) fn report_kill(bug: Option<Planted>, work: &Work, outcome: &mut Option<dstore_kv::Outcome>) {
+pub(super) fn report_script_killed(bug: Option<Planted>, work: &Work, outcome: &mut Option<dstore_kv::Outcome>) {
     let mut callers = work.commands().iter().filter_map(|command| command.caller.as_ref());
     if let (Some(Planted::KeepKilledChanges), Some(outcome)) = (bug, outcome)
         && callers.any(|caller| caller.is_killed())

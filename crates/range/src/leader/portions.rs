@@ -29,19 +29,19 @@ use super::sweep::Sweeper;
 use super::versions::FeedVersions;
 use crate::concurrency::ConcurrencyManager;
 use crate::context::Context;
-use crate::eval::overflow::adopted_generation;
-use crate::eval::staged::{Orphans, new_generations};
+use crate::eval::overflow::referenced_new_value_prefix;
+use crate::eval::staged::{OrphanCleanup, new_value_prefixes};
 use crate::eval::view::IoMode;
 use crate::executor::Executor;
 use crate::format::entry;
 use crate::format::spans::METADATA_RANGE;
-use crate::format::stored_size::SIZES_BYTES_MAX;
+use crate::format::stored_size::SIZE_RECORDS_BYTES_MAX;
 use crate::replica::Replica;
-use crate::replica::validator::STAMP_MAX;
+use crate::replica::validator::TIMESTAMP_MAX;
 
 /// The builder of the garbage collection records for large values that are logged before a Prepare. The records are due at once.
-fn orphans(range: RangeId, assumptions: &Assumptions) -> Orphans {
-    Orphans { range, due_ms: Stamp::from_u64(assumptions.stamp).ms() }
+fn orphan_cleanup(range: RangeId, assumptions: &Assumptions) -> OrphanCleanup {
+    OrphanCleanup { range, due_ms: Stamp::from_u64(assumptions.stamp).ms() }
 }
 
 /// The operations that cancel the garbage collection of the large values which `changes` refer to. They must be logged
@@ -50,8 +50,8 @@ pub(super) fn cancel_cleanup_ops(range: RangeId, part: &Part, changes: &[WireCha
     let changes = if part.portions > 0 { changes } else { &[] };
     let names = changes
         .iter()
-        .filter_map(|wire| adopted_generation(&wire.to_change()?, Stamp::from_u64(part.assumptions.stamp)));
-    names.map(|name| orphans(range, &part.assumptions).withdraw(&name)).collect()
+        .filter_map(|wire| referenced_new_value_prefix(&wire.to_change()?, Stamp::from_u64(part.assumptions.stamp)));
+    names.map(|name| orphan_cleanup(range, &part.assumptions).cancel_op(&name)).collect()
 }
 
 /// The range's out-of-space restrictions, if they are stricter than the transaction has assumed. With `has_staged`,
@@ -67,7 +67,7 @@ pub(super) fn stricter_quota_state(
 }
 
 /// The encoded size of a change in a log entry, without derived records such as those of the expiry index.
-fn bytes_of(change: &Change) -> usize {
+fn encoded_change_bytes(change: &Change) -> usize {
     change.bytes_len() + entry::encoded_len(&WriteOp::Put { key: Bytes::new(), value: Bytes::new() })
 }
 
@@ -83,16 +83,16 @@ fn reread_previous_heads(changes: &mut Changes, view: &dyn View) -> Result<(), V
 
 /// An upper bound for the bytes that a transaction's commit will log in this range, for its changes and for change
 /// feeds. None if the changes are invalid.
-pub(super) fn effect_bytes(
+pub(super) fn commit_bytes_upper_bound(
     part: &Part,
     locked: &KeySet,
     proposals: &Proposals,
     replica: &Replica<impl Engine>,
 ) -> Result<Option<(usize, u64)>, ViewError> {
-    let ownership = proposals.shard();
+    let ownership = proposals.expect_ownership();
     let is_own = |change: &Change| match change {
         Change::Key { key, .. } | Change::Sub { key, .. } => {
-            ownership.has(key) && (locked.has(key) || !key::is_users(key))
+            ownership.contains_key(key) && (locked.has(key) || !key::is_users(key))
         }
         Change::Emptied { .. } => replica.id() != METADATA_RANGE && locked.is_changed_by(change),
     };
@@ -104,11 +104,12 @@ pub(super) fn effect_bytes(
         (proposals.view(IoMode::Blocking, replica), cancel_cleanup_ops(replica.id(), part, &part.changes));
     // Leave room for the size records, and for key counts: a count that would be deleted now may need a write by the
     // time of the commit.
-    let spare = 256 * size_of::<u64>() + SIZES_BYTES_MAX;
-    match dstore_kv::settle(changes, replica.state().owner(), Stamp::ZERO, &view, &mut effects) {
+    let spare = 256 * size_of::<u64>() + SIZE_RECORDS_BYTES_MAX;
+    match dstore_kv::settle(changes, replica.state().range_and_spans(), Stamp::ZERO, &view, &mut effects) {
         Err(ViewError::Corrupt { .. }) => Ok(None),
         settled => settled.map(|()| {
-            let (records, _) = FeedVersions::of(part).add(proposals.feeds(), replica.id(), &mut effects);
+            let (records, _) =
+                FeedVersions::of_transaction(part).append_feed_records(proposals.feeds(), replica.id(), &mut effects);
             proposals.indexer.estimate(&mut effects, proposals.entry_bytes_max);
             Some((spare + effects.iter().map(entry::encoded_len).sum::<usize>(), records))
         }),
@@ -116,7 +117,7 @@ pub(super) fn effect_bytes(
 }
 
 /// Handles Stage: logs the next chunk of a transaction's large values, under its unreplicated lock.
-pub(super) fn stage(
+pub(super) fn stage_chunk(
     lock_id: Id,
     portion: &Portion,
     sweeper: &mut Sweeper,
@@ -124,61 +125,62 @@ pub(super) fn stage(
     concurrency: &mut ConcurrencyManager,
     context: &mut Context<'_, impl Engine>,
 ) -> Result<Response, ViewError> {
-    let (assumptions, logged) = (&portion.assumptions, concurrency.portions(lock_id));
+    let (assumptions, logged) = (&portion.assumptions, concurrency.logged_chunk_count(lock_id));
     if portion.number < logged {
         return Ok(Response::AfterCommit(Verdict::Staged(logged)));
     }
     let Some((changes, names)) =
-        check_portion(lock_id, portion, proposals, concurrency).filter(|_| portion.number == logged)
+        validate_chunk(lock_id, portion, proposals, concurrency).filter(|_| portion.number == logged)
     else {
         return Ok(CONFLICT);
     };
     if let Some(quota_state) = stricter_quota_state(assumptions, portion.has_begun, context.executor) {
         return Ok(Response::Now(RefusalReason::OverQuota(quota_state).into()));
     }
-    let filed: Vec<_> = names.iter().map(|name| orphans(context.replica.id(), assumptions).file(name)).collect();
-    let bytes = changes.iter().map(bytes_of).chain(filed.iter().map(entry::encoded_len)).sum::<usize>();
+    let filed: Vec<_> =
+        names.iter().map(|name| orphan_cleanup(context.replica.id(), assumptions).schedule_op(name)).collect();
+    let bytes = changes.iter().map(encoded_change_bytes).chain(filed.iter().map(entry::encoded_len)).sum::<usize>();
     if bytes > context.executor.settings().limits.entry_bytes_max {
         return Ok(Response::Now(RefusalReason::TooLarge(()).into()));
     }
-    proposals.seal(context.replica);
-    proposals.pass(context.now, Stamp::from_u64(assumptions.end()), context.replica);
+    proposals.propose_open_entry(context.replica);
+    proposals.advance_clock_past(context.now, Stamp::from_u64(assumptions.end()), context.replica);
     let mut outcome = Outcome { changes, ..Outcome::unchanged(Reply::OK) };
     if proposals.append_without_notifying(&mut outcome, IoMode::Blocking, concurrency, context.replica)? != Some(true) {
         return Ok(Response::Now(RefusalReason::TooLarge(()).into()));
     }
     mark!(PortionStaged);
-    filed.into_iter().for_each(|op| proposals.put(context.now, op, context.replica));
+    filed.into_iter().for_each(|op| proposals.append_internal_op(context.now, op, context.replica));
     sweeper.rewind(Stamp::from_u64(assumptions.stamp).ms());
-    concurrency.count_portion(context.now.mono, lock_id);
+    concurrency.record_logged_chunk(context.now.mono, lock_id);
     Ok(Response::AfterCommit(Verdict::Staged(logged + 1)))
 }
 
 /// Validates a chunk of large values, and returns its records and the names of those values. None unless the
 /// unreplicated lock covers their keys, unchanged since the evaluation.
-fn check_portion(
+fn validate_chunk(
     lock_id: Id,
     portion: &Portion,
     proposals: &Proposals,
     concurrency: &ConcurrencyManager,
 ) -> Option<(Changes, Vec<Bytes>)> {
     let (locked, assumptions) =
-        (concurrency.locked_since(lock_id.into(), Stamp::from_u64(portion.since))?, &portion.assumptions);
-    if portion.since >= assumptions.stamp || assumptions.end() >= STAMP_MAX {
+        (concurrency.locks_unchanged_since(lock_id.into(), Stamp::from_u64(portion.since))?, &portion.assumptions);
+    if portion.since >= assumptions.stamp || assumptions.end() >= TIMESTAMP_MAX {
         return None;
     }
     let changes: Changes = portion.changes.iter().map(WireChange::to_change).collect::<Option<_>>()?;
-    let ownership = proposals.shard();
-    let names = new_generations(&changes, Stamp::from_u64(assumptions.stamp))?;
+    let ownership = proposals.expect_ownership();
+    let names = new_value_prefixes(&changes, Stamp::from_u64(assumptions.stamp))?;
     names
         .iter()
-        .all(|name| ownership.has(name) && locked.reads.has(name) && locked.writes.has(name))
+        .all(|name| ownership.contains_key(name) && locked.reads.has(name) && locked.writes.has(name))
         .then_some((changes, names))
 }
 
 /// Logs the changes of a committed transaction. False if one of them alone exceeds a log entry: then the transaction
 /// must stay prepared.
-pub(super) fn write_changes(
+pub(super) fn log_committed_changes(
     now: Now,
     part: &Part,
     bytes_max: usize,
@@ -187,14 +189,15 @@ pub(super) fn write_changes(
     replica: &mut Replica<impl Engine>,
 ) -> Result<bool, ViewError> {
     let is_inherited = !part.participants.contains(&Participant { range: replica.id(), term: proposals.term() });
-    if is_inherited && part.changes.iter().filter_map(WireChange::to_change).any(|change| bytes_of(&change) > bytes_max)
+    if is_inherited
+        && part.changes.iter().filter_map(WireChange::to_change).any(|change| encoded_change_bytes(&change) > bytes_max)
     {
         return Ok(false);
     }
     if part.portions > 0 {
-        proposals.seal(replica);
+        proposals.propose_open_entry(replica);
     }
-    let (mut left, mut count_max, mut versions) = (&part.changes[..], usize::MAX, FeedVersions::of(part));
+    let (mut left, mut count_max, mut versions) = (&part.changes[..], usize::MAX, FeedVersions::of_transaction(part));
     while !left.is_empty() {
         // Log database flushes first: the previous heads for the other changes can be read only after them.
         let empties = |wire: &&WireChange| is_inherited && matches!(wire.to_change(), Some(Change::Emptied { .. }));
@@ -209,18 +212,18 @@ pub(super) fn write_changes(
         let appended = proposals.append(now, &mut outcome, IoMode::Blocking, concurrency, replica);
         proposals.set_prepared_versions(None);
         match (appended?, outcome.reply == Reply::OK) {
-            (None, _) => _ = proposals.seal(replica),
+            (None, _) => _ = proposals.propose_open_entry(replica),
             (Some(_), false) if portion.len() == 1 => return Ok(false),
             (Some(_), false) => count_max = portion.len() / 2,
             (Some(_), true) => {
                 for op in cancel_cleanup_ops(replica.id(), part, portion) {
-                    if proposals.open_bytes() + entry::encoded_len(&op) > bytes_max {
-                        proposals.seal(replica);
+                    if proposals.open_entry_bytes() + entry::encoded_len(&op) > bytes_max {
+                        proposals.propose_open_entry(replica);
                     }
-                    proposals.put(now, op, replica);
+                    proposals.append_internal_op(now, op, replica);
                 }
                 if !rest.is_empty() {
-                    versions.pass(proposals.feeds(), portion);
+                    versions.advance_past(proposals.feeds(), portion);
                 }
                 left = rest;
             }
@@ -228,9 +231,9 @@ pub(super) fn write_changes(
     }
     if part.assumptions.changes_metadata {
         // The range may already have caught up with a later metadata change that skipped it.
-        let version = part.assumptions.stamp.max(proposals.shard().metadata_version());
+        let version = part.assumptions.stamp.max(proposals.expect_ownership().metadata_version());
         let (key, value) = (local::library_version_key(replica.id()), local::encode_count(version));
-        proposals.put(now, WriteOp::Put { key, value }, replica);
+        proposals.append_internal_op(now, WriteOp::Put { key, value }, replica);
     }
     Ok(true)
 }

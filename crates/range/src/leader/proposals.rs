@@ -24,8 +24,8 @@ use dstore_transaction::name_of;
 use dstore_wire::{Done, Now, Outgoing, ReplyBudget, planted};
 
 use super::open_entry::OpenEntry;
-use super::results::{Pending, PendingResults};
-use super::sizes::Sizes;
+use super::results::{PendingResult, PendingResults};
+use super::sizes::DatabaseSizes;
 use super::unsplit;
 use super::versions::FeedVersions;
 use crate::concurrency::ConcurrencyManager;
@@ -39,11 +39,11 @@ use crate::format::entry::Entry;
 use crate::format::feeds::LocalFeeds;
 use crate::format::{entry, request_record};
 use crate::replica::Replica;
-use crate::replica::commits::Uncommitted;
-use crate::replica::tracking::Author;
-use crate::replica::validator::STAMP_MAX;
+use crate::replica::commits::UncommittedCounts;
+use crate::replica::tracking::ChangeAuthor;
+use crate::replica::validator::TIMESTAMP_MAX;
 use crate::scheduler::{Scheduler, Task};
-use crate::tally::{Delta, KeyStats};
+use crate::tally::{KeyStats, KeyStatsDelta};
 
 /// A leader's write pipeline: the open log entry, the overlay of unapplied effects, and the results that wait for their entries.
 #[derive(Debug)]
@@ -57,7 +57,7 @@ pub(crate) struct Proposals {
     /// Effects of the current command. Empty between commands; kept to reuse its memory.
     effects: Vec<WriteOp>,
     /// The connection whose command is being evaluated.
-    writer: Option<Author>,
+    writer: Option<ChangeAuthor>,
     /// The key prefixes that have change feeds; see [`Feeds::add`].
     feeds: Feeds,
     /// The range's span and prepared locks, including unapplied entries. None in an unsplit range.
@@ -66,7 +66,7 @@ pub(crate) struct Proposals {
     last_version: u64,
     /// The change feed versions that a Prepare has reserved. Set only while that transaction's changes are appended.
     prepared_versions: Option<FeedVersions>,
-    sizes: Sizes,
+    sizes: DatabaseSizes,
     pub(super) indexer: Indexer,
 }
 
@@ -86,7 +86,7 @@ impl Proposals {
             shard: None,
             last_version: 0,
             prepared_versions: None,
-            sizes: Sizes::default(),
+            sizes: DatabaseSizes::default(),
             indexer: Indexer::default(),
         }
     }
@@ -96,7 +96,7 @@ impl Proposals {
     }
 
     /// Starts to track the range's span and prepared locks, beginning with those of the applied state. `last` is the log's last timestamp.
-    pub(super) fn follow(&mut self, ownership: Ownership, last: Stamp) {
+    pub(super) fn track_ownership(&mut self, ownership: Ownership, last: Stamp) {
         self.last_version = last.as_u64();
         self.shard = Some(Box::new(ownership));
     }
@@ -107,33 +107,33 @@ impl Proposals {
     }
 
     /// The range's span and prepared locks, for handlers of transaction messages. Panics in an unsplit range, which handles none.
-    pub(super) fn shard(&self) -> &Ownership {
+    pub(super) fn expect_ownership(&self) -> &Ownership {
         self.shard.as_ref().expect("only a range with a span takes steps")
     }
 
     /// Whether there is an unproposed entry that must be logged.
-    pub(crate) fn has_open(&self) -> bool {
+    pub(crate) fn has_entry_to_propose(&self) -> bool {
         self.open.as_ref().is_some_and(OpenEntry::must_be_logged)
     }
 
     /// Bytes of operations in the current log entry.
-    pub(crate) fn open_bytes(&self) -> usize {
+    pub(crate) fn open_entry_bytes(&self) -> usize {
         self.open.as_ref().map_or(0, |open| open.bytes)
     }
 
     /// Leaves the current log entry unproposed, so that commands of later event loop iterations can join it.
-    pub(crate) fn keep_open(&mut self) {
+    pub(crate) fn keep_entry_open(&mut self) {
         self.open.iter_mut().for_each(|open| open.is_kept = true);
     }
 
     /// The writes that are not committed yet.
-    pub(crate) fn uncommitted(&self, replica: &Replica<impl Engine>) -> Uncommitted {
-        let (open_writers, sealed_writers) = self.results.counts();
+    pub(crate) fn uncommitted_counts(&self, replica: &Replica<impl Engine>) -> UncommittedCounts {
+        let (open_writers, sealed_writers) = self.results.open_and_proposed_counts();
         let sealed_entries = (replica.raft().last_index().0 - replica.raft().commit().0) as usize;
-        Uncommitted {
-            open_entries: self.has_open().into(),
+        UncommittedCounts {
+            open_entries: self.has_entry_to_propose().into(),
             unawaited_entries: 0,
-            open_bytes: self.open_bytes(),
+            open_bytes: self.open_entry_bytes(),
             open_writers,
             sealed_entries,
             sealed_writers,
@@ -145,63 +145,63 @@ impl Proposals {
         OverlayView { overlay: Some(&self.overlay), ..replica.state().view(io) }
     }
 
-    fn open(&mut self, now: Now, replica: &Replica<impl Engine>) -> &mut OpenEntry {
-        let open = self.open.get_or_insert_with(|| OpenEntry::at(replica.next_stamp(now)));
+    fn ensure_open_entry(&mut self, now: Now, replica: &Replica<impl Engine>) -> &mut OpenEntry {
+        let open = self.open.get_or_insert_with(|| OpenEntry::at(replica.next_timestamp(now)));
         if open.is_kept {
-            open.resume(replica.date_ms(now));
+            open.refresh_timestamp(replica.corrected_wall_clock_ms(now));
         }
         open
     }
 
     /// The time of the next command. Opens an entry if there is none.
-    pub(super) fn stamp(&mut self, now: Now, replica: &Replica<impl Engine>) -> Stamp {
-        self.open(now, replica).stamp
+    pub(super) fn next_command_timestamp(&mut self, now: Now, replica: &Replica<impl Engine>) -> Stamp {
+        self.ensure_open_entry(now, replica).stamp
     }
 
     /// The evaluation mode for the next write command: its timestamp, and the offset of its first key version.
-    pub(super) fn mode(&mut self, now: Now, replica: &Replica<impl Engine>) -> Mode {
-        let open = self.open(now, replica);
+    pub(super) fn next_evaluation_mode(&mut self, now: Now, replica: &Replica<impl Engine>) -> Mode {
+        let open = self.ensure_open_entry(now, replica);
         Mode::Write { stamp: open.stamp, ordinal: open.next_version - open.stamp.as_u64() }
     }
 
     /// Logs the current log entry's time even without effects: after a client has seen a key as expired, it must never reappear.
     pub(crate) fn log_timestamp(&mut self, now: Now, replica: &Replica<impl Engine>) {
-        self.open(now, replica).carries_time = true;
+        self.ensure_open_entry(now, replica).carries_time = true;
     }
 
     /// Advances the range's hybrid logical clock beyond `stamp`, and ensures that the new time is logged.
-    pub(super) fn pass(&mut self, now: Now, stamp: Stamp, replica: &Replica<impl Engine>) {
-        let open = self.open(now, replica);
+    pub(super) fn advance_clock_past(&mut self, now: Now, stamp: Stamp, replica: &Replica<impl Engine>) {
+        let open = self.ensure_open_entry(now, replica);
         open.carries_time = true;
         if open.stamp <= stamp {
             open.next_version = open.next_version.max(stamp.as_u64() + 1);
-            open.resume(replica.date_ms(now));
+            open.refresh_timestamp(replica.corrected_wall_clock_ms(now));
         }
     }
 
     /// Opens an entry whose first timestamp is above `stamp`. The previous entry must already be proposed.
     pub(super) fn open_entry_after(&mut self, now: Now, stamp: Stamp, replica: &Replica<impl Engine>) {
-        assert!(!self.has_open(), "the open entry was sealed");
-        let used = replica.state().last_stamp().max(stamp);
-        self.open = Some(OpenEntry::at(Stamp::next(used.as_u64(), replica.date_ms(now))));
+        assert!(!self.has_entry_to_propose(), "the open entry was sealed");
+        let used = replica.state().last_timestamp().max(stamp);
+        self.open = Some(OpenEntry::at(Stamp::next(used.as_u64(), replica.corrected_wall_clock_ms(now))));
     }
 
     /// A timestamp below the next key version, which the log has reached or will reach.
-    pub(super) fn before_next_version(&self, replica: &Replica<impl Engine>) -> Stamp {
+    pub(super) fn timestamp_below_next_version(&self, replica: &Replica<impl Engine>) -> Stamp {
         let open = self.open.as_ref().filter(|open| open.must_be_logged());
-        open.map_or(replica.state().last_stamp(), |open| Stamp::from_u64(open.next_version - 1))
+        open.map_or(replica.state().last_timestamp(), |open| Stamp::from_u64(open.next_version - 1))
     }
 
     /// Advances the range's clock beyond a timestamp from another range, unless the log has already reached it.
-    pub(crate) fn catch_up(&mut self, now: Now, stamp: u64, replica: &Replica<impl Engine>) {
-        if replica.state().last_stamp().as_u64() < stamp && stamp < STAMP_MAX {
-            self.pass(now, Stamp::from_u64(stamp), replica);
+    pub(crate) fn advance_clock_if_behind(&mut self, now: Now, stamp: u64, replica: &Replica<impl Engine>) {
+        if replica.state().last_timestamp().as_u64() < stamp && stamp < TIMESTAMP_MAX {
+            self.advance_clock_past(now, Stamp::from_u64(stamp), replica);
         }
     }
 
     /// Allocates `count` consecutive versions, and ensures that the current log entry is logged. Returns the first version.
-    pub(super) fn reserve(&mut self, now: Now, count: u64, replica: &Replica<impl Engine>) -> u64 {
-        let open = self.open(now, replica);
+    pub(super) fn reserve_versions(&mut self, now: Now, count: u64, replica: &Replica<impl Engine>) -> u64 {
+        let open = self.ensure_open_entry(now, replica);
         let first = open.next_version;
         (open.next_version, open.carries_time) = (first + count, true);
         self.last_version = first + count - 1;
@@ -223,14 +223,14 @@ impl Proposals {
 
     /// For client tracking: attributes these keys to the connections on whose behalf the current writer has changed them.
     pub(super) fn attribute_writes(&self, writers: &[Writer], replica: &mut Replica<impl Engine>) {
-        let index = replica.state().last().next();
+        let index = replica.state().last_index().next();
         for Writer { origin, key } in writers {
-            replica.state_mut().tracking().replace_writer((index, key.clone()), self.writer, *origin);
+            replica.state_mut().client_tracking_mut().replace_writer((index, key.clone()), self.writer, *origin);
         }
     }
 
     /// Sets the author of the next effects, for client tracking.
-    pub(super) fn set_writer(&mut self, writer: Option<Author>) {
+    pub(super) fn set_writer(&mut self, writer: Option<ChangeAuthor>) {
         self.writer = writer;
     }
 
@@ -246,7 +246,11 @@ impl Proposals {
         replica: &mut Replica<impl Engine>,
     ) -> Result<Option<bool>, ViewError> {
         if !outcome.changes.is_empty() {
-            concurrency.note_changes(&outcome.changes, self.stamp(now, replica), replica.state().applied().stamp);
+            concurrency.record_changes(
+                &outcome.changes,
+                self.next_command_timestamp(now, replica),
+                replica.state().applied().stamp,
+            );
         }
         self.append_without_notifying(outcome, io, concurrency, replica)
     }
@@ -263,7 +267,7 @@ impl Proposals {
         let mut effects = std::mem::take(&mut self.effects);
         dstore_kv::settle(
             outcome.changes.drain(..),
-            replica.state().owner(),
+            replica.state().range_and_spans(),
             stamp,
             &self.view(io, replica),
             &mut effects,
@@ -273,20 +277,21 @@ impl Proposals {
             super::planted::inject_bug(bug, replica.id(), stamp, &mut effects);
         }
         let mut delta = None;
-        self.add_sizes(&mut effects, &mut delta, replica)?;
-        let (versions, bytes) = self.feed(&mut effects, outcome.versions_used, replica, concurrency);
+        self.compute_size_delta(&mut effects, &mut delta, replica)?;
+        let (versions, bytes) =
+            self.add_feed_and_index_records(&mut effects, outcome.versions_used, replica, concurrency);
         if bytes > self.entry_bytes_max {
             outcome.reply = changes_too_large();
             return Ok(Some(false));
         }
-        if self.open_bytes() + bytes > self.entry_bytes_max {
+        if self.open_entry_bytes() + bytes > self.entry_bytes_max {
             return Ok(None);
         }
         let has_changed = !effects.is_empty() || !outcome.messages.is_empty();
         let has_new_feeds = effects.iter().any(Feeds::is_changed_by);
-        self.commit_derived(delta.as_ref());
-        concurrency.note_effects(stamp, &effects);
-        let open = self.add(effects.drain(..), versions, replica);
+        self.update_sizes_and_indexer(delta.as_ref());
+        concurrency.record_logged_writes(stamp, &effects);
+        let open = self.append_effects(effects.drain(..), versions, replica);
         open.carries_time |= outcome.needs_time;
         open.untagged = outcome.messages.len();
         if !outcome.messages.is_empty() {
@@ -294,7 +299,7 @@ impl Proposals {
         }
         self.effects = effects;
         if has_new_feeds {
-            self.read_feeds(replica)?;
+            self.reload_feeds(replica)?;
         }
         Ok(Some(has_changed))
     }
@@ -308,12 +313,15 @@ impl Proposals {
         concurrency: &mut ConcurrencyManager,
         replica: &mut Replica<impl Engine>,
     ) -> Result<bool, ViewError> {
-        assert!(!self.has_open(), "work that was done elsewhere has an entry of its own");
+        assert!(!self.has_entry_to_propose(), "work that was done elsewhere has an entry of its own");
         // This entry's versions must be above those that the evaluation used. Do not advance the replica's clock for that: without changes no entry
         // is logged.
-        let used =
-            replica.state().last_stamp().as_u64().max(done_at.as_u64() + std::mem::take(&mut outcome.versions_used));
-        self.open = Some(OpenEntry::at(Stamp::next(used, replica.date_ms(now))));
+        let used = replica
+            .state()
+            .last_timestamp()
+            .as_u64()
+            .max(done_at.as_u64() + std::mem::take(&mut outcome.versions_used));
+        self.open = Some(OpenEntry::at(Stamp::next(used, replica.corrected_wall_clock_ms(now))));
         let has_changed = self
             .append_without_notifying(outcome, IoMode::Blocking, concurrency, replica)?
             .expect("a new entry has room");
@@ -336,16 +344,16 @@ impl Proposals {
     }
 
     /// Adds Pub/Sub messages that are already tagged with their request to the current log entry.
-    pub(super) fn publish(&mut self, now: Now, messages: Vec<Outgoing>, replica: &Replica<impl Engine>) {
+    pub(super) fn append_pubsub_messages(&mut self, now: Now, messages: Vec<Outgoing>, replica: &Replica<impl Engine>) {
         if !messages.is_empty() {
-            let open = self.open(now, replica);
+            let open = self.ensure_open_entry(now, replica);
             open.messages.extend(messages);
             open.untagged = 0;
         }
     }
 
     /// Adds the effects and messages of an expiry sweep to the current log entry, which is empty. False if they exceed its size.
-    pub(super) fn append_swept(
+    pub(super) fn append_expiry_sweep(
         &mut self,
         mut effects: Vec<WriteOp>,
         messages: Vec<Message>,
@@ -353,19 +361,22 @@ impl Proposals {
         replica: &mut Replica<impl Engine>,
     ) -> Result<bool, ViewError> {
         let mut delta = None;
-        self.add_sizes(&mut effects, &mut delta, replica)?;
-        let (versions, bytes) = self.feed(&mut effects, 0, replica, concurrency);
+        self.compute_size_delta(&mut effects, &mut delta, replica)?;
+        let (versions, bytes) = self.add_feed_and_index_records(&mut effects, 0, replica, concurrency);
         let fits = bytes <= self.entry_bytes_max;
         if fits {
             // A consumer that is blocked on an expired stream must get its error.
             for op in &effects {
                 if let WriteOp::Delete { key } = op {
-                    concurrency.blocked_mut().signal(key);
+                    concurrency.blocked_clients_mut().signal_key_ready(key);
                 }
             }
-            concurrency.note_effects(self.open.as_ref().expect("the sweep has opened an entry").stamp, &effects);
-            self.commit_derived(delta.as_ref());
-            self.add(effects.into_iter(), versions, replica).messages.extend(messages.into_iter().map(Outgoing::from));
+            concurrency
+                .record_logged_writes(self.open.as_ref().expect("the sweep has opened an entry").stamp, &effects);
+            self.update_sizes_and_indexer(delta.as_ref());
+            self.append_effects(effects.into_iter(), versions, replica)
+                .messages
+                .extend(messages.into_iter().map(Outgoing::from));
         }
         Ok(fits)
     }
@@ -373,61 +384,65 @@ impl Proposals {
     /// Sets `delta` to the change that the effects make to key counts and sizes, if these are tracked. It is an out parameter because it is large.
     /// Adds the range's new size to the effects, if the range stores one.
     #[inline]
-    fn add_sizes(
+    fn compute_size_delta(
         &self,
         effects: &mut Vec<WriteOp>,
-        delta: &mut Option<Delta>,
+        delta: &mut Option<KeyStatsDelta>,
         replica: &Replica<impl Engine>,
     ) -> Result<(), ViewError> {
         if self.sizes.are_tracked() {
-            *delta = Some(self.sizes.add_to(effects, replica.id(), &self.view(IoMode::Blocking, replica))?);
+            *delta = Some(self.sizes.compute_delta_and_size_ops(
+                effects,
+                replica.id(),
+                &self.view(IoMode::Blocking, replica),
+            )?);
         }
         Ok(())
     }
 
     /// Updates the sizes and the indexer for the current effects, once these are known to fit into the current log entry.
     #[inline]
-    fn commit_derived(&mut self, delta: Option<&Delta>) {
-        self.sizes.note_delta(delta);
+    fn update_sizes_and_indexer(&mut self, delta: Option<&KeyStatsDelta>) {
+        self.sizes.add_delta(delta);
         if !self.indexer.is_empty() {
             self.indexer.commit();
         }
     }
 
-    pub(crate) fn sizes(&self) -> &Sizes {
+    pub(crate) fn sizes(&self) -> &DatabaseSizes {
         &self.sizes
     }
 
-    pub(super) fn sizes_mut(&mut self) -> &mut Sizes {
+    pub(super) fn sizes_mut(&mut self) -> &mut DatabaseSizes {
         &mut self.sizes
     }
 
     /// Adds an operation that does not come from a command to the current log entry.
-    pub(crate) fn put(&mut self, now: Now, op: WriteOp, replica: &mut Replica<impl Engine>) {
+    pub(crate) fn append_internal_op(&mut self, now: Now, op: WriteOp, replica: &mut Replica<impl Engine>) {
         debug_assert!(op.key().is_none_or(|key| name_of(key).is_none()), "validation would miss {op:?}");
-        self.open(now, replica);
-        self.add(std::iter::once(op), 0, replica);
+        self.ensure_open_entry(now, replica);
+        self.append_effects(std::iter::once(op), 0, replica);
     }
 
     /// The number of operations in the current log entry.
-    pub(super) fn open_ops(&self) -> u64 {
+    pub(super) fn open_entry_op_count(&self) -> u64 {
         self.open.as_ref().map_or(0, |open| open.ops.len() as u64)
     }
 
     /// Marks the current log entry's operations from position `first` on as evictions, so that the backup archive does not show them as deletions.
     pub(super) fn mark_evictions(&mut self, now: Now, first: u64, replica: &mut Replica<impl Engine>) {
-        let open = self.open(now, replica);
+        let open = self.ensure_open_entry(now, replica);
         open.evictions.push(first..open.ops.len() as u64);
         let op =
             WriteOp::Put { key: local::evictions_key(replica.id()), value: local::encode_evictions(&open.evictions) };
-        if self.open_bytes() + entry::encoded_len(&op) <= self.entry_bytes_max {
-            self.put(now, op, replica);
+        if self.open_entry_bytes() + entry::encoded_len(&op) <= self.entry_bytes_max {
+            self.append_internal_op(now, op, replica);
         }
     }
 
     /// Adds the records for change feeds and for pending search index updates to `effects`. Returns the versions and the bytes that all effects use.
     #[inline]
-    fn feed(
+    fn add_feed_and_index_records(
         &mut self,
         effects: &mut Vec<WriteOp>,
         mut versions: u64,
@@ -437,12 +452,14 @@ impl Proposals {
         if let Some(open) = self.open.as_ref().filter(|_| !self.feeds.is_empty()) {
             let (range, first) = (replica.id(), open.next_version + versions);
             let (more, prefixes) = match &self.prepared_versions {
-                Some(prepared) => (0, prepared.add(&self.feeds, range, effects).1),
-                None if self.shard.is_some() => FeedVersions::starting_at(first).add(&self.feeds, range, effects),
+                Some(prepared) => (0, prepared.append_feed_records(&self.feeds, range, effects).1),
+                None if self.shard.is_some() => {
+                    FeedVersions::starting_at(first).append_feed_records(&self.feeds, range, effects)
+                }
                 None => self.feeds.add(effects, first),
             };
             for prefix in &prefixes {
-                concurrency.blocked_mut().signal(prefix);
+                concurrency.blocked_clients_mut().signal_key_ready(prefix);
             }
             versions += more;
         }
@@ -453,26 +470,26 @@ impl Proposals {
         (versions, effects.iter().map(entry::encoded_len).sum())
     }
 
-    fn add(
+    fn append_effects(
         &mut self,
         effects: impl Iterator<Item = WriteOp>,
         versions: u64,
         replica: &mut Replica<impl Engine>,
     ) -> &mut OpenEntry {
         let open = self.open.as_mut().expect("the evaluation has opened an entry");
-        let index = replica.state().last().next();
+        let index = replica.state().last_index().next();
         open.next_version += versions;
         for op in effects {
             if let Some(ownership) = self.shard.as_deref_mut() {
                 if versions > 0 {
                     self.last_version = open.next_version - 1;
                 }
-                self.sizes.note_op(&op);
-                if Ownership::follows(&op) {
-                    ownership.note(&op);
+                self.sizes.apply_op(&op);
+                if Ownership::is_affected_by(&op) {
+                    ownership.apply_op(&op);
                 }
             }
-            replica.state_mut().tracking().note(&op, index, &self.writer);
+            replica.state_mut().client_tracking_mut().record_key_writer(&op, index, &self.writer);
             open.bytes += entry::encoded_len(&op);
             let is_missed = planted!(replica, MissDeletedRange) && matches!(op, WriteOp::DeleteRange { .. });
             let place = if is_missed { None } else { self.overlay.add(&op, index, open.ops.len()) };
@@ -488,57 +505,57 @@ impl Proposals {
     }
 
     /// Reloads the key prefixes that have change feeds.
-    pub(super) fn read_feeds(&mut self, replica: &Replica<impl Engine>) -> Result<(), ViewError> {
+    pub(super) fn reload_feeds(&mut self, replica: &Replica<impl Engine>) -> Result<(), ViewError> {
         let view = &self.view(IoMode::Blocking, replica);
         self.feeds = Feeds::read(&LocalFeeds { view, range: unsplit::range_of_feeds(replica) })?;
         Ok(())
     }
 
     /// Ends the current log entry and proposes it. Returns its position, if it had to be logged.
-    pub(crate) fn seal(&mut self, replica: &mut Replica<impl Engine>) -> Option<Position> {
-        if !replica.leads_in(self.term) {
+    pub(crate) fn propose_open_entry(&mut self, replica: &mut Replica<impl Engine>) -> Option<Position> {
+        if !replica.is_leader_in_term(self.term) {
             return None;
         }
-        self.adopt_own_entries(replica);
+        self.adopt_raft_internal_entries(replica);
         let open = self.open.take().filter(OpenEntry::must_be_logged)?;
-        self.overlay.end_entry();
-        let entry = Entry { stamp: open.first_stamp, last_stamp: open.last_stamp(), ops: open.ops };
+        self.overlay.shrink_after_entry();
+        let entry = Entry { stamp: open.first_stamp, last_stamp: open.last_timestamp(), ops: open.ops };
         let position = replica.propose(entry, open.bytes);
-        self.results.seal(position, open.messages);
+        self.results.mark_proposed(position, open.messages);
         Some(position)
     }
 
     /// At the end of an event loop iteration: proposes the current log entry if the node's group commit says so (`seals`), or keeps it open.
-    pub(crate) fn seal_or_keep(&mut self, seals: bool, replica: &mut Replica<impl Engine>) {
-        if !seals && self.has_open() && replica.leads_in(self.term) {
+    pub(crate) fn propose_or_keep_open(&mut self, seals: bool, replica: &mut Replica<impl Engine>) {
+        if !seals && self.has_entry_to_propose() && replica.is_leader_in_term(self.term) {
             // Entries that Raft has appended by itself may be committed before the current log entry is proposed.
-            self.adopt_own_entries(replica);
-            self.keep_open();
+            self.adopt_raft_internal_entries(replica);
+            self.keep_entry_open();
         } else {
-            self.seal(replica);
+            self.propose_open_entry(replica);
         }
     }
 
     /// Proposes the current log entry if it is half full. Cleanup writes need this, because they are not checked against the entry's size limit.
     pub(super) fn make_room_for_cleanup(&mut self, replica: &mut Replica<impl Engine>) {
-        if self.open_bytes() > self.entry_bytes_max / 2 {
-            self.seal(replica);
+        if self.open_entry_bytes() > self.entry_bytes_max / 2 {
+            self.propose_open_entry(replica);
         }
     }
 
     /// Accounts for the entries that Raft has appended by itself. Commands do not read their records, so the overlay does not need them.
-    fn adopt_own_entries(&mut self, replica: &mut Replica<impl Engine>) {
-        while let Some(index) = replica.adopt_own_entry() {
+    fn adopt_raft_internal_entries(&mut self, replica: &mut Replica<impl Engine>) {
+        while let Some(index) = replica.adopt_raft_internal_entry() {
             if self.open.is_some() && !planted!(replica, KeepPlaceOfOpenEntry) {
                 // Raft has used the index that the unproposed entry expected, so that entry moves up by one.
                 mark!(OwnEntryBeforeOpen);
-                self.overlay.move_entry(index, index.next());
+                self.overlay.reassign_log_index(index, index.next());
             }
         }
     }
 
     /// Whether an entry is open, even one that need not be logged.
-    pub(crate) fn is_open(&self) -> bool {
+    pub(crate) fn has_open_entry(&self) -> bool {
         self.open.is_some()
     }
 
@@ -546,25 +563,25 @@ impl Proposals {
     pub(crate) fn apply(&mut self, replica: &mut Replica<impl Engine>) -> Result<(), NodeError> {
         replica.apply(Some(&mut self.overlay))?;
         assert!(
-            replica.state().has_unapplied() || self.is_open() || self.overlay.is_empty(),
+            replica.state().has_unapplied() || self.has_open_entry() || self.overlay.is_empty(),
             "effects left in the overlay"
         );
         Ok(())
     }
 
     /// The change in key counts and sizes that the unapplied effects will make. None while a database flush is unapplied.
-    pub(super) fn unapplied(&self, replica: &Replica<impl Engine>) -> Result<Option<KeyStats>, EngineError> {
+    pub(super) fn unapplied_key_stats(&self, replica: &Replica<impl Engine>) -> Result<Option<KeyStats>, EngineError> {
         self.overlay.user_records().map(|records| KeyStats::of_changes(records, replica.state().engine())).transpose()
     }
 
     /// Sends the result of a batch, or holds it until the current log entry is applied.
     #[inline]
-    pub(super) fn answer(&mut self, mut result: Pending, context: &mut Context<'_, impl Engine>) {
-        let is_applied = !self.has_open() && !context.replica.state().has_unapplied();
-        if (is_applied && context.replica.is_latest(context.now, self.term))
+    pub(super) fn answer_when_applied(&mut self, mut result: PendingResult, context: &mut Context<'_, impl Engine>) {
+        let is_applied = !self.has_entry_to_propose() && !context.replica.state().has_unapplied();
+        if (is_applied && context.replica.has_valid_lease(context.now, self.term))
             || planted!(context.replica, AnswerBeforeCommit)
         {
-            return context.scheduler.finish(result.task, result.done);
+            return context.scheduler.send_results(result.task, result.done);
         }
         // Wait for an entry that is proposed after the evaluation. Only its commit proves that this node was still the leader.
         self.log_timestamp(context.now, context.replica);
@@ -576,7 +593,7 @@ impl Proposals {
     }
 
     /// Answers only the first item of a batch, and logs its deduplication record if it `has_changed` anything.
-    pub(super) fn answer_one(
+    pub(super) fn answer_first_item(
         &mut self,
         task: Task,
         (done, has_changed): (Done, bool),
@@ -584,27 +601,33 @@ impl Proposals {
     ) {
         let done = vec![done];
         if has_changed {
-            self.remember(context.now, &task, &done, context.replica);
+            self.write_dedup_record(context.now, &task, &done, context.replica);
         }
-        self.answer(Pending { begun: None, task, done }, context);
+        self.answer_when_applied(PendingResult { begun: None, task, done }, context);
     }
 
     /// Writes the deduplication record for the finished part of a batch into the entry with its effects.
     #[inline]
-    pub(super) fn remember(&mut self, now: Now, task: &Task, done: &[Done], replica: &mut Replica<impl Engine>) {
+    pub(super) fn write_dedup_record(
+        &mut self,
+        now: Now,
+        task: &Task,
+        done: &[Done],
+        replica: &mut Replica<impl Engine>,
+    ) {
         // A read gets here if it raised a keyspace event. Store no record for it: its gateway would never ask for the deletion.
-        if let Some(origin) = task.remembered().filter(|_| task.batch().writes()) {
+        if let Some(origin) = task.dedup_origin().filter(|_| task.batch().writes()) {
             let (key, value) = (request_record::key(replica.id(), origin), request_record::encode(task.batch(), done));
-            self.put(now, WriteOp::Put { key, value }, replica);
+            self.append_internal_op(now, WriteOp::Put { key, value }, replica);
         }
     }
 
     /// Sends the results whose entries are applied.
-    pub(crate) fn release(&mut self, replica: &Replica<impl Engine>, scheduler: &mut Scheduler) {
+    pub(crate) fn send_applied_results(&mut self, replica: &Replica<impl Engine>, scheduler: &mut Scheduler) {
         let state = replica.state();
         let applied =
-            if planted!(replica, AnswerBeforeDurable) { state.last() } else { state.applied().position.index };
-        self.results.release(applied, scheduler);
+            if planted!(replica, AnswerBeforeDurable) { state.last_index() } else { state.applied().position.index };
+        self.results.send_applied(applied, scheduler);
     }
 
     pub(crate) fn results(&self) -> &PendingResults {
@@ -634,10 +657,10 @@ mod tests {
     use dstore_wire::NodeLimits;
 
     use super::*;
-    use crate::concurrency::History;
-    use crate::pool::NodePool;
-    use crate::pool::absent_keys::AbsentKeys;
-    use crate::replica::start::RangeParts;
+    use crate::concurrency::KeyChangeHistory;
+    use crate::pool::NodeResources;
+    use crate::pool::absent_keys::AbsentKeyVersions;
+    use crate::replica::start::RangeOpenArgs;
 
     /// A write without changes must not advance the leader's clock beyond the log, or the replica would refuse the next leader's entries.
     #[test]
@@ -645,11 +668,11 @@ mod tests {
         let (now, limits) = (Now { wall_us: 1_000_000, mono: Time::from_millis(1) }, NodeLimits::default());
         let engine =
             Cached::new(MemoryEngine::new(), 1 << 20, WriteBufferLimits { records: 0, bytes: 0, written_bytes: 0 }, 0);
-        let (pool, log) = (NodePool::new(&limits, ReplyBudget::new(&limits)), Arc::new(MemoryLog::new()));
+        let (pool, log) = (NodeResources::new(&limits, ReplyBudget::new(&limits)), Arc::new(MemoryLog::new()));
         let mut proposals = Proposals::new(Term(1), 1 << 20, pool.replies.clone());
-        let absent = AbsentKeys::new(pool.key_turnover.clone(), Term(1));
-        let concurrency = &mut ConcurrencyManager::new(History::on_demand(), absent);
-        let parts = RangeParts {
+        let absent = AbsentKeyVersions::new(pool.key_turnover.clone(), Term(1));
+        let concurrency = &mut ConcurrencyManager::new(KeyChangeHistory::recording_only_when_pinned(), absent);
+        let parts = RangeOpenArgs {
             range: RangeId(1),
             me: NodeId(1),
             founders: &[],
@@ -664,7 +687,9 @@ mod tests {
         let has_changed =
             proposals.append_evaluated(now, &mut outcome, Stamp::from_ms(5000), concurrency, &mut replica).unwrap();
         assert_eq!((outcome.reply, has_changed), (Reply::OK, false));
-        assert!(proposals.stamp(now, &replica) > Stamp::from_ms(5000) && !proposals.has_open());
-        assert_eq!(replica.state().last_stamp(), Stamp::ZERO);
+        assert!(
+            proposals.next_command_timestamp(now, &replica) > Stamp::from_ms(5000) && !proposals.has_entry_to_propose()
+        );
+        assert_eq!(replica.state().last_timestamp(), Stamp::ZERO);
     }
 }

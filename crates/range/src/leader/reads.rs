@@ -22,12 +22,12 @@ use super::steps::Response;
 use crate::concurrency::{ChangedKeys, ConcurrencyManager};
 use crate::context::Context;
 use crate::eval::Attempt;
-use crate::eval::ownership::{Barrier, LockCheckedView};
+use crate::eval::ownership::{LockCheckedView, ReadBarrier};
 use crate::eval::view::IoMode;
 
 /// The approximate size limit for the replies to one message. The coordinator resends the commands beyond it. A command with a larger
 /// reply must be evaluated by the coordinator, which can wait for memory.
-const BYTES_MAX: usize = 256 << 10;
+const REPLIES_BYTES_MAX: usize = 256 << 10;
 
 /// The keys that a command must not read: those that a prepared transaction writes, or that have changed since the request's timestamp.
 struct ConflictingKeys<'a> {
@@ -47,7 +47,7 @@ struct ExpiryCheckView<'a> {
 }
 
 /// Parses a forwarded read into an item and its `wants_elements` flag. None unless it is a read-only command that names all its keys.
-fn item_of(now: Now, Read { args, db, is_resp3, no_touch, wants_elements }: Read) -> Option<(Item, bool)> {
+fn parse_forwarded_read(now: Now, Read { args, db, is_resp3, no_touch, wants_elements }: Read) -> Option<(Item, bool)> {
     let spec = (!args.is_empty()).then(|| resolve(&args).ok()).flatten().filter(|spec| spec.is_evaluated())?;
     let db = u8::try_from(db).ok().filter(|db| *db < DATABASES)?;
     let version = if is_resp3 { ProtocolVersion::Resp3 } else { ProtocolVersion::Resp2 };
@@ -65,20 +65,20 @@ fn item_of(now: Now, Read { args, db, is_resp3, no_touch, wants_elements }: Read
 }
 
 impl ConflictingKeys<'_> {
-    fn note(&self, is_locked: bool, has_changed: impl FnOnce(&ChangedKeys<'_>) -> bool) -> bool {
+    fn detect_conflict(&self, is_locked: bool, has_changed: impl FnOnce(&ChangedKeys<'_>) -> bool) -> bool {
         let is_outdated = !is_locked && self.changed.as_ref().is_none_or(has_changed);
         self.is_outdated.update(|was| was || is_outdated);
         is_locked || is_outdated
     }
 }
 
-impl Barrier for ConflictingKeys<'_> {
+impl ReadBarrier for ConflictingKeys<'_> {
     fn has(&self, data_key: &[u8]) -> bool {
-        self.note(self.locked.has(data_key), |changed| changed.has(data_key))
+        self.detect_conflict(self.locked.has(data_key), |changed| changed.contains(data_key))
     }
 
     fn overlaps_span(&self, start: &[u8], end: &[u8]) -> bool {
-        self.note(self.locked.overlaps_span(start, end), |changed| changed.overlaps_span(start, end))
+        self.detect_conflict(self.locked.overlaps_span(start, end), |changed| changed.overlaps_span(start, end))
     }
 }
 
@@ -107,35 +107,36 @@ impl View for ExpiryCheckView<'_> {
     }
 }
 
-pub(super) fn read(
+pub(super) fn serve_forwarded_reads(
     Reads { since, commands }: Reads,
     proposals: &Proposals,
     concurrency: &ConcurrencyManager,
     context: &mut Context<'_, impl Engine>,
 ) -> Result<Response, ViewError> {
     let (now, Context { replica, executor, .. }) = (context.now, context);
-    let ownership = proposals.shard();
+    let ownership = proposals.expect_ownership();
     let (since, applied) = (Stamp::from_u64(since), replica.state().applied().stamp);
-    let (items, elements): (Vec<_>, Vec<_>) = commands.into_iter().map_while(|read| item_of(now, read)).unzip();
-    if items.is_empty() || since > applied || !executor.has_metadata(ownership.metadata_version()) {
+    let (items, elements): (Vec<_>, Vec<_>) =
+        commands.into_iter().map_while(|read| parse_forwarded_read(now, read)).unzip();
+    if items.is_empty() || since > applied || !executor.has_metadata_version(ownership.metadata_version()) {
         return Ok(Response::Now(Verdict::Replies(Replies::default())));
     }
     let batch = Batch { first: 0, items, stopwatch: Default::default() };
-    executor.note_batch(now, &batch, replica);
+    executor.record_batch_accesses(now, &batch, replica);
     executor.begin_batch(&batch, replica);
     let changed = concurrency.changed_keys(if planted!(replica, ReadWithoutStamp) { applied } else { since }, &[]);
-    let conflicting = ConflictingKeys { locked: ownership.locked(), changed, is_outdated: Cell::new(false) };
+    let conflicting = ConflictingKeys { locked: ownership.locked_keys(), changed, is_outdated: Cell::new(false) };
     let (mut replies, mut data, read_before) = (Replies::default(), Vec::new(), executor.pool().turn.read_bytes());
     for (item, wants_elements) in batch.items.iter().zip(elements) {
         let spent = executor.pool().turn.read_bytes() - read_before;
-        if data.len() > BYTES_MAX || spent > executor.settings().limits.read_bytes_max {
+        if data.len() > REPLIES_BYTES_MAX || spent > executor.settings().limits.read_bytes_max {
             replies.counts.push(OUTDATED);
             continue;
         }
-        let tried = executor.metered(now, &item.work, replica, |executor, replica, meter| {
+        let tried = executor.run_with_read_limit(now, &item.work, replica, |executor, replica, meter| {
             let (state, lately_ms) = (replica.state().view(IoMode::NonBlocking), since.ms() + 1..applied.ms() + 1);
             let below = &ExpiryCheckView { below: &state, lately_ms, conflicting: &conflicting };
-            executor.read_over(
+            executor.read_from_view(
                 now,
                 &item.work,
                 (&LockCheckedView { below, ownership, barrier: &conflicting }, meter),
@@ -145,7 +146,7 @@ pub(super) fn read(
         })?;
         let (has_events, is_outdated) = (executor.take_read_events().is_some(), conflicting.is_outdated.take());
         let pieces = match &tried {
-            Attempt::Done(done, _) if has_events || done.bytes() > BYTES_MAX => &[],
+            Attempt::Done(done, _) if has_events || done.bytes() > REPLIES_BYTES_MAX => &[],
             Attempt::Done(Done::Reply(Reply::Array(elements)), _) if wants_elements => &elements[..],
             Attempt::Done(Done::Reply(reply), _) if !wants_elements => std::slice::from_ref(reply),
             _ => &[],
@@ -159,6 +160,6 @@ pub(super) fn read(
         replies.counts.push(if pieces.is_empty() { refusal } else { pieces.len() as i32 });
     }
     let verdict = Verdict::Replies(Replies { data: data.into(), ..replies });
-    let is_latest = replica.is_latest(now, proposals.term());
+    let is_latest = replica.has_valid_lease(now, proposals.term());
     Ok(if is_latest { Response::Now(verdict) } else { Response::AfterCommit(verdict) })
 }

@@ -12,11 +12,11 @@ use crate::replica::Replica;
 use crate::scheduler::{Scheduler, Task};
 
 /// A log write that takes this long is recorded as a cause of latency before it ends, because the requests that wait for it may time out first.
-const STALL_MIN: Duration = Duration::from_secs(1);
+const LOG_STALL_MIN: Duration = Duration::from_secs(1);
 
 /// The result of a batch that has run.
 #[derive(Debug)]
-pub(super) struct Pending {
+pub(super) struct PendingResult {
     /// The batch's first log entry, if its writes span several.
     pub(super) begun: Option<Position>,
     pub(super) task: Task,
@@ -27,14 +27,14 @@ pub(super) struct Pending {
 #[derive(Debug, Default)]
 pub(crate) struct PendingResults {
     /// The results of the proposed entries, followed by those of the current log entry.
-    results: VecDeque<Pending>,
+    results: VecDeque<PendingResult>,
     /// The number of trailing `results` that belong to the current log entry.
     open: usize,
-    sealed: VecDeque<SealedEntry>,
+    sealed: VecDeque<ProposedEntry>,
 }
 
 #[derive(Debug)]
-struct SealedEntry {
+struct ProposedEntry {
     position: Position,
     /// The number of results that wait for this entry.
     results: usize,
@@ -46,44 +46,46 @@ struct SealedEntry {
 impl PendingResults {
     /// Holds a result until the current log entry is applied.
     #[inline]
-    pub(super) fn push(&mut self, result: Pending) {
+    pub(super) fn push(&mut self, result: PendingResult) {
         self.results.push_back(result);
         self.open += 1;
     }
 
     /// Notes that the current log entry was proposed at `position`.
-    pub(super) fn seal(&mut self, position: Position, messages: Vec<Outgoing>) {
-        self.sealed.push_back(SealedEntry { position, results: std::mem::take(&mut self.open), messages });
+    pub(super) fn mark_proposed(&mut self, position: Position, messages: Vec<Outgoing>) {
+        self.sealed.push_back(ProposedEntry { position, results: std::mem::take(&mut self.open), messages });
     }
 
     /// How many results wait for the unproposed entry, and how many for proposed ones.
-    pub(super) fn counts(&self) -> (usize, usize) {
+    pub(super) fn open_and_proposed_counts(&self) -> (usize, usize) {
         (self.open, self.results.len() - self.open)
     }
 
     /// For each slow request whose entry is applied, adds the causes of the commit's delay to its latency breakdown.
     #[inline]
-    pub(super) fn note_waits(&self, now: Time, replica: &Replica<impl Engine>) {
-        let (applied, commits) = (replica.state().applied().position.index, &replica.commits().waits);
+    pub(super) fn record_commit_waits(&self, now: Time, replica: &Replica<impl Engine>) {
+        let (applied, commits) = (replica.state().applied().position.index, &replica.commit_latency().waits);
         let mut stopwatches = self.results.iter().map(|result| &result.task.batch().stopwatch);
         for sealed in self.sealed.iter().take_while(|sealed| sealed.position.index <= applied) {
             for stopwatch in stopwatches.by_ref().take(sealed.results) {
                 if stopwatch.is_late(now)
                     && let Some(commit) = commits.of_entry(sealed.position.index)
                 {
-                    commit.note(now, stopwatch);
+                    commit.add_to_latency_breakdown(now, stopwatch);
                 }
             }
         }
     }
 
-    /// Attributes the wait of all pending requests to the log sync, if this node's disk has stalled and nothing was committed for `STALL_MIN`.
-    pub(crate) fn note_stall(&self, now: Time, replica: &Replica<impl Engine>) {
-        let Some((written, proposed)) = replica.writes().oldest().zip(replica.commits().first_proposed_at()) else {
+    /// Attributes the wait of all pending requests to the log sync, if this node's disk has stalled and nothing was committed for `LOG_STALL_MIN`.
+    pub(crate) fn record_log_stall(&self, now: Time, replica: &Replica<impl Engine>) {
+        let Some((written, proposed)) =
+            replica.log_writes().oldest_submitted_at().zip(replica.commit_latency().first_proposed_at())
+        else {
             return;
         };
         let since = written.max(proposed);
-        if now.since(since) >= STALL_MIN {
+        if now.since(since) >= LOG_STALL_MIN {
             for result in &self.results {
                 result.task.batch().stopwatch.note(since..now, Cause::Sync, Some(replica.raft().id()));
             }
@@ -91,7 +93,7 @@ impl PendingResults {
     }
 
     /// Sends the Pub/Sub messages and results of the entries up to `applied`.
-    pub(super) fn release(&mut self, applied: LogIndex, scheduler: &mut Scheduler) {
+    pub(super) fn send_applied(&mut self, applied: LogIndex, scheduler: &mut Scheduler) {
         let mut ready = 0;
         while let Some(sealed) = self.sealed.pop_front_if(|sealed| sealed.position.index <= applied) {
             // Publish before replying, to keep the order: after its reply, a connection may publish its next message.
@@ -99,14 +101,14 @@ impl PendingResults {
             ready += sealed.results;
         }
         if ready > 0 {
-            self.results.drain(..ready).for_each(|Pending { task, done, .. }| scheduler.finish(task, done));
+            self.results.drain(..ready).for_each(|PendingResult { task, done, .. }| scheduler.send_results(task, done));
         }
     }
 
     /// Handles a step-down. Remote gateways retry at the next leader; the results for local clients wait until the log
     /// shows whether they committed.
-    pub(super) fn abandon(mut self, unresolved: &mut InDoubtResults, scheduler: &mut Scheduler) {
-        for SealedEntry { position, results, .. } in self.sealed {
+    pub(super) fn handle_step_down(mut self, unresolved: &mut InDoubtResults, scheduler: &mut Scheduler) {
+        for ProposedEntry { position, results, .. } in self.sealed {
             for result in self.results.drain(..results) {
                 if result.task.is_local() {
                     unresolved.0.push((position, result));
@@ -116,7 +118,7 @@ impl PendingResults {
             }
         }
         // Batches without a proposed entry were not executed. The result of partly proposed ones is unknown.
-        for Pending { begun, task, .. } in self.results {
+        for PendingResult { begun, task, .. } in self.results {
             scheduler.refuse(task, if begun.is_some() { Refused::Lost } else { Refused::NotLeader });
         }
     }
@@ -124,18 +126,18 @@ impl PendingResults {
 
 /// Results for local clients whose entries were logged in a term that this node no longer leads, each with its last entry.
 #[derive(Debug, Default)]
-pub(crate) struct InDoubtResults(Vec<(Position, Pending)>);
+pub(crate) struct InDoubtResults(Vec<(Position, PendingResult)>);
 
 impl InDoubtResults {
     /// Attributes each request's wait until `now` to the change of leader.
-    pub(crate) fn note_waits(&self, now: Time) {
+    pub(crate) fn record_leader_change_waits(&self, now: Time) {
         for (_, result) in &self.0 {
             result.task.batch().stopwatch.note_until(now, Cause::Leader, None);
         }
     }
 
     /// Reports all outcomes as unknown. Call it when this replica's log will never decide them.
-    pub(crate) fn give_up(&mut self, scheduler: &mut Scheduler) {
+    pub(crate) fn report_all_unknown(&mut self, scheduler: &mut Scheduler) {
         self.0.drain(..).for_each(|(_, result)| scheduler.refuse(result.task, Refused::Lost));
     }
 
@@ -161,7 +163,7 @@ impl InDoubtResults {
                     for (at, done) in result.done.iter().enumerate() {
                         scheduler.publish(result.task.request.copies(at, done));
                     }
-                    scheduler.finish(result.task, result.done);
+                    scheduler.send_results(result.task, result.done);
                 }
                 None => {
                     mark!(ResolvedUnknown);

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use dstore_kv::DatabaseSet;
 
 use crate::job::Token;
-use crate::tally::{Delta, KeyStats};
+use crate::tally::{KeyStats, KeyStatsDelta};
 
 /// Key counts and sizes per database: a one-time scan of a snapshot, plus the deltas of all later writes.
 #[derive(Debug)]
@@ -29,19 +29,19 @@ impl SizeCounter {
     /// Adds the counts of the snapshot. Ignores them unless `token` is that of this counter's job.
     pub(super) fn add_snapshot_counts(&mut self, token: Token, mut frozen: KeyStats) {
         if self.counting.take_if(|(counting, _)| *counting == token).is_some() {
-            frozen.empty(self.emptied);
+            frozen.clear_databases(self.emptied);
             self.tally.add(&frozen);
         }
     }
 
     /// Adds the delta of a newly logged write.
-    pub(super) fn note(&mut self, delta: &Delta) {
+    pub(super) fn add_delta(&mut self, delta: &KeyStatsDelta) {
         self.emptied = self.emptied | delta.emptied;
-        self.tally.note(delta);
+        self.tally.apply_delta(delta);
     }
 
     /// The counts, or None while the snapshot is still being scanned.
-    pub(super) fn tally(&self) -> Option<&KeyStats> {
+    pub(super) fn key_stats(&self) -> Option<&KeyStats> {
         self.counting.is_none().then_some(&self.tally)
     }
 }

@@ -1,4 +1,4 @@
-//! [`Sizes`]: the size of each database in a leader's range, including unapplied writes.
+//! [`DatabaseSizes`]: the size of each database in a leader's range, including unapplied writes.
 //!
 //! The ranges of a split key space store their sizes. An unsplit range does not, so that a cluster without a limit pays nothing for
 //! them. Its leader counts the data in a [`SizeCounter`] when a limit is set. A leader also does so if its range has not yet counted its
@@ -14,13 +14,13 @@ use crate::context::Context;
 use crate::error::NodeError;
 use crate::eval::view::IoMode;
 use crate::format::stored_size::StoredSize;
-use crate::job::{Read, Token};
+use crate::job::{JobOutput, Token};
 use crate::replica::Replica;
-use crate::tally::{Delta, KeyStats};
+use crate::tally::{KeyStats, KeyStatsDelta};
 
 /// A leader's view of the database sizes: from the range's stored sizes, or from a count of its data.
 #[derive(Debug, Default)]
-pub(crate) struct Sizes {
+pub(crate) struct DatabaseSizes {
     /// The sizes that the range stores. None if the key space is not split.
     stored: Option<Box<StoredSize>>,
     size_counter: Option<Box<SizeCounter>>,
@@ -28,17 +28,21 @@ pub(crate) struct Sizes {
     has_expiring: bool,
 }
 
-impl Sizes {
+impl DatabaseSizes {
     /// Reads the sizes of the applied state.
-    pub(super) fn read(replica: &Replica<impl Engine>) -> Result<Sizes, ViewError> {
+    pub(super) fn read(replica: &Replica<impl Engine>) -> Result<DatabaseSizes, ViewError> {
         let state = replica.state();
         let has_expiring = dstore_kv::expiring_counts(&state.view(IoMode::Blocking), replica.id())?.is_some();
-        Ok(Sizes { stored: state.span().map(|_| state.stored_size().clone().into()), size_counter: None, has_expiring })
+        Ok(DatabaseSizes {
+            stored: state.span().map(|_| state.stored_size().clone().into()),
+            size_counter: None,
+            has_expiring,
+        })
     }
 
     /// The sizes, if they are known.
     pub(crate) fn bytes(&self) -> Option<PerDatabase> {
-        self.stored.as_ref().map(|stored| stored.0).or_else(|| Some(self.size_counter.as_ref()?.tally()?.bytes()))
+        self.stored.as_ref().map(|stored| stored.0).or_else(|| Some(self.size_counter.as_ref()?.key_stats()?.bytes()))
     }
 
     #[inline]
@@ -47,16 +51,16 @@ impl Sizes {
     }
 
     /// Returns the change in counts and sizes that the effects make to `view`. Appends the new sizes to the effects, if the range stores them.
-    pub(super) fn add_to(
+    pub(super) fn compute_delta_and_size_ops(
         &self,
         effects: &mut Vec<WriteOp>,
         range: RangeId,
         view: &dyn View,
-    ) -> Result<Delta, ViewError> {
-        let delta = Delta::of(effects, view)?;
+    ) -> Result<KeyStatsDelta, ViewError> {
+        let delta = KeyStatsDelta::from_write_ops(effects, view)?;
         if let Some(stored) = &self.stored {
             for (db, grown) in &delta.changes {
-                effects.extend(stored.change(range, *db, delta.emptied.has(*db), grown.bytes.cast_signed()));
+                effects.extend(stored.resize_op(range, *db, delta.emptied.has(*db), grown.bytes.cast_signed()));
             }
         }
         Ok(delta)
@@ -64,16 +68,16 @@ impl Sizes {
 
     /// Adds the delta of newly logged writes to the in-memory size count, if there is one.
     #[inline]
-    pub(super) fn note_delta(&mut self, delta: Option<&Delta>) {
+    pub(super) fn add_delta(&mut self, delta: Option<&KeyStatsDelta>) {
         if let Some((delta, size_counter)) = delta.zip(self.size_counter.as_mut()) {
-            size_counter.note(delta);
+            size_counter.add_delta(delta);
         }
     }
 
     /// Updates the stored sizes from a newly logged operation.
     #[inline]
-    pub(super) fn note_op(&mut self, op: &WriteOp) {
-        self.stored.iter_mut().for_each(|stored| stored.note(op));
+    pub(super) fn apply_op(&mut self, op: &WriteOp) {
+        self.stored.iter_mut().for_each(|stored| stored.apply_op(op));
     }
 
     pub(super) fn add_snapshot_counts(&mut self, token: Token, frozen: KeyStats) {
@@ -99,30 +103,33 @@ impl Leader {
     #[inline(never)]
     fn count_sizes(&mut self, lacks_expiring: bool, context: &mut Context<'_, impl Engine>) -> Result<(), NodeError> {
         let (range, size_counter) = (context.replica.id(), self.proposals.sizes().size_counter.as_ref());
-        if lacks_expiring && self.serves(context.replica) {
+        if lacks_expiring && self.is_serving(context.replica) {
             let counted = match size_counter {
-                Some(size_counter) => size_counter.tally().map(KeyStats::expiring),
+                Some(size_counter) => size_counter.key_stats().map(KeyStats::expiring_key_counts),
                 // An empty expiry index, as in a new cluster, needs no scan: all counts are zero.
                 None => dstore_kv::next_deadline(&self.proposals.view(IoMode::Blocking, context.replica), range, 0)?
                     .is_none()
                     .then(PerDatabase::default)
-                    .filter(|_| context.replica.state().shape().is_none_or(|shape| shape.annex().is_none())),
+                    .filter(|_| {
+                        context.replica.state().descriptor().is_none_or(|shape| shape.split_merge_partner().is_none())
+                    }),
             };
             if let Some(counts) = counted {
                 let op = WriteOp::Put { key: local::expiring_key(range), value: local::encode_counts(&counts) };
-                self.proposals.put(context.now, op, context.replica);
+                self.proposals.append_internal_op(context.now, op, context.replica);
                 self.proposals.sizes_mut().has_expiring = true;
                 return self.maintain_size_counter(context);
             }
         }
         if size_counter.is_none()
-            && let Some(unapplied) = self.proposals.unapplied(context.replica)?
+            && let Some(unapplied) = self.proposals.unapplied_key_stats(context.replica)?
         {
             let (state, token) = (context.replica.state(), context.scheduler.next_token());
-            let (wanted, count) = KeyStats::count(state.engine().freeze(Caching::Pass), state.owner().span.clone());
-            context
-                .scheduler
-                .spawn(range, token, || Ok(count()?.map_or(Read::Nothing, |tally| Read::KeyStats(tally.into()))));
+            let (wanted, count) =
+                KeyStats::span_count_job(state.engine().freeze(Caching::Pass), state.range_and_spans().span.clone());
+            context.scheduler.spawn_job(range, token, || {
+                Ok(count()?.map_or(JobOutput::Nothing, |tally| JobOutput::KeyStats(tally.into())))
+            });
             self.proposals.sizes_mut().size_counter = Some(SizeCounter::new(token, wanted, unapplied).into());
         }
         Ok(())

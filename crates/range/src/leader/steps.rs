@@ -19,19 +19,19 @@ use dstore_transaction::{KeySet, Locks};
 use dstore_wire::planted;
 use prost::Message as _;
 
-use super::execute::SHARED_BYTES_MAX;
+use super::execute::SHARED_ENTRY_BYTES_MAX;
 use super::portions::stricter_quota_state;
 
 use super::{Leader, deferred_finishes, feeds, locking, portions, reads, validation, versions};
 use crate::context::Context;
 use crate::output::Output;
 use crate::replica::Replica;
-use crate::replica::commits::Uncommitted;
-use crate::replica::tracking::Author;
-use crate::scheduler::{Reason, Scheduler};
+use crate::replica::commits::UncommittedCounts;
+use crate::replica::tracking::ChangeAuthor;
+use crate::scheduler::{Scheduler, WaitReason};
 
 /// The cap on the time for which a coordinator may ask a participant to wait before recovery.
-const TIMEOUT_MS_MAX: u64 = 600_000;
+const RECOVERY_TIMEOUT_MS_MAX: u64 = 600_000;
 
 /// The maximum number of keys that a refusal lists.
 const REFUSAL_KEYS_MAX: usize = 128;
@@ -48,11 +48,11 @@ pub(super) enum Response {
 pub(super) const CONFLICT: Response = Response::Now(Verdict::CONFLICT);
 
 /// The answer to a transaction message for a range that this node does not lead.
-pub(crate) fn not_leader(to: NodeId, subject: Subject) -> Output {
-    answer(to, subject, Verdict::NotLeader(()))
+pub(crate) fn not_leader_answer(to: NodeId, subject: Subject) -> Output {
+    answer_output(to, subject, Verdict::NotLeader(()))
 }
 
-pub(super) fn answer(to: NodeId, subject: Subject, verdict: Verdict) -> Output {
+pub(super) fn answer_output(to: NodeId, subject: Subject, verdict: Verdict) -> Output {
     Output::Answer(to, Box::new(Answer::new(subject, verdict)))
 }
 
@@ -60,68 +60,70 @@ pub(super) fn refusal(why: Option<RefusalReason>, keys: impl IntoIterator<Item =
     Response::Now(Verdict::No(Refusal { why, keys: keys.into_iter().take(REFUSAL_KEYS_MAX).collect() }))
 }
 
-fn author_of(subject: Subject) -> Author {
-    subject.origin().map_or(Author::Batch(subject.id), Author::Client)
+fn author_of(subject: Subject) -> ChangeAuthor {
+    subject.origin().map_or(ChangeAuthor::Batch(subject.id), ChangeAuthor::Client)
 }
 
-fn followers(replica: &Replica<impl Engine>) -> Followers {
+fn follower_progress(replica: &Replica<impl Engine>) -> Followers {
     let matched = replica.raft().status().peers.iter().map(|peer| peer.matched.0).collect();
     Followers { last: replica.raft().last().index.0, matched }
 }
 
 impl Leader {
     /// Handles a transaction message from a node. Requires that this leader serves, and that the key space is split.
-    pub(crate) fn handle_step(
+    pub(crate) fn handle_transaction_step(
         &mut self,
         (from, step): (NodeId, Step),
         context: &mut Context<'_, impl Engine>,
     ) -> Result<(), ViewError> {
         let Step { subject: subject @ Subject { id, .. }, term, action: Some(action) } = step else { return Ok(()) };
-        context.executor.note_part(context.now, &action, context.replica);
+        context.executor.record_transaction_accesses(context.now, &action, context.replica);
         let (now, Leader { proposals, concurrency, participant, sweeper, .. }) = (context.now, &mut *self);
         let send = match action {
             _ if term > proposals.term().0 => Response::Now(Verdict::NotLeader(())),
             Action::Probe(()) | Action::Revoke(()) | Action::Prepare(_)
-                if participant.may_be_forgotten(from, id, &action, proposals, context.replica)? =>
+                if participant.may_have_forgotten_vote(from, id, &action, proposals, context.replica)? =>
             {
                 Response::Nothing
             }
-            Action::Probe(()) => participant.probe(id, context.replica),
-            Action::Revoke(()) => participant.revoke(id, proposals, concurrency, context)?,
-            Action::Confirm(()) => participant.confirm(id, proposals, context),
-            Action::Finish(commits) => self.finish_and_wake((from, subject), commits, context)?,
-            Action::Forget(()) => participant.forget_record(now, id, proposals, context.replica),
+            Action::Probe(()) => participant.handle_recovery_probe(id, context.replica),
+            Action::Revoke(()) => participant.try_abort_prepared(id, proposals, concurrency, context)?,
+            Action::Confirm(()) => participant.mark_irrevocable(id, proposals, context),
+            Action::Finish(commits) => self.finish_txn_and_wake_clients((from, subject), commits, context)?,
+            Action::Forget(()) => participant.delete_record(now, id, proposals, context.replica),
             _ if term < proposals.term().0 || from != id.node => Response::Now(Verdict::NotLeader(())),
             Action::Validate(part) => {
-                validation::validate(now, id, &part, participant, proposals, concurrency, context.replica)?
+                validation::handle_validate_step(now, id, &part, participant, proposals, concurrency, context.replica)?
             }
             Action::Prepare(part) => {
                 proposals.set_writer(Some(author_of(subject)));
-                let response = self.prepare(id, Part { feed_version: 0, ..*part }, context)?;
+                let response = self.prepare_transaction(id, Part { feed_version: 0, ..*part }, context)?;
                 self.proposals.set_writer(None);
                 response
             }
-            Action::Read(reads) => reads::read(reads, proposals, concurrency, context)?,
-            Action::Stage(portion) => portions::stage(id, &portion, sweeper, proposals, concurrency, context)?,
+            Action::Read(reads) => reads::serve_forwarded_reads(reads, proposals, concurrency, context)?,
+            Action::Stage(portion) => portions::stage_chunk(id, &portion, sweeper, proposals, concurrency, context)?,
             Action::KeepTurn(keys) => {
-                concurrency.keep_priority(now.mono, subject, KeySet::from(&*keys));
+                concurrency.keep_wait_queue_priority(now.mono, subject, KeySet::from(&*keys));
                 Response::Nothing
             }
-            Action::Followers(()) => Response::Now(Verdict::Followers(followers(context.replica))),
-            Action::Lock(request) if concurrency.accepts(id) => self.lock(subject, &request, context),
-            Action::Wait(wait) if concurrency.accepts(id) => {
-                locking::wait(subject, *wait, proposals, concurrency, context)
+            Action::Followers(()) => Response::Now(Verdict::Followers(follower_progress(context.replica))),
+            Action::Lock(request) if concurrency.can_accept_lock_request(id) => {
+                self.handle_lock_request(subject, &request, context)
             }
-            Action::FeedWait(wait) if concurrency.accepts(id) => {
+            Action::Wait(wait) if concurrency.can_accept_lock_request(id) => {
+                locking::register_blocked_client(subject, *wait, proposals, concurrency, context)
+            }
+            Action::FeedWait(wait) if concurrency.can_accept_lock_request(id) => {
                 feeds::wait_for_feed(subject, &wait, proposals, concurrency, context)?
             }
             Action::FeedEnd(prefix) => feeds::last_feed_version(now, &prefix, proposals, context.replica)?,
             Action::Pass(stamp) => {
-                proposals.catch_up(now, stamp, context.replica);
+                proposals.advance_clock_if_behind(now, stamp, context.replica);
                 Response::Nothing
             }
             Action::Lock(_) | Action::Wait(_) | Action::FeedWait(_) | Action::Renew(()) => {
-                Response::Now(locking::renew(now, id, participant, concurrency, context.replica))
+                Response::Now(locking::renew_lock(now, id, participant, concurrency, context.replica))
             }
             Action::Release(()) => {
                 concurrency.unlock(id);
@@ -129,7 +131,7 @@ impl Leader {
             }
         };
         self.participant.respond((from, subject), send, &mut self.proposals, context);
-        for sender in self.deferred_finishes.take_ended(context.now.mono, &self.concurrency) {
+        for sender in self.deferred_finishes.take_ready(context.now.mono, &self.concurrency) {
             let finished = Response::AfterCommit(Verdict::Finished(()));
             self.participant.respond(sender, finished, &mut self.proposals, context);
         }
@@ -137,7 +139,7 @@ impl Leader {
     }
 
     /// Commits or aborts a prepared transaction, and serves the clients that are blocked on its keys.
-    fn finish_and_wake(
+    fn finish_txn_and_wake_clients(
         &mut self,
         sender @ (_, subject): (NodeId, Subject),
         commits: bool,
@@ -150,8 +152,13 @@ impl Leader {
             self.sweeper.rewind(Stamp::from_u64(part.assumptions.stamp).ms());
         }
         self.proposals.set_writer(Some(author_of(subject)));
-        let response =
-            self.participant.finish(subject.id, commits, &mut self.proposals, &mut self.concurrency, context)?;
+        let response = self.participant.commit_or_abort(
+            subject.id,
+            commits,
+            &mut self.proposals,
+            &mut self.concurrency,
+            context,
+        )?;
         self.proposals.set_writer(None);
         self.wake_blocked(context)?;
         if chained.is_empty() || matches!(response, Response::Nothing) {
@@ -164,10 +171,10 @@ impl Leader {
     /// Sheds load on an overloaded node: returns a refusal for a message that would add writes or lead to them. If the
     /// range `is_stalled`, it also refuses transactions that would wait for this range while they lock keys of other
     /// ranges.
-    pub(crate) fn refuse_for_load(&mut self, from: NodeId, step: &Step, is_stalled: bool) -> Option<Output> {
+    pub(crate) fn shed_transaction_step(&mut self, from: NodeId, step: &Step, is_stalled: bool) -> Option<Output> {
         let Step { subject: subject @ Subject { id, range, .. }, term, ref action } = *step;
         let is_refused = match action.as_ref().filter(|_| term == self.proposals.term().0 && from == id.node)? {
-            Action::Probe(()) if is_stalled => return Some(answer(from, subject, Verdict::Waiting(()))),
+            Action::Probe(()) if is_stalled => return Some(answer_output(from, subject, Verdict::Waiting(()))),
             Action::Prepare(part) if is_stalled && part.portions == 0 => {
                 self.concurrency.unlock(Id { number: part.lock_number, ..id });
                 self.participant.raise_vote_floor(id)
@@ -177,51 +184,70 @@ impl Leader {
             Action::Prepare(part) => {
                 part.lock_number == 0 && !part.changes.is_empty() && self.participant.raise_vote_floor(id)
             }
-            Action::Lock(locks) => (is_stalled || locks.writes != WireKeys::default()) && self.concurrency.accepts(id),
+            Action::Lock(locks) => {
+                (is_stalled || locks.writes != WireKeys::default()) && self.concurrency.can_accept_lock_request(id)
+            }
             action => matches!(action, Action::Stage(_)),
         };
-        is_refused.then(|| answer(from, subject, RefusalReason::Busy(range.0).into()))
+        is_refused.then(|| answer_output(from, subject, RefusalReason::Busy(range.0).into()))
     }
 
     /// The writes that are not committed yet, those of transactions included.
     #[inline]
-    pub(crate) fn uncommitted(&self, replica: &Replica<impl Engine>, scheduler: &Scheduler) -> Uncommitted {
-        let mut load = self.proposals.uncommitted(replica);
+    pub(crate) fn uncommitted_counts(
+        &self,
+        replica: &Replica<impl Engine>,
+        scheduler: &Scheduler,
+    ) -> UncommittedCounts {
+        let mut load = self.proposals.uncommitted_counts(replica);
         if self.proposals.ownership().is_some() {
-            let sealed = replica.state().last_stamp();
-            let has_endings = self.participant.count(sealed, &mut load);
+            let sealed = replica.state().last_timestamp();
+            let has_endings = self.participant.count_pending_answers(sealed, &mut load);
             let is_awaited = load.open_writers > 0
-                || self.participant.has_woken_after(sealed)
+                || self.participant.has_woken_clients_after(sealed)
                 || self.concurrency.awaits_entry_after(sealed)
-                || !scheduler.waiting(Reason::Lock).is_empty();
+                || !scheduler.parked_tasks(WaitReason::Lock).is_empty();
             load.unawaited_entries = if has_endings && !is_awaited { load.open_entries } else { 0 };
         }
         load
     }
 
-    fn prepare(&mut self, id: Id, part: Part, context: &mut Context<'_, impl Engine>) -> Result<Response, ViewError> {
+    fn prepare_transaction(
+        &mut self,
+        id: Id,
+        part: Part,
+        context: &mut Context<'_, impl Engine>,
+    ) -> Result<Response, ViewError> {
         let (now, Leader { proposals, concurrency, participant, forwarded_requests, reshaper, .. }) =
             (context.now, self);
-        if participant.has(id) || !participant.raise_vote_floor(id) {
+        if participant.has_record(id) || !participant.raise_vote_floor(id) {
             // Answer a repeated or late Prepare only after a Raft commit, like a Probe: an uncommitted entry may have
             // aborted the transaction.
             concurrency.unlock(Id { number: part.lock_number, ..id });
-            return Ok(participant.probe(id, context.replica));
+            return Ok(participant.handle_recovery_probe(id, context.replica));
         }
         let mut locks = Locks::of(&part);
-        let has_its_portions = part.portions == concurrency.portions(Id { number: part.lock_number, ..id });
-        let checked = validation::check_reads(now, id, &part, &locks.reads, proposals, concurrency, context.replica)
-            .filter(|_| has_its_portions);
+        let has_its_portions = part.portions == concurrency.logged_chunk_count(Id { number: part.lock_number, ..id });
+        let checked = validation::validate_reads_and_unlock(
+            now,
+            id,
+            &part,
+            &locks.reads,
+            proposals,
+            concurrency,
+            context.replica,
+        )
+        .filter(|_| has_its_portions);
         if let Err(refusal) = validation::check_watched(now, &part, proposals, concurrency, context.replica)? {
             return Ok(refusal);
         }
         let own = Participant { range: context.replica.id(), term: proposals.term() };
         if !part.participants.contains(&own)
             || !checked.is_some_and(|was_locked| concurrency.may_lock(&locks, was_locked))
-            || reshaper.refuses(&locks)
-            || validation::has_expired(now, &part.assumptions, proposals, context.replica)
+            || reshaper.refuses_prepare(&locks)
+            || validation::may_have_read_expired_key(now, &part.assumptions, proposals, context.replica)
         {
-            return Ok(validation::conflict(&part, &locks, participant, proposals, concurrency));
+            return Ok(validation::conflict_vote(&part, &locks, participant, proposals, concurrency));
         }
         if let Some(refusal) = forwarded_requests.check_forwarded_requests(id, &part, concurrency, context.replica) {
             return Ok(refusal);
@@ -236,7 +262,7 @@ impl Leader {
         }
         feeds::renew_feeds(now, &part, proposals, concurrency, context.replica)?;
         let Some((effect_bytes, feed_records)) =
-            portions::effect_bytes(&part, &locks.writes, proposals, context.replica)?
+            portions::commit_bytes_upper_bound(&part, &locks.writes, proposals, context.replica)?
         else {
             return Ok(CONFLICT);
         };
@@ -246,13 +272,13 @@ impl Leader {
             return Ok(Response::Now(RefusalReason::Observed(()).into()));
         }
         let continues_chain = !deferred_finishes::chained_wakeup_keys(&part, concurrency).is_empty();
-        let mut record = record_of(part, continues_chain);
+        let mut record = prepared_record_of(part, continues_chain);
         let (bytes, bytes_max) = (record.encoded_len(), context.executor.settings().limits.entry_bytes_max);
         if bytes.max(effect_bytes) > bytes_max {
             return Ok(Response::Now(RefusalReason::TooLarge(()).into()));
         }
-        if proposals.open_bytes() + bytes > SHARED_BYTES_MAX.min(bytes_max) {
-            proposals.seal(context.replica);
+        if proposals.open_entry_bytes() + bytes > SHARED_ENTRY_BYTES_MAX.min(bytes_max) {
+            proposals.propose_open_entry(context.replica);
         }
         if let Some(held) = record.part.held.as_deref() {
             locks = held.into();
@@ -261,18 +287,18 @@ impl Leader {
             locks.reads = KeySet::default();
         }
         concurrency.lock_prepared(id, locks);
-        forwarded_requests.note_prepared(Id { number: record.part.lock_number, ..id }, id);
-        versions::assign(now, &mut record.part, feed_records, proposals, context.replica);
-        participant.store(now, id, Some(record), proposals, context.replica);
+        forwarded_requests.mark_batch_prepared(Id { number: record.part.lock_number, ..id }, id);
+        versions::assign_transaction_versions(now, &mut record.part, feed_records, proposals, context.replica);
+        participant.log_record(now, id, Some(record), proposals, context.replica);
         let yes = Verdict::Yes(Versions { continues_chain, ..Versions::default() });
         Ok(if planted!(context.replica, VoteBeforeCommit) { Response::Now(yes) } else { Response::AfterCommit(yes) })
     }
 }
 
 /// The record to store for a prepared transaction, without the fields that only the vote needed.
-fn record_of(part: Part, continues_chain: bool) -> Record {
+fn prepared_record_of(part: Part, continues_chain: bool) -> Record {
     let (watched, after, reused, served, home, used_code) = Default::default();
-    let timeout_ms = part.timeout_ms.min(TIMEOUT_MS_MAX);
+    let timeout_ms = part.timeout_ms.min(RECOVERY_TIMEOUT_MS_MAX);
     let (has_woken, is_awaited) = (continues_chain, part.is_awaited || continues_chain);
     let part = Part { watched, after, reused, served, home, used_code, timeout_ms, has_woken, is_awaited, ..part };
     Record { part, is_committed: false, is_confirmed: false }

@@ -15,10 +15,10 @@ use super::proposals::Proposals;
 use super::unsplit;
 use crate::concurrency::ConcurrencyManager;
 use crate::context::Context;
-use crate::executor::prefetch::Prefetches;
+use crate::executor::prefetch::PrefetchState;
 use crate::format::feeds;
 use crate::job::Token;
-use crate::pool::removals::expired_by;
+use crate::pool::removals::count_expired_keys;
 
 /// Interval between sweeps for expired keys; as in Redis.
 pub(super) const SWEEP_INTERVAL: Duration = Duration::from_millis(100);
@@ -27,7 +27,7 @@ pub(super) const SWEEP_INTERVAL: Duration = Duration::from_millis(100);
 const SWEEP_BULK_INTERVAL: Duration = Duration::from_millis(2);
 
 /// `SWEEP_BULK_INTERVAL` applies only up to this many uncommitted entries, so that sweeps do not outrun replication.
-const BULK_ENTRIES_MAX: usize = 4;
+const BULK_UNCOMMITTED_ENTRIES_MAX: usize = 4;
 
 /// The expiry sweep interval while expired keys remain but replication lags, and while other cleanups have a backlog.
 const SWEEP_BACKLOG_INTERVAL: Duration = Duration::from_millis(10);
@@ -50,9 +50,9 @@ pub(super) struct Sweeper {
     deadline: Time,
     /// The position at which the next sweep starts. The expiry index has no record before it.
     from: SweepPosition,
-    prefetches: Prefetches,
+    prefetches: PrefetchState,
     feeds_deadline: Time,
-    feed_prefetches: Prefetches,
+    feed_prefetches: PrefetchState,
 }
 
 impl Sweeper {
@@ -65,7 +65,7 @@ impl Sweeper {
     }
 
     /// Whether it is time for an expiry sweep. If so, the next one is scheduled.
-    pub(super) fn is_due(&mut self, now: Time) -> bool {
+    pub(super) fn reschedule_if_due(&mut self, now: Time) -> bool {
         if now < self.deadline {
             return false;
         }
@@ -86,35 +86,42 @@ impl Sweeper {
     }
 
     pub(super) fn prefetch_ended(&mut self, token: Token) {
-        self.prefetches.ended(token);
-        self.feed_prefetches.ended(token);
+        self.prefetches.mark_finished(token);
+        self.feed_prefetches.mark_finished(token);
     }
 
     /// Removes expired keys, in a new entry. Returns whether there are more; none if it could not sweep.
-    pub(super) fn sweep_keys(
+    pub(super) fn sweep_expired_keys(
         &mut self,
         proposals: &mut Proposals,
         concurrency: &mut ConcurrencyManager,
         context: &mut Context<'_, impl Engine>,
     ) -> Result<Option<bool>, ViewError> {
-        proposals.seal(context.replica);
+        proposals.propose_open_entry(context.replica);
         let settings = context.executor.settings();
-        let stamp = proposals.stamp(context.now, context.replica);
+        let stamp = proposals.next_command_timestamp(context.now, context.replica);
         let stamp = if planted!(context.replica, SweepEarly) { Stamp::from_ms(stamp.ms() + 1000) } else { stamp };
-        let (from, io, records_max) = (self.from.clone(), self.prefetches.io(), records_max(&settings.limits));
+        let (from, io, records_max) =
+            (self.from.clone(), self.prefetches.next_io_mode(), records_per_sweep_max(&settings.limits));
         let mut resume = from.clone();
         for records in [records_max, 1] {
             let view = UnlockedKeysView {
                 view: &proposals.view(io, context.replica),
                 concurrency,
-                end: &context.replica.state().owner().span.end,
+                end: &context.replica.state().range_and_spans().span.end,
                 skipped_ms: Cell::new(u64::MAX),
             };
-            let sweep = match dstore_kv::sweep(&view, context.replica.state().owner(), stamp, from.clone(), records) {
+            let sweep = match dstore_kv::sweep(
+                &view,
+                context.replica.state().range_and_spans(),
+                stamp,
+                from.clone(),
+                records,
+            ) {
                 Err(ViewError::NotInMemory) => {
                     mark!(ColdSweep);
                     let (owner, stamp) =
-                        (context.replica.state().owner().clone(), Stamp::from_ms(context.now.wall_ms()));
+                        (context.replica.state().range_and_spans().clone(), Stamp::from_ms(context.now.wall_ms()));
                     self.prefetches.start(context.replica, context.scheduler, move |view| {
                         dstore_kv::sweep(view, &owner, stamp, from, records_max).map(drop)
                     });
@@ -127,15 +134,24 @@ impl Sweeper {
                 mark!(SweepRemoves);
             }
             resume = sweep.resume.min(view.skipped_ms.get().into());
-            let expired = expired_by(&sweep.effects);
+            let expired = count_expired_keys(&sweep.effects);
             let messages = settings.state.shared.events.messages(&sweep.happened);
-            if proposals.append_swept(sweep.effects, messages, concurrency, context.replica)? {
-                self.prefetches.succeeded();
+            if proposals.append_expiry_sweep(sweep.effects, messages, concurrency, context.replica)? {
+                self.prefetches.reset_attempts();
                 self.from = resume;
-                if sweep.more && proposals.uncommitted(context.replica).sealed_entries <= BULK_ENTRIES_MAX {
+                if sweep.more
+                    && proposals.uncommitted_counts(context.replica).sealed_entries <= BULK_UNCOMMITTED_ENTRIES_MAX
+                {
                     self.deadline = context.now.mono + SWEEP_BULK_INTERVAL;
                 }
-                context.executor.pool().removals().expired.iter_mut().zip(expired).for_each(|(sum, more)| *sum += more);
+                context
+                    .executor
+                    .pool()
+                    .removed_key_counts()
+                    .expired
+                    .iter_mut()
+                    .zip(expired)
+                    .for_each(|(sum, more)| *sum += more);
                 return Ok(Some(sweep.more));
             }
         }
@@ -146,7 +162,7 @@ impl Sweeper {
             context.replica.id()
         );
         proposals.log_timestamp(context.now, context.replica);
-        self.prefetches.succeeded();
+        self.prefetches.reset_attempts();
         self.from = resume.max((from.ms + 1).into());
         Ok(None)
     }
@@ -160,20 +176,21 @@ impl Sweeper {
         if context.now.mono < self.feeds_deadline || self.feed_prefetches.is_running() {
             return Ok(false);
         }
-        let (now_ms, local) = (context.replica.date_ms(context.now), unsplit::range_of_feeds(context.replica));
+        let (now_ms, local) =
+            (context.replica.corrected_wall_clock_ms(context.now), unsplit::range_of_feeds(context.replica));
         let sweep = move |view: &dyn View| feeds::sweep(view, local, now_ms, FEED_RECORDS_MAX);
-        let ops = match sweep(&proposals.view(self.feed_prefetches.io(), context.replica)) {
+        let ops = match sweep(&proposals.view(self.feed_prefetches.next_io_mode(), context.replica)) {
             Err(ViewError::NotInMemory) => {
                 self.feed_prefetches.start(context.replica, context.scheduler, move |view| sweep(view).map(drop));
                 return Ok(true);
             }
             ops => ops?,
         };
-        self.feed_prefetches.succeeded();
+        self.feed_prefetches.reset_attempts();
         let has_more = ops.len() >= FEED_RECORDS_MAX;
         if !ops.is_empty() {
-            ops.into_iter().for_each(|op| proposals.put(context.now, op, context.replica));
-            proposals.read_feeds(context.replica)?;
+            ops.into_iter().for_each(|op| proposals.append_internal_op(context.now, op, context.replica));
+            proposals.reload_feeds(context.replica)?;
         }
         if !has_more {
             self.feeds_deadline = context.now.mono + FEED_SWEEP_INTERVAL;
@@ -217,7 +234,7 @@ impl View for UnlockedKeysView<'_> {
 
 /// The keys of one sweep must fit into one entry, even at maximum key length. Each key occurs twice: in its record
 /// and in the index.
-fn records_max(limits: &NodeLimits) -> usize {
+fn records_per_sweep_max(limits: &NodeLimits) -> usize {
     let record_bytes = 2 * (limits.commands.key_bytes_max + SWEEP_RECORD_OVERHEAD_BYTES);
     (limits.entry_bytes_max / 2 / record_bytes).clamp(1, SWEEP_RECORDS_MAX)
 }

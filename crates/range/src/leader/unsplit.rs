@@ -13,58 +13,62 @@ use dstore_wire::planted;
 use super::Leader;
 use super::eviction::Eviction;
 use super::proposals::Proposals;
-use crate::concurrency::{ConcurrencyManager, History};
+use crate::concurrency::{ConcurrencyManager, KeyChangeHistory};
 use crate::context::Context;
 use crate::eval::view::IoMode;
 use crate::executor::Executor;
-use crate::format::shape::Shape;
-use crate::format::spans::{METADATA_RANGE, UNSHARDED};
+use crate::format::shape::LocalDescriptor;
+use crate::format::spans::{METADATA_RANGE, UNSPLIT_FEEDS_RANGE};
 use crate::pool::data_size::DataSize;
 use crate::replica::Replica;
 
 /// Makes a new leader's proposals track the range's span, if it has one. Returns the change history for validation, which in an
 /// unsplit range records only on demand.
-pub(super) fn track_ownership(proposals: &mut Proposals, replica: &Replica<impl Engine>) -> History {
-    let Some(ownership) = replica.state().ownership() else { return History::on_demand() };
-    let (mut ownership, last) = (Arc::unwrap_or_clone(ownership.clone()), replica.state().last_stamp());
+pub(super) fn track_ownership(proposals: &mut Proposals, replica: &Replica<impl Engine>) -> KeyChangeHistory {
+    let Some(ownership) = replica.state().ownership() else { return KeyChangeHistory::recording_only_when_pinned() };
+    let (mut ownership, last) = (Arc::unwrap_or_clone(ownership.clone()), replica.state().last_timestamp());
     if planted!(replica, ServeOldSpan)
-        && let Some((_, child)) = ownership.shape().child().filter(|(id, _)| *id != METADATA_RANGE)
+        && let Some((_, child)) = ownership.descriptor().split_child().filter(|(id, _)| *id != METADATA_RANGE)
     {
         let span = ownership.span().start.clone()..child.span.end;
-        ownership.set_shape(Shape { span, ..ownership.shape().clone() });
+        ownership.set_descriptor(LocalDescriptor { span, ..ownership.descriptor().clone() });
     }
-    proposals.follow(ownership, last);
-    History::new(if planted!(replica, HistoryFromZero) { Stamp::ZERO } else { last })
+    proposals.track_ownership(ownership, last);
+    KeyChangeHistory::new(if planted!(replica, HistoryFromZero) { Stamp::ZERO } else { last })
 }
 
 /// The id under which the range stores its change feeds.
 pub(super) fn range_of_feeds(replica: &Replica<impl Engine>) -> RangeId {
-    if replica.state().span().is_some() { replica.id() } else { UNSHARDED }
+    if replica.state().span().is_some() { replica.id() } else { UNSPLIT_FEEDS_RANGE }
 }
 
 /// Tells the executor which databases of an unsplit range are full. Only the leader knows that range's size; other ranges get the
 /// cluster's size from their node.
 #[inline]
-pub(crate) fn set_full(leader: Option<&Leader>, replica: &Replica<impl Engine>, executor: &mut Executor) {
+pub(crate) fn update_full_databases(leader: Option<&Leader>, replica: &Replica<impl Engine>, executor: &mut Executor) {
     if replica.state().span().is_none() {
-        executor
-            .set_full_by(|_| leader.map(|leader| own_size(&leader.eviction, &leader.proposals)).unwrap_or_default());
+        executor.recompute_full_databases(|_| {
+            leader.map(|leader| range_data_size(&leader.eviction, &leader.proposals)).unwrap_or_default()
+        });
     }
 }
 
-fn own_size(eviction: &Eviction, proposals: &Proposals) -> DataSize {
-    DataSize { bytes: proposals.sizes().bytes().unwrap_or_default(), exhausted: eviction.exhausted().collect() }
+fn range_data_size(eviction: &Eviction, proposals: &Proposals) -> DataSize {
+    DataSize {
+        bytes: proposals.sizes().bytes().unwrap_or_default(),
+        exhausted: eviction.exhausted_databases().collect(),
+    }
 }
 
 /// The size of the cluster's databases, including this leader's unapplied writes. Data of unknown size counts as empty.
-pub(super) fn data_size(
+pub(super) fn cluster_data_size(
     eviction: &Eviction,
     proposals: &Proposals,
     replica: &Replica<impl Engine>,
     executor: &Executor,
 ) -> DataSize {
     if proposals.ownership().is_none() {
-        return own_size(eviction, proposals);
+        return range_data_size(eviction, proposals);
     }
     let logged = proposals.sizes().bytes().unwrap_or_default();
     let (mut size, applied) = (executor.pool().size.get(), replica.state().stored_size().0);
@@ -84,8 +88,8 @@ pub(super) fn has_latest_quotas(
     match proposals.ownership() {
         Some(ownership) => {
             // A metadata change may have skipped this range while it was down.
-            let version = ownership.metadata_version().max(context.executor.pool().latest_metadata());
-            Ok(context.executor.has_metadata(version) && !concurrency.awaits_metadata_change())
+            let version = ownership.metadata_version().max(context.executor.pool().latest_metadata_version());
+            Ok(context.executor.has_metadata_version(version) && !concurrency.awaits_metadata_change())
         }
         None => {
             context.executor.settings().state.shared.has_quotas_of(&proposals.view(IoMode::Blocking, context.replica))

@@ -15,18 +15,18 @@ use super::proposals::Proposals;
 use super::steps::{CONFLICT, Response, refusal};
 use super::{feeds, watch};
 use crate::concurrency::{Blocker, ConcurrencyManager, Validation};
-use crate::eval::unmetered;
+use crate::eval::unlimited_meter;
 use crate::eval::view::IoMode;
 use crate::replica::Replica;
-use crate::replica::validator::STAMP_MAX;
+use crate::replica::validator::TIMESTAMP_MAX;
 
 /// The tolerated offset of a transaction's wall-clock time from the leader's, in milliseconds. An earlier time shortens the TTLs that
 /// the transaction sets; a later one makes all keys of the range expire early.
-const CLOCK_OFFSET_MS: RangeInclusive<i64> = -100..=5;
+const TOLERATED_CLOCK_OFFSET_MS: RangeInclusive<i64> = -100..=5;
 
 /// Validates a transaction's reads in this range, and releases its unreplicated lock. None if validation fails;
 /// otherwise whether it still held the lock.
-pub(super) fn check_reads(
+pub(super) fn validate_reads_and_unlock(
     now: Now,
     id: Id,
     part: &Part,
@@ -37,8 +37,9 @@ pub(super) fn check_reads(
 ) -> Option<bool> {
     let (lock_id, since, assumptions) =
         (Id { number: part.lock_number, ..id }, Stamp::from_u64(part.since), &part.assumptions);
-    let Validation { is_unchanged, was_locked } = concurrency.validate(lock_id.into(), reads, since, &part.after);
-    let ownership = proposals.shard();
+    let Validation { is_unchanged, was_locked } =
+        concurrency.validate_reads_and_unlock(lock_id.into(), reads, since, &part.after);
+    let ownership = proposals.expect_ownership();
     let is_unchanged = is_unchanged
         || (planted!(replica, IgnoreChangesAfterBatch) && !part.after.is_empty())
         || (planted!(replica, TrustEndedHold) && part.lock_number != 0);
@@ -49,61 +50,62 @@ pub(super) fn check_reads(
         && !assumptions.needs_time;
     let is_on_time = is_timeless
         || part.lock_number != 0
-        || CLOCK_OFFSET_MS.contains(&assumptions.date_ms.wrapping_sub(replica.date_ms(now)).cast_signed());
+        || TOLERATED_CLOCK_OFFSET_MS
+            .contains(&assumptions.date_ms.wrapping_sub(replica.corrected_wall_clock_ms(now)).cast_signed());
     let is_current = is_unchanged
         && is_on_time
-        && assumptions.end() < STAMP_MAX
+        && assumptions.end() < TIMESTAMP_MAX
         && u32::try_from(assumptions.versions).is_ok()
         && assumptions.metadata_version == ownership.metadata_version()
-        && !(ownership.is_metadata_changing() && ownership.locked().meets(&used_code(part)))
+        && !(ownership.is_metadata_changing() && ownership.locked_keys().meets(&required_metadata_keys(part)))
         && KeySet::from(ownership.span().clone()).covers(reads)
-        && (!ownership.locked().meets(reads) || planted!(replica, ValidatePastPrepared));
+        && (!ownership.locked_keys().meets(reads) || planted!(replica, ValidatePastPrepared));
     if is_current && assumptions.needs_time && !part.watched.is_empty() {
         // Advance this range's clock, so that a watched key which the coordinator saw as expired counts as changed here too.
-        proposals.pass(now, Stamp::from_u64(assumptions.stamp), replica);
+        proposals.advance_clock_past(now, Stamp::from_u64(assumptions.stamp), replica);
     }
     is_current.then_some(was_locked)
 }
 
 /// The metadata records, such as scripts and functions, that a transaction relies on. No prepared transaction may have
 /// locked them.
-fn used_code(part: &Part) -> KeySet {
+fn required_metadata_keys(part: &Part) -> KeySet {
     part.used_code.as_ref().map_or_else(KeySet::metadata_version, KeySet::from)
 }
 
 /// Builds the No vote for a conflict. For a batch or a pipeline it lists the keys that are locked or have changed.
-pub(super) fn conflict(
+pub(super) fn conflict_vote(
     part: &Part,
     locks: &Locks,
     participant: &ParticipantState,
     proposals: &Proposals,
     concurrency: &ConcurrencyManager,
 ) -> Response {
-    if proposals.shard().is_metadata_changing()
-        && let Some(Blocker::InDoubt(change)) = concurrency.blocker(&Locks::shared(used_code(part)))
+    if proposals.expect_ownership().is_metadata_changing()
+        && let Some(Blocker::InDoubt(change)) = concurrency.blocker(&Locks::shared(required_metadata_keys(part)))
     {
-        return refusal(participant.in_doubt(change), []);
+        return refusal(participant.in_doubt_refusal(change), []);
     }
     if !part.assumptions.is_batch && !part.assumptions.is_pipeline {
         return CONFLICT;
     }
-    let ownership = proposals.shard();
+    let ownership = proposals.expect_ownership();
     let changed = concurrency.changed_keys(Stamp::from_u64(part.since), &part.after).unwrap_or_default();
     let is_locked = |key: &[u8]| match part.participants.is_empty() {
-        true => ownership.locked().has(key),
+        true => ownership.locked_keys().has(key),
         false => concurrency.is_contended(key, locks),
     };
-    refusal(None, locks.reads.keys().filter(|key| changed.has(key) || is_locked(key)).cloned())
+    refusal(None, locks.reads.keys().filter(|key| changed.contains(key) || is_locked(key)).cloned())
 }
 
 /// Whether this range may have shown a key as expired that an evaluation has read as present.
-pub(super) fn has_expired(
+pub(super) fn may_have_read_expired_key(
     now: Now,
     assumptions: &Assumptions,
     proposals: &mut Proposals,
     replica: &Replica<impl Engine>,
 ) -> bool {
-    assumptions.expires_at_ms.is_some_and(|at_ms| at_ms <= proposals.stamp(now, replica).ms())
+    assumptions.expires_at_ms.is_some_and(|at_ms| at_ms <= proposals.next_command_timestamp(now, replica).ms())
 }
 
 /// Checks a transaction's WATCH keys in this range. Returns the versions that it asks for, or the refusal.
@@ -116,18 +118,25 @@ pub(super) fn check_watched(
 ) -> Result<Result<Versions, Response>, ViewError> {
     let mut keys = Vec::new();
     for watched @ WatchedKey { db, name, version } in &part.watched {
-        let current =
-            match watch::with_versions(now, (IoMode::Blocking, &unmetered()), proposals, concurrency, replica, |all| {
+        let current = match watch::with_key_versions(
+            now,
+            (IoMode::Blocking, &unlimited_meter()),
+            proposals,
+            concurrency,
+            replica,
+            |all| {
                 match version {
-                    Some(version) => all.since(*db as u8, name, *version),
+                    Some(version) => all.version_since_watch(*db as u8, name, *version),
                     // Use the version as of the evaluation, since which the key is unchanged. The answer does not wait
                     // for unapplied entries.
-                    None => crate::eval::Versions { seen: Stamp::from_u64(part.since), ..all }.of(*db as u8, name),
+                    None => crate::eval::KeyVersions { seen: Stamp::from_u64(part.since), ..all }
+                        .current_version(*db as u8, name),
                 }
-            }) {
-                Err(ViewError::NotHere | ViewError::Locked) => return Ok(Err(CONFLICT)),
-                current => Some(current?),
-            };
+            },
+        ) {
+            Err(ViewError::NotHere | ViewError::Locked) => return Ok(Err(CONFLICT)),
+            current => Some(current?),
+        };
         if version.is_none() {
             keys.push(WatchedKey { version: current, ..watched.clone() });
         } else if *version != current {
@@ -137,7 +146,7 @@ pub(super) fn check_watched(
     Ok(Ok(Versions { keys, ..Versions::default() }))
 }
 
-pub(super) fn validate(
+pub(super) fn handle_validate_step(
     now: Now,
     id: Id,
     part: &Part,
@@ -147,19 +156,21 @@ pub(super) fn validate(
     replica: &mut Replica<impl Engine>,
 ) -> Result<Response, ViewError> {
     let locks = Locks::shared((&part.locks.reads).into());
-    let checked = check_reads(now, id, part, &locks.reads, proposals, concurrency, replica);
+    let checked = validate_reads_and_unlock(now, id, part, &locks.reads, proposals, concurrency, replica);
     let versions = match check_watched(now, part, proposals, concurrency, replica)? {
         Ok(versions) => versions,
         Err(refusal) => return Ok(refusal),
     };
     // Under an unreplicated lock, the read takes effect at the time of its evaluation.
-    if checked.is_none_or(|was_locked| !was_locked && has_expired(now, &part.assumptions, proposals, replica)) {
-        return Ok(conflict(part, &locks, participant, proposals, concurrency));
+    if checked
+        .is_none_or(|was_locked| !was_locked && may_have_read_expired_key(now, &part.assumptions, proposals, replica))
+    {
+        return Ok(conflict_vote(part, &locks, participant, proposals, concurrency));
     }
     feeds::renew_feeds(now, part, proposals, concurrency, replica)?;
     if part.assumptions.needs_time {
-        proposals.pass(now, Stamp::from_u64(part.assumptions.stamp), replica);
-    } else if replica.is_latest(now, proposals.term()) {
+        proposals.advance_clock_past(now, Stamp::from_u64(part.assumptions.stamp), replica);
+    } else if replica.has_valid_lease(now, proposals.term()) {
         return Ok(Response::Now(Verdict::Yes(versions)));
     }
     Ok(Response::AfterCommit(Verdict::Yes(versions)))

@@ -12,7 +12,7 @@ use dstore_transaction::messages::{Part, WireChange};
 use dstore_wire::Now;
 
 use super::proposals::Proposals;
-use crate::format::feeds::localized;
+use crate::format::feeds::to_range_local_op;
 use crate::replica::Replica;
 
 /// The versions under which changes appear in a range's feeds, when the key space is split.
@@ -32,16 +32,16 @@ impl FeedVersions {
         FeedVersions { first, ..FeedVersions::default() }
     }
 
-    pub(super) fn of(part: &Part) -> FeedVersions {
+    pub(super) fn of_transaction(part: &Part) -> FeedVersions {
         FeedVersions {
             first: part.feed_version,
-            flushed: flushed(part).cloned().collect(),
+            flushed: flushed_database_keys(part).cloned().collect(),
             flushed_at: part.assumptions.end(),
         }
     }
 
     /// Advances past the versions that these changes use.
-    pub(super) fn pass(&mut self, feeds: &Feeds, changes: &[WireChange]) {
+    pub(super) fn advance_past(&mut self, feeds: &Feeds, changes: &[WireChange]) {
         let op = |WireChange { key, record, .. }| match record {
             Some(value) => WriteOp::Put { key, value },
             None => WriteOp::Delete { key },
@@ -51,7 +51,12 @@ impl FeedVersions {
     }
 
     /// Appends change feed records for `effects`. Returns their number, and the keys on which readers of the changed feeds block.
-    pub(super) fn add(&self, feeds: &Feeds, range: RangeId, effects: &mut Vec<WriteOp>) -> (u64, Vec<Bytes>) {
+    pub(super) fn append_feed_records(
+        &self,
+        feeds: &Feeds,
+        range: RangeId,
+        effects: &mut Vec<WriteOp>,
+    ) -> (u64, Vec<Bytes>) {
         if feeds.is_empty() {
             return (0, Vec::new());
         }
@@ -63,12 +68,12 @@ impl FeedVersions {
             names.push(name);
         }
         let count = (records.len() - given) as u64;
-        effects.extend(records.drain(given..).map(|record| localized(range, record)));
+        effects.extend(records.drain(given..).map(|record| to_range_local_op(range, record)));
         (count, names)
     }
 }
 
-fn flushed(part: &Part) -> impl Iterator<Item = &Bytes> {
+fn flushed_database_keys(part: &Part) -> impl Iterator<Item = &Bytes> {
     let empties =
         |wire: &&WireChange| wire.record.is_none() && matches!(wire.to_change(), Some(Change::Emptied { .. }));
     part.changes.iter().filter(empties).map(|wire| &wire.key)
@@ -79,12 +84,12 @@ fn flushed(part: &Part) -> impl Iterator<Item = &Bytes> {
 pub(super) fn has_stale_versions(part: &Part, proposals: &Proposals) -> bool {
     let is_watched = |start: &Bytes| !part.feeds.is_empty() || proposals.feeds().flushes(start, 0).next().is_some();
     let is_late = !part.changes.is_empty() && part.assumptions.stamp <= proposals.last_version();
-    is_late && (part.assumptions.shows_versions || flushed(part).any(is_watched))
+    is_late && (part.assumptions.shows_versions || flushed_database_keys(part).any(is_watched))
 }
 
 /// Allocates versions for a transaction's keys and its `feed_records` change feed records, above all earlier ones of
 /// the range. Renumbers the keys if needed; the storage ids (generations) of their large values stay.
-pub(super) fn assign(
+pub(super) fn assign_transaction_versions(
     now: Now,
     part: &mut Part,
     feed_records: u64,
@@ -93,11 +98,11 @@ pub(super) fn assign(
 ) {
     let (evaluated, count) = (part.assumptions.stamp..part.assumptions.end(), part.assumptions.versions);
     let keeps_versions = part.assumptions.shows_versions || proposals.last_version() < evaluated.start;
-    proposals.pass(now, Stamp::from_u64(evaluated.end), replica);
+    proposals.advance_clock_past(now, Stamp::from_u64(evaluated.end), replica);
     if part.changes.is_empty() {
         return;
     }
-    let first = proposals.reserve(now, count + feed_records, replica);
+    let first = proposals.reserve_versions(now, count + feed_records, replica);
     part.feed_version = if feed_records > 0 { first + count } else { 0 };
     for wire in part.changes.iter_mut().filter(|_| !keeps_versions) {
         if let Some(Change::Key { record: Some(record), .. }) = wire.to_change()

@@ -8,7 +8,7 @@ use dstore_wire::{Command, Done, Refused, Work, planted};
 
 use super::proposals::Proposals;
 use super::{Leader, locking};
-use crate::blocking::{Found, is_move};
+use crate::blocking::{StillBlockedReason, is_blocking_move};
 use crate::concurrency::{ConcurrencyManager, WakeOutcome};
 use crate::context::Context;
 use crate::eval::Attempt;
@@ -16,53 +16,60 @@ use crate::eval::view::IoMode;
 use crate::executor::{Executor, prefetch};
 use crate::job::Token;
 use crate::replica::Replica;
-use crate::scheduler::{Reason, Task};
+use crate::scheduler::{Task, WaitReason};
 
 impl Leader {
     /// Unblocks a client without data. It gets `error`, or else its timeout reply.
-    pub(crate) fn unblock(&mut self, token: Token, error: Option<Reply>, context: &mut Context<'_, impl Engine>) {
-        if let Some((task, nothing)) = self.concurrency.blocked_mut().take(token, context.scheduler) {
+    pub(crate) fn unblock_client(
+        &mut self,
+        token: Token,
+        error: Option<Reply>,
+        context: &mut Context<'_, impl Engine>,
+    ) {
+        if let Some((task, nothing)) = self.concurrency.blocked_clients_mut().take(token, context.scheduler) {
             let done = Done::Reply(error.unwrap_or(nothing));
-            self.proposals.answer_one(task, (done, false), context);
+            self.proposals.answer_first_item(task, (done, false), context);
         }
     }
 
     /// Whether blocked clients can be served now. Not if Raft knows that this node no longer leads.
-    pub(super) fn can_wake(&self, replica: &Replica<impl Engine>, executor: &Executor) -> bool {
-        self.concurrency.blocked().can_wake() && self.serves(replica) && !executor.pool().turn.is_spent_on_waking()
+    pub(super) fn can_wake_clients(&self, replica: &Replica<impl Engine>, executor: &Executor) -> bool {
+        self.concurrency.blocked_clients().can_wake()
+            && self.is_serving(replica)
+            && !executor.pool().turn.is_wakeup_budget_spent()
     }
 
     /// Serves blocked clients whose keys were written, in order. Does not propose the current log entry: clients whose
     /// effects do not fit are served again after it is proposed.
     pub(crate) fn wake_blocked(&mut self, context: &mut Context<'_, impl Engine>) -> Result<(), ViewError> {
-        while self.can_wake(context.replica, context.executor)
-            && let Some(key) = self.concurrency.blocked_mut().pop_ready()
+        while self.can_wake_clients(context.replica, context.executor)
+            && let Some(key) = self.concurrency.blocked_clients_mut().pop_ready_key()
         {
             let mut behind = None;
-            while let Some(place @ (_, token)) = self.concurrency.blocked().next(&key, behind) {
+            while let Some(place @ (_, token)) = self.concurrency.blocked_clients().next_waiter(&key, behind) {
                 behind = Some(place);
-                let served = match self.concurrency.blocked().found(token) {
+                let served = match self.concurrency.blocked_clients().cached_empty_result(token) {
                     Some(found) => WakeOutcome::Found(found),
-                    None if context.executor.pool().turn.is_spent_on_waking() => WakeOutcome::NotYet,
-                    None if self.concurrency.blocked().remote(token).is_some() => {
-                        locking::offer(token, &mut self.proposals, &mut self.concurrency, context)?
+                    None if context.executor.pool().turn.is_wakeup_budget_spent() => WakeOutcome::NotYet,
+                    None if self.concurrency.blocked_clients().remote_wait(token).is_some() => {
+                        locking::wake_client_at_coordinator(token, &mut self.proposals, &mut self.concurrency, context)?
                     }
-                    None => self.wake(token, context)?,
+                    None => self.retry_blocked_command(token, context)?,
                 };
                 match served {
                     WakeOutcome::Done => {}
                     WakeOutcome::Found(found) => {
-                        self.concurrency.blocked_mut().cache_empty_result(token, found);
-                        if found == Found::Nothing {
+                        self.concurrency.blocked_clients_mut().cache_empty_result(token, found);
+                        if found == StillBlockedReason::Nothing {
                             break;
                         }
                     }
                     WakeOutcome::Locked => {
-                        self.concurrency.blocked_mut().wait_for_locks(key);
+                        self.concurrency.blocked_clients_mut().defer_key_until_unlocked(key);
                         break;
                     }
                     WakeOutcome::NotYet => {
-                        self.concurrency.blocked_mut().put_back(key);
+                        self.concurrency.blocked_clients_mut().requeue_ready_key(key);
                         return Ok(());
                     }
                 }
@@ -72,19 +79,24 @@ impl Leader {
     }
 
     /// Evaluates a blocked client's command again.
-    fn wake(&mut self, token: Token, context: &mut Context<'_, impl Engine>) -> Result<WakeOutcome, ViewError> {
-        let task = context.scheduler.waiting(Reason::Key)[&token].task.clone();
-        let (item, io) = (&task.batch().items[0], self.concurrency.blocked_mut().prefetches().io());
+    fn retry_blocked_command(
+        &mut self,
+        token: Token,
+        context: &mut Context<'_, impl Engine>,
+    ) -> Result<WakeOutcome, ViewError> {
+        let task = context.scheduler.parked_tasks(WaitReason::Key)[&token].task.clone();
+        let (item, io) = (&task.batch().items[0], self.concurrency.blocked_clients_mut().prefetches().next_io_mode());
         let before = context.executor.pool().turn.read_bytes();
-        let tried = self.try_work(&item.work, &task, io, context)?;
-        context.executor.pool().turn.spend_on_waking(before);
+        let tried = self.try_run_work(&item.work, &task, io, context)?;
+        context.executor.pool().turn.charge_client_wakeups(before);
         if !matches!(tried, Attempt::NotInMemory) {
-            self.concurrency.blocked_mut().prefetches().succeeded();
+            self.concurrency.blocked_clients_mut().prefetches().reset_attempts();
         }
         Ok(match tried {
             Attempt::Done(done, _)
-                if let Some(found) = Found::of(&item.work, &done, true)
-                    && (found != Found::WrongType || !self.has_wrong_destination(&task, context)?) =>
+                if let Some(found) = StillBlockedReason::from_result(&item.work, &done, true)
+                    && (found != StillBlockedReason::WrongType
+                        || !self.has_wrong_destination_type(&task, context)?) =>
             {
                 WakeOutcome::Found(found)
             }
@@ -92,25 +104,25 @@ impl Leader {
                 mark!(ClientServedInLine);
                 self.proposals.tag_messages_with_cause(&task, 0);
                 if !planted!(context.replica, ServeAgain) {
-                    self.concurrency.blocked_mut().take(token, context.scheduler);
+                    self.concurrency.blocked_clients_mut().take(token, context.scheduler);
                 }
-                self.proposals.answer_one(task, (done, has_changed), context);
+                self.proposals.answer_first_item(task, (done, has_changed), context);
                 WakeOutcome::Done
             }
             // Too much work for the event loop: rerun the command as a long write. If that finds no data, the client blocks again.
             Attempt::TooMuch => {
-                self.concurrency.blocked_mut().take(token, context.scheduler);
-                self.park(task, Reason::LongWrite, context);
+                self.concurrency.blocked_clients_mut().take(token, context.scheduler);
+                self.park(task, WaitReason::LongWrite, context);
                 WakeOutcome::Done
             }
             Attempt::NotInMemory => {
                 mark!(ColdLine);
-                let read = prefetch::of_batch(context.now, &task, context.replica, context.executor);
-                self.concurrency.blocked_mut().prefetches().start(context.replica, context.scheduler, read);
+                let read = prefetch::batch_dry_run(context.now, &task, context.replica, context.executor);
+                self.concurrency.blocked_clients_mut().prefetches().start(context.replica, context.scheduler, read);
                 WakeOutcome::NotYet
             }
             Attempt::NotHere => {
-                self.concurrency.blocked_mut().take(token, context.scheduler);
+                self.concurrency.blocked_clients_mut().take(token, context.scheduler);
                 context.scheduler.refuse(task, Refused::WrongRange);
                 WakeOutcome::Done
             }
@@ -120,31 +132,33 @@ impl Leader {
     }
 
     /// Whether a BLMOVE failed because its destination has the wrong type: the client gets the error and stops waiting.
-    fn has_wrong_destination(
+    fn has_wrong_destination_type(
         &mut self,
         task: &Task,
         context: &mut Context<'_, impl Engine>,
     ) -> Result<bool, ViewError> {
-        let Some(Command { args, db, .. }) = task.batch().waiting_command().filter(|it| is_move(it)) else {
+        let Some(Command { args, db, .. }) = task.batch().waiting_command().filter(|it| is_blocking_move(it)) else {
             return Ok(false);
         };
         let args = vec![Bytes::from_static(b"LLEN"), args[1].clone()];
         let len = Work::One(Command::new(CommandSpec::of(CommandId::LLen), args, *db));
         // The command has just read this key, so it is in memory.
-        let tried = self.try_work(&len, task, IoMode::Blocking, context)?;
+        let tried = self.try_run_work(&len, task, IoMode::Blocking, context)?;
         Ok(matches!(tried, Attempt::Done(Done::Reply(Reply::Integer(_)), _)))
     }
 }
 
 /// Blocks a batch whose first command found no data. If its timeout has already passed, sends the timeout reply `nothing` instead.
-pub(super) fn block(
+pub(super) fn block_client(
     task: Task,
     nothing: Reply,
     proposals: &mut Proposals,
     concurrency: &mut ConcurrencyManager,
     context: &mut Context<'_, impl Engine>,
 ) {
-    if let Some((task, nothing)) = concurrency.blocked_mut().block(context.now.mono, task, nothing, context.scheduler) {
-        proposals.answer_one(task, (Done::Reply(nothing), false), context);
+    if let Some((task, nothing)) =
+        concurrency.blocked_clients_mut().block(context.now.mono, task, nothing, context.scheduler)
+    {
+        proposals.answer_first_item(task, (Done::Reply(nothing), false), context);
     }
 }

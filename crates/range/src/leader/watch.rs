@@ -7,29 +7,29 @@ use dstore_wire::{Now, Watched, planted};
 
 use super::proposals::Proposals;
 use crate::concurrency::ConcurrencyManager;
-use crate::eval::Versions;
+use crate::eval::KeyVersions;
 use crate::eval::view::IoMode;
 use crate::pool::absent_keys::is_absent;
 use crate::replica::Replica;
 
 /// Calls `read` with a view of the key versions that includes unapplied writes.
-pub(super) fn with_versions<T>(
+pub(super) fn with_key_versions<T>(
     now: Now,
     (io, meter): (IoMode, &Meter<'_>),
     proposals: &mut Proposals,
     concurrency: &ConcurrencyManager,
     replica: &Replica<impl Engine>,
-    read: impl FnOnce(Versions<'_>) -> T,
+    read: impl FnOnce(KeyVersions<'_>) -> T,
 ) -> T {
-    let stamp = proposals.stamp(now, replica);
+    let stamp = proposals.next_command_timestamp(now, replica);
     let at = if planted!(replica, WatchMissesExpiry) { Stamp::ZERO } else { stamp };
-    let view = &proposals.view(io, replica).within(proposals.ownership());
-    let seen = view.ownership.map_or(Stamp::from_u64(u64::MAX), |_| proposals.before_next_version(replica));
-    read(Versions { view, absent: Some(concurrency.absent()), at, seen, meter })
+    let view = &proposals.view(io, replica).restricted_to(proposals.ownership());
+    let seen = view.ownership.map_or(Stamp::from_u64(u64::MAX), |_| proposals.timestamp_below_next_version(replica));
+    read(KeyVersions { view, absent: Some(concurrency.absent_keys()), at, seen, meter })
 }
 
 /// Whether all watched keys still have their versions.
-pub(super) fn are_unchanged(
+pub(super) fn are_watched_keys_unchanged(
     now: Now,
     watched: &[Watched],
     reading: (IoMode, &Meter<'_>),
@@ -38,8 +38,8 @@ pub(super) fn are_unchanged(
     replica: &Replica<impl Engine>,
 ) -> Result<bool, ViewError> {
     for Watched { db, key, version } in watched {
-        let current = with_versions(now, reading, proposals, concurrency, replica, |versions| {
-            versions.since(*db, key, *version)
+        let current = with_key_versions(now, reading, proposals, concurrency, replica, |versions| {
+            versions.version_since_watch(*db, key, *version)
         })?;
         if current != *version {
             mark!(WatchedKeyChanged);

@@ -1,4 +1,4 @@
-//! [`AbsentKeys`]: versions of absent keys, for WATCH.
+//! [`AbsentKeyVersions`]: versions of absent keys, for WATCH.
 //!
 //! An existing key has a version. An absent key has none, but it may be created and deleted between WATCH and EXEC, and
 //! EXEC must detect that. So a leader counts creations and deletions, and stores per key hash the count at the latest one. This count
@@ -21,19 +21,19 @@ use dstore_storage::Term;
 use dstore_storage::layout::Stamp;
 use dstore_storage::layout::head::Head;
 
-use super::KeyTable;
+use super::KeyHashSlots;
 use crate::pool::creations::CreationTimes;
 
 /// The bit that marks the version of an absent key. The versions of existing keys are timestamps, which never reach this bit.
-const ABSENT: u64 = 1 << 63;
+const ABSENT_VERSION_BIT: u64 = 1 << 63;
 /// The version of an absent key on a node that does not lead. It cannot prove that the key is unchanged.
-pub(crate) const UNKNOWN_VERSION: u64 = ABSENT;
+pub(crate) const UNKNOWN_VERSION: u64 = ABSENT_VERSION_BIT;
 /// The number of low bits of an absent key's version that hold the change count. The bits above hold the Raft term.
-const COUNT_BITS: u32 = 40;
+const CHURN_COUNT_BITS: u32 = 40;
 
 /// Whether a version stands for an absent key.
 pub(crate) fn is_absent(version: u64) -> bool {
-    version & ABSENT != 0
+    version & ABSENT_VERSION_BIT != 0
 }
 
 /// Counts the key creations and deletions of all leaders on a node.
@@ -41,12 +41,12 @@ pub(crate) fn is_absent(version: u64) -> bool {
 pub(crate) struct KeyChurn {
     count: AtomicU64,
     /// By key hash: the value of `count` when the key was last created or deleted.
-    last: KeyTable,
+    last: KeyHashSlots,
 }
 
 /// Assigns versions to absent keys for WATCH during one leader's term, from the node's [`KeyChurn`] or the range's `CreationTimes`.
 #[derive(Debug)]
-pub(crate) struct AbsentKeys {
+pub(crate) struct AbsentKeyVersions {
     turnover: Arc<KeyChurn>,
     term: Term,
     /// The node's count of key creations and deletions when the term began.
@@ -56,40 +56,46 @@ pub(crate) struct AbsentKeys {
     creations: Option<Arc<CreationTimes>>,
 }
 
-impl AbsentKeys {
-    pub(crate) fn new(turnover: Arc<KeyChurn>, term: Term) -> AbsentKeys {
-        AbsentKeys { base: turnover.count.load(Relaxed), turnover, term, logged: VecDeque::new(), creations: None }
+impl AbsentKeyVersions {
+    pub(crate) fn new(turnover: Arc<KeyChurn>, term: Term) -> AbsentKeyVersions {
+        AbsentKeyVersions {
+            base: turnover.count.load(Relaxed),
+            turnover,
+            term,
+            logged: VecDeque::new(),
+            creations: None,
+        }
     }
 
     /// Derives versions from key creation times instead of the per-leader count. A range has these times if the key
     /// space is split.
-    pub(crate) fn with(self, creations: Option<Arc<CreationTimes>>) -> AbsentKeys {
-        AbsentKeys { creations, ..self }
+    pub(crate) fn with_creation_times(self, creations: Option<Arc<CreationTimes>>) -> AbsentKeyVersions {
+        AbsentKeyVersions { creations, ..self }
     }
 
-    fn count(&self) -> u64 {
+    fn churn_count(&self) -> u64 {
         self.turnover.count.load(Relaxed)
     }
 
     /// Begins to record the changes of the entry with this timestamp. Everything up to `applied` is applied.
-    pub(crate) fn begin(&mut self, entry: Stamp, applied: Stamp) {
+    pub(crate) fn begin_entry(&mut self, entry: Stamp, applied: Stamp) {
         while self.logged.front().is_some_and(|(stamp, _)| *stamp <= applied) {
             self.logged.pop_front();
         }
         if self.logged.back().is_none_or(|(stamp, _)| *stamp < entry) {
-            self.logged.push_back((entry, self.count()));
+            self.logged.push_back((entry, self.churn_count()));
         }
     }
 
     /// Records that a command has created a key with this head, or deleted it.
-    pub(crate) fn note(&mut self, data_key: &[u8], record: Option<&[u8]>) {
+    pub(crate) fn record_create_or_delete(&mut self, data_key: &[u8], record: Option<&[u8]>) {
         if let Some(creations) = &self.creations {
             // Use the entry's timestamp if it is later: a transaction or a long write gets its versions long before it is logged.
             let entry = self.logged.back().map_or(0, |(stamp, _)| stamp.as_u64());
             let head = record.and_then(|record| Head::decode(record).ok());
-            return head.into_iter().for_each(|head| creations.note(data_key, head.version.max(entry)));
+            return head.into_iter().for_each(|head| creations.record_creation(data_key, head.version.max(entry)));
         }
-        let count = self.count() + 1;
+        let count = self.churn_count() + 1;
         self.turnover.count.store(count, Relaxed);
         self.turnover.last.slot(data_key).store(count, Relaxed);
     }
@@ -97,30 +103,33 @@ impl AbsentKeys {
     /// Records that one command of a batch across ranges has created a key, and a later one has deleted it.
     pub(crate) fn record_transient_key(&mut self, data_key: &[u8]) {
         if let Some((creations, (entry, _))) = self.creations.as_ref().zip(self.logged.back()) {
-            creations.note(data_key, entry.as_u64());
+            creations.record_creation(data_key, entry.as_u64());
         }
     }
 
     /// A copy for another thread that reads the applied state. The copy treats all later changes as unapplied.
-    pub(crate) fn freeze(&self) -> AbsentKeys {
-        let logged = self.logged.iter().copied().chain([(Stamp::from_u64(u64::MAX), self.count())]).collect();
-        AbsentKeys { turnover: self.turnover.clone(), logged, creations: self.creations.clone(), ..*self }
+    pub(crate) fn snapshot(&self) -> AbsentKeyVersions {
+        let logged = self.logged.iter().copied().chain([(Stamp::from_u64(u64::MAX), self.churn_count())]).collect();
+        AbsentKeyVersions { turnover: self.turnover.clone(), logged, creations: self.creations.clone(), ..*self }
     }
 
     /// Whether a key that is absent now has certainly stayed absent since WATCH saw `version`. Always false if the key space is not split.
     pub(crate) fn has_stayed_absent(&self, data_key: &[u8], version: u64) -> bool {
         is_absent(version)
-            && self.creations.as_ref().is_some_and(|all| all.is_not_created_after(data_key, version & !ABSENT))
+            && self
+                .creations
+                .as_ref()
+                .is_some_and(|all| all.is_not_created_after(data_key, version & !ABSENT_VERSION_BIT))
     }
 
     /// The version of a key that is absent in the state after the entry with the timestamp `seen`.
     pub(crate) fn version(&self, data_key: &[u8], seen: Stamp) -> u64 {
         if self.creations.is_some() {
-            return ABSENT | seen.as_u64();
+            return ABSENT_VERSION_BIT | seen.as_u64();
         }
         let last = self.turnover.last.slot(data_key).load(Relaxed);
         let before = self.logged.iter().find(|(stamp, _)| *stamp > seen).map_or(last, |(_, count)| *count);
-        ABSENT | (self.term.0 << COUNT_BITS).wrapping_add(last.min(before).saturating_sub(self.base))
+        ABSENT_VERSION_BIT | (self.term.0 << CHURN_COUNT_BITS).wrapping_add(last.min(before).saturating_sub(self.base))
     }
 }
 
@@ -135,43 +144,43 @@ mod tests {
 
     #[test]
     fn a_created_and_deleted_key_gets_a_new_absent_version() {
-        let mut absent = AbsentKeys::new(Arc::default(), Term(3));
+        let mut absent = AbsentKeyVersions::new(Arc::default(), Term(3));
         let before = (absent.version(b"a", now()), absent.version(b"b", now()));
         assert!(is_absent(before.0));
-        absent.note(b"a", None);
+        absent.record_create_or_delete(b"a", None);
         assert_ne!(absent.version(b"a", now()), before.0);
         assert_eq!(absent.version(b"b", now()), before.1);
         let first = absent.version(b"a", now());
-        absent.note(b"a", None);
+        absent.record_create_or_delete(b"a", None);
         assert_ne!(absent.version(b"a", now()), first);
-        let next = AbsentKeys::new(absent.turnover.clone(), Term(4));
+        let next = AbsentKeyVersions::new(absent.turnover.clone(), Term(4));
         assert_eq!(absent.version(b"b", now()), before.1);
         assert_ne!(next.version(b"b", now()), before.1, "another leader counts anew");
     }
 
     #[test]
     fn an_unapplied_change_outdates_the_absent_version_of_the_applied_state() {
-        let mut absent = AbsentKeys::new(Arc::default(), Term(3));
+        let mut absent = AbsentKeyVersions::new(Arc::default(), Term(3));
         let [first, second, third] = [1, 2, 3].map(Stamp::from_ms);
-        absent.begin(first, Stamp::ZERO);
-        absent.note(b"a", None);
-        absent.begin(second, Stamp::ZERO);
-        absent.note(b"b", None);
-        absent.begin(second, Stamp::ZERO);
-        absent.note(b"a", None);
+        absent.begin_entry(first, Stamp::ZERO);
+        absent.record_create_or_delete(b"a", None);
+        absent.begin_entry(second, Stamp::ZERO);
+        absent.record_create_or_delete(b"b", None);
+        absent.begin_entry(second, Stamp::ZERO);
+        absent.record_create_or_delete(b"a", None);
         assert_ne!(absent.version(b"a", first), absent.version(b"a", second));
         assert_ne!(absent.version(b"b", first), absent.version(b"b", second));
         assert_eq!(absent.version(b"c", first), absent.version(b"c", second));
-        absent.begin(third, second);
+        absent.begin_entry(third, second);
         assert_eq!(absent.logged, [(third, 3)]);
         assert_eq!(absent.version(b"a", second), absent.version(b"a", now()));
     }
 
     #[test]
     fn a_frozen_copy_never_gives_the_version_of_a_later_change() {
-        let mut absent = AbsentKeys::new(Arc::default(), Term(3));
-        let frozen = absent.freeze();
-        absent.note(b"a", None);
+        let mut absent = AbsentKeyVersions::new(Arc::default(), Term(3));
+        let frozen = absent.snapshot();
+        absent.record_create_or_delete(b"a", None);
         assert_ne!(frozen.version(b"a", Stamp::ZERO), absent.version(b"a", now()));
     }
 }

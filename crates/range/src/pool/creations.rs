@@ -27,12 +27,12 @@ impl CreationTimes {
     }
 
     /// Overwrites the table with the parent range's, after a split.
-    pub(crate) fn copy(&self, parent: &CreationTimes) {
+    pub(crate) fn copy_from(&self, parent: &CreationTimes) {
         self.slots.iter().zip(&parent.slots).for_each(|(slot, known)| slot.store(known.load(Relaxed), Relaxed));
     }
 
     /// Merges in the table of an absorbed range.
-    pub(crate) fn join(&self, other: &CreationTimes) {
+    pub(crate) fn merge_from(&self, other: &CreationTimes) {
         self.slots.iter().zip(&other.slots).for_each(|(slot, known)| _ = slot.fetch_max(known.load(Relaxed), Relaxed));
     }
 
@@ -40,19 +40,19 @@ impl CreationTimes {
         &self.slots[crc32c::crc32c(data_key) as usize % SLOTS]
     }
 
-    pub(crate) fn note(&self, data_key: &[u8], stamp: u64) {
+    pub(crate) fn record_creation(&self, data_key: &[u8], stamp: u64) {
         let slot = self.slot(data_key);
         slot.store(slot.load(Relaxed).max(stamp), Relaxed);
     }
 
     /// Records all keys that another leader's entry changes. Deletions count too: a key created and deleted in one entry leaves only a deletion.
-    pub(crate) fn note_entry(&self, ops: &[WriteOp], last: Stamp) {
+    pub(crate) fn record_entry_keys(&self, ops: &[WriteOp], last: Stamp) {
         for op in ops {
             if let Some(key) = op.key()
                 && key::is_users(key)
                 && key::is_head(key) == Ok(true)
             {
-                self.note(key, last.as_u64());
+                self.record_creation(key, last.as_u64());
             }
         }
     }

@@ -20,7 +20,7 @@ pub struct DataSize {
 
 impl DataSize {
     /// Updates the total after one range's size has changed from `old` to `new`.
-    pub fn replace(&mut self, old: &PerDatabase, new: &PerDatabase) {
+    pub fn update_range_size(&mut self, old: &PerDatabase, new: &PerDatabase) {
         for (db, sum) in self.bytes.iter_mut().enumerate() {
             *sum = sum.wrapping_sub(old[db]).wrapping_add(new[db]);
         }
@@ -31,13 +31,13 @@ impl DataSize {
     }
 
     /// The databases in which commands must not grow the data.
-    pub(crate) fn full(&self, shared: &Shared) -> DatabaseSet {
+    pub(crate) fn full_databases(&self, shared: &Shared) -> DatabaseSet {
         let is_full = |quota: &Quota| !self.can_evict(quota) && quota.excess(&self.bytes, 0) > 0;
         shared.quotas().filter(is_full).map(|quota| quota.databases).collect()
     }
 
     /// The databases in which eviction does not keep up with the writes.
-    pub(crate) fn outrun(&self, shared: &Shared) -> DatabaseSet {
+    pub(crate) fn throttled_databases(&self, shared: &Shared) -> DatabaseSet {
         let is_far_over = |quota: &Quota| {
             quota.excess(&self.bytes, 0) > (quota.bytes_max / THROTTLE_EXCESS_DIVISOR).max(THROTTLE_EXCESS_BYTES_MIN)
         };
@@ -69,7 +69,7 @@ impl ClusterSize {
         let before = (status.full, status.outrun);
         change(&mut status.size);
         (status.full, status.outrun) = if shared.has_limit() {
-            (status.size.full(shared), status.size.outrun(shared))
+            (status.size.full_databases(shared), status.size.throttled_databases(shared))
         } else {
             Default::default()
         };
@@ -82,7 +82,7 @@ impl ClusterSize {
     }
 
     /// The databases in which eviction does not keep up with the writes.
-    pub fn outrun(&self) -> DatabaseSet {
+    pub fn throttled_databases(&self) -> DatabaseSet {
         self.lock().outrun
     }
 

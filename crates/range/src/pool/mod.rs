@@ -1,4 +1,4 @@
-//! [`NodePool`]: the budgets and tables that all ranges of a node share, so that a range costs little by itself.
+//! [`NodeResources`]: the budgets and tables that all ranges of a node share, so that a range costs little by itself.
 //!
 //! Only the event loop writes them, except for the key access statistics. They are atomics so that the handle needs no lock and other
 //! threads can read.
@@ -19,19 +19,19 @@ use dstore_wire::{NodeLimits, ReplyBudget};
 
 use self::absent_keys::KeyChurn;
 use self::data_size::ClusterSize;
-use self::removals::Removals;
+use self::removals::RemovedKeyCounts;
 
-use crate::scratch::{MemoryScratch, Scratch};
+use crate::scratch::{MemoryScratch, ScratchStorage};
 
 /// The read budget of one event loop iteration, in multiples of `portion_bytes_max`, the limit for one read on the event loop.
 const READ_BUDGET_FACTOR: u64 = 4;
 
-/// Slots of a [`KeyTable`]. Enough for few collisions while 100,000 keys are created per second; takes 512 KiB.
-const SLOTS: usize = 1 << 16;
+/// Slots of a [`KeyHashSlots`]. Enough for few collisions while 100,000 keys are created per second; takes 512 KiB.
+const KEY_TABLE_SLOTS: usize = 1 << 16;
 
 /// A handle to what the ranges of a node share. The node creates one, and gives each range a clone.
 #[derive(Clone, Debug)]
-pub struct NodePool {
+pub struct NodeResources {
     /// The memory for replies. While it is used up, the event loop builds only small ones.
     pub replies: ReplyBudget,
     /// The size of all ranges, if the key space is split. The node keeps it current.
@@ -40,11 +40,11 @@ pub struct NodePool {
     pub uses: Arc<UseTable>,
     /// The cache for the segments of indexes. The node sets its size.
     pub segments: SegmentCache,
-    removals: Arc<Mutex<Removals>>,
+    removals: Arc<Mutex<RemovedKeyCounts>>,
     latest_metadata: Arc<AtomicU64>,
-    unfinished_metadata: Arc<Mutex<UnfinishedMetadata>>,
+    unfinished_metadata: Arc<Mutex<UnappliedMetadataChange>>,
     /// Makes temporary files.
-    pub scratch: Arc<dyn Scratch>,
+    pub scratch: Arc<dyn ScratchStorage>,
     /// The remaining work budget of this event loop iteration.
     pub turn: Arc<TurnBudget>,
     pub(crate) log_cache: Arc<LogCacheBudget>,
@@ -54,24 +54,24 @@ pub struct NodePool {
 /// A committed change of the cluster metadata (scripts, functions, users and settings) that is still only prepared in
 /// this node's replica of the metadata range.
 #[derive(Debug, Default)]
-pub(crate) struct UnfinishedMetadata {
+pub(crate) struct UnappliedMetadataChange {
     pub(crate) id: Id,
     pub(crate) part: Part,
 }
 
-impl UnfinishedMetadata {
+impl UnappliedMetadataChange {
     /// The metadata version after the change. The change applies only while the stored version is lower.
     pub(crate) fn version(&self) -> u64 {
         self.part.assumptions.stamp
     }
 }
 
-impl NodePool {
+impl NodeResources {
     /// Creates the pool of a node. The ranges share `replies` with the gateway.
-    pub fn new(limits: &NodeLimits, replies: ReplyBudget) -> NodePool {
+    pub fn new(limits: &NodeLimits, replies: ReplyBudget) -> NodeResources {
         let turn = TurnBudget { bytes_max: READ_BUDGET_FACTOR * limits.portion_bytes_max, ..TurnBudget::default() };
         let log_cache = LogCacheBudget { bytes_max: limits.log_cache_bytes_max, shares: Arc::default() };
-        NodePool {
+        NodeResources {
             replies,
             size: Arc::default(),
             turn: turn.into(),
@@ -88,32 +88,32 @@ impl NodePool {
 
     /// Sets the temporary files to which long commands spill the data that exceeds their memory.
     #[must_use]
-    pub fn with_scratch(self, scratch: Arc<dyn Scratch>) -> NodePool {
-        NodePool { scratch, ..self }
+    pub fn with_spill_files(self, scratch: Arc<dyn ScratchStorage>) -> NodeResources {
+        NodeResources { scratch, ..self }
     }
 
     /// How many evicted and expired keys the leaders on this node have removed.
-    pub fn removals(&self) -> MutexGuard<'_, Removals> {
+    pub fn removed_key_counts(&self) -> MutexGuard<'_, RemovedKeyCounts> {
         self.removals.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The highest metadata version that any node has recently reported. No command runs with older metadata.
-    pub fn latest_metadata(&self) -> u64 {
+    pub fn latest_metadata_version(&self) -> u64 {
         self.latest_metadata.load(Relaxed)
     }
 
     /// Sets the highest reported metadata version.
-    pub fn set_latest_metadata(&self, version: u64) {
+    pub fn set_latest_metadata_version(&self, version: u64) {
         self.latest_metadata.store(version, Relaxed);
     }
 
-    pub(crate) fn unfinished_metadata(&self) -> MutexGuard<'_, UnfinishedMetadata> {
+    pub(crate) fn unapplied_metadata_change(&self) -> MutexGuard<'_, UnappliedMetadataChange> {
         self.unfinished_metadata.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Renews the budget for client work. Call it once in each event loop iteration, before
     /// [`Range::begin_turn`](crate::Range::begin_turn).
-    pub fn begin_turn(&self) {
+    pub fn reset_turn_budget(&self) {
         self.turn.read_bytes.store(0, Relaxed);
         self.turn.waking_bytes.store(0, Relaxed);
     }
@@ -149,11 +149,11 @@ impl TurnBudget {
     }
 
     /// Counts what was read since `read_bytes_before` as work for blocked clients.
-    pub(crate) fn spend_on_waking(&self, read_bytes_before: u64) {
+    pub(crate) fn charge_client_wakeups(&self, read_bytes_before: u64) {
         self.waking_bytes.fetch_add(self.read_bytes() - read_bytes_before, Relaxed);
     }
 
-    pub(crate) fn is_spent_on_waking(&self) -> bool {
+    pub(crate) fn is_wakeup_budget_spent(&self) -> bool {
         self.waking_bytes.load(Relaxed) >= self.bytes_max
     }
 }
@@ -172,24 +172,25 @@ impl LogCacheBudget {
     }
 
     /// The number of shares: one for each range that this node leads, and at least 1.
-    pub(crate) fn shares(&self) -> usize {
+    pub(crate) fn share_count(&self) -> usize {
         (Arc::strong_count(&self.shares) - 1).max(1)
     }
 
     pub(crate) fn share_bytes(&self) -> u64 {
-        (self.bytes_max / self.shares()) as u64
+        (self.bytes_max / self.share_count()) as u64
     }
 }
 
 /// A fixed-size table with one number for each key hash; colliding keys share a slot. Allocated at its first use.
 #[derive(Debug, Default)]
-struct KeyTable(OnceLock<Box<[AtomicU64]>>);
+struct KeyHashSlots(OnceLock<Box<[AtomicU64]>>);
 
-impl KeyTable {
+impl KeyHashSlots {
     fn slot(&self, data_key: &[u8]) -> &AtomicU64 {
         let mut hasher = DefaultHasher::new();
         hasher.write(data_key);
-        &self.0.get_or_init(|| (0..SLOTS).map(|_| AtomicU64::new(0)).collect())[hasher.finish() as usize % SLOTS]
+        &self.0.get_or_init(|| (0..KEY_TABLE_SLOTS).map(|_| AtomicU64::new(0)).collect())
+            [hasher.finish() as usize % KEY_TABLE_SLOTS]
     }
 }
 
@@ -200,11 +201,11 @@ mod tests {
     #[test]
     fn ranges_spend_one_turn_and_divide_one_log_cache() {
         let limits = NodeLimits { log_cache_bytes_max: 100, ..NodeLimits::default() };
-        let one = NodePool::new(&limits, ReplyBudget::new(&limits));
+        let one = NodeResources::new(&limits, ReplyBudget::new(&limits));
         let other = one.clone();
         one.turn.spend(one.turn.bytes_max());
-        assert!(other.turn.is_spent() && !other.turn.is_spent_on_waking());
-        one.begin_turn();
+        assert!(other.turn.is_spent() && !other.turn.is_wakeup_budget_spent());
+        one.reset_turn_budget();
         assert!(!other.turn.is_spent());
 
         let (_kept, ended) = (one.log_cache.take_share(), other.log_cache.take_share());

@@ -1,4 +1,4 @@
-//! [`Removals`]: how many evicted and expired keys the leaders on a node have removed.
+//! [`RemovedKeyCounts`]: how many evicted and expired keys the leaders on a node have removed.
 
 use dstore_kv::{EvictedKey, PerDatabase};
 use dstore_storage::WriteOp;
@@ -6,7 +6,7 @@ use dstore_storage::layout::key;
 
 /// Counters by database, since the start or the last reset.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Removals {
+pub struct RemovedKeyCounts {
     /// Keys removed after they expired.
     pub expired: PerDatabase,
     /// Keys evicted because their databases had reached the limit.
@@ -15,7 +15,7 @@ pub struct Removals {
     pub evicted_in_use: PerDatabase,
 }
 
-impl Removals {
+impl RemovedKeyCounts {
     pub(crate) fn count_evicted(&mut self, keys: &[EvictedKey]) {
         for key in keys {
             self.evicted[usize::from(key.db)] += 1;
@@ -25,7 +25,7 @@ impl Removals {
 }
 
 /// Counts the keys that an expiry sweep deletes, by database.
-pub(crate) fn expired_by(effects: &[WriteOp]) -> PerDatabase {
+pub(crate) fn count_expired_keys(effects: &[WriteOp]) -> PerDatabase {
     let mut expired = PerDatabase::default();
     for op in effects {
         if let WriteOp::Delete { key } = op

@@ -16,8 +16,8 @@ use dstore_wire::{Now, Origin};
 use super::Range;
 use crate::error::NodeError;
 
-use crate::format::shape::Shape;
-use crate::pool::UnfinishedMetadata;
+use crate::format::shape::LocalDescriptor;
+use crate::pool::UnappliedMetadataChange;
 use crate::replica::RangeCounts;
 use crate::replica::clock_skew::ClockEstimate;
 use crate::replica::leases::Leases;
@@ -56,7 +56,7 @@ pub enum RangeCommand {
         /// The split or the merge.
         plan: Box<Plan>,
         /// The newest known descriptor of the plan's left range.
-        left: Option<Shape>,
+        left: Option<LocalDescriptor>,
     },
     /// Leader: evict this share of the cluster's excess over a quota.
     AllowEviction(Quota, EvictionAllowance),
@@ -109,8 +109,8 @@ pub enum RangeCommand {
 }
 
 const _: () = {
-    const fn crosses_threads<T: Send + 'static>() {}
-    crosses_threads::<RangeCommand>();
+    const fn assert_send<T: Send + 'static>() {}
+    assert_send::<RangeCommand>();
 };
 
 impl<E: Engine> Range<E> {
@@ -133,23 +133,23 @@ impl<E: Engine> Range<E> {
                 | C::ResetCounts
         );
         match command {
-            C::Put(op) => self.put(now, op),
-            C::RecordRemoval(node) => self.record_removal(now, node)?,
-            C::ForgetNode(node) => self.forget_node(now, node)?,
-            C::FollowLevel(level) => self.follow_level(now, level)?,
+            C::Put(op) => self.put_local_record(now, op),
+            C::RecordRemoval(node) => self.record_node_removal(now, node)?,
+            C::ForgetNode(node) => self.delete_node_dedup_records(now, node)?,
+            C::FollowLevel(level) => self.raise_feature_level(now, level)?,
             C::Maintain { level } => {
-                self.store_suspects(now, level)?;
-                self.maybe_check(now)?;
-                self.forget_old_incarnations(now)?;
+                self.store_suspect_replicas(now, level)?;
+                self.poll_consistency_check(now)?;
+                self.delete_stale_dedup_records(now)?;
             }
-            C::BeginCheck => _ = self.begin_check(now),
+            C::BeginCheck => _ = self.begin_consistency_check(now),
             C::RecordChecksum(node, sum) => self.record_checksum(node, &sum),
-            C::FindSplitKey { by_load, policy } => self.find_split_key(now, by_load, *policy),
-            C::FollowPlan { plan, left } => needs_turn = self.follow_plan(now, &plan, left.as_ref())?,
+            C::FindSplitKey { by_load, policy } => self.start_split_key_search(now, by_load, *policy),
+            C::FollowPlan { plan, left } => needs_turn = self.advance_split_merge_plan(now, &plan, left.as_ref())?,
             C::AllowEviction(quota, allowance) => {
                 needs_turn = allowance.bytes > 0;
                 if let Some(leader) = &mut self.leader {
-                    leader.eviction_mut().allow(&quota, allowance);
+                    leader.eviction_mut().set_allowance(&quota, allowance);
                 }
             }
             C::SnapshotSent(to) => self.replica.raft_mut().snapshot_sent(to),
@@ -159,28 +159,32 @@ impl<E: Engine> Range<E> {
                 self.replica.raft_mut().abstain(is_stalled);
                 self.replica.raft_mut().hesitate(strays);
             }
-            C::DropLease => self.replica.drop_lease(),
+            C::DropLease => self.replica.invalidate_raft_lease(),
             C::PeerLost(peer) => self.peer_lost(now.mono, peer),
             C::LearnCommit(entry) => needs_turn = self.replica.raft_mut().learn_commit(entry),
             C::UseMetadataChange(id, part) => {
                 let version = part.assumptions.stamp;
-                *self.executor.pool().unfinished_metadata() = UnfinishedMetadata { id, part: *part };
+                *self.executor.pool().unapplied_metadata_change() = UnappliedMetadataChange { id, part: *part };
                 self.executor.load_metadata(version, &self.replica)?;
             }
             C::ReleaseLog(index) => needs_turn = self.replica.set_truncatable_index(now.mono, index),
-            C::Flushed { persisted, is_archived } => self.replica.handle_flushed(now.mono, persisted, is_archived),
+            C::Flushed { persisted, is_archived } => {
+                self.replica.handle_engine_flushed(now.mono, persisted, is_archived)
+            }
             C::SetClockEstimate(verdict) => {
-                needs_turn = self.replica.verdict().is_pending() && !verdict.is_pending();
+                needs_turn = self.replica.clock_estimate().is_unchecked() && !verdict.is_unchecked();
                 self.replica.set_clock_estimate(verdict);
             }
             C::SetGrowth(growth) => self.executor.settings_mut().state.growth = growth,
             C::SetLimits(limits) => self.set_command_limits(&limits),
             C::ReportChanges(wanted) => self.set_change_reporting(wanted),
-            C::RecordWriters(entry, writers) => {
-                self.replica.state_mut().tracking().record_reported_writers(entry, writers.into_iter().collect())
-            }
+            C::RecordWriters(entry, writers) => self
+                .replica
+                .state_mut()
+                .client_tracking_mut()
+                .record_reported_writers(entry, writers.into_iter().collect()),
             C::MergeAccessStats(uses) => self.executor.merge_access_stats(now, &uses, &self.replica),
-            C::PublishLease(leases) => self.publish_to(&leases),
+            C::PublishLease(leases) => self.set_lease_registry(&leases),
             C::ResetCounts => *self.replica.counts_mut() = RangeCounts::default(),
         }
         Ok(needs_turn)

@@ -18,16 +18,16 @@ use dstore_wire::Told;
 use dstore_wire::messages::Sum;
 use dstore_wire::overview::KeyFigure;
 
-use super::{Range, serving};
+use super::{Range, serving_leader_mut};
 use crate::error::{NodeError, TransferLeaderError};
 use crate::eval::view::IoMode;
-use crate::executor::hot_keys::key_figure;
+use crate::executor::hot_keys::to_key_metric;
 use crate::format::level;
 use crate::format::level::{decode_level, encode_level};
-use crate::format::shape::Shape;
+use crate::format::shape::LocalDescriptor;
 use crate::leader::Leader;
-use crate::leader::check::CheckStatus;
-use crate::replica::applied::Applied;
+use crate::leader::check::ConsistencyCheckStatus;
+use crate::replica::applied::AppliedState;
 use crate::replica::validator;
 
 impl<E: Engine> Range<E> {
@@ -47,7 +47,7 @@ impl<E: Engine> Range<E> {
     }
 
     /// Whether this node leads, even if it is transferring leadership.
-    pub fn leads(&self) -> bool {
+    pub fn is_leader(&self) -> bool {
         self.replica.raft().role() == Role::Leader
     }
 
@@ -57,7 +57,7 @@ impl<E: Engine> Range<E> {
     }
 
     /// Whether a node is, was or will be a member, as far as the log tells.
-    pub fn may_belong(&self, node: NodeId) -> bool {
+    pub fn may_be_member(&self, node: NodeId) -> bool {
         self.replica.raft().may_belong(node)
     }
 
@@ -76,13 +76,13 @@ impl<E: Engine> Range<E> {
     /// then need not be polled.
     pub fn messages_if_idle(&mut self) -> Option<impl Iterator<Item = Message>> {
         // A serving leader counts as idle even with waiting batches, since it has timers for them.
-        let is_idle = self.serving().is_some() || (self.leader.is_none() && self.scheduler.is_idle());
+        let is_idle = self.serving_term().is_some() || (self.leader.is_none() && self.scheduler.is_idle());
         if is_idle { self.replica.raft_mut().messages_if_idle() } else { None }
     }
 
     /// Handles the report that the log writes up to number `ticket` are durable.
-    pub fn handle_durable(&mut self, now: Time, ticket: u64) {
-        self.replica.handle_durable(now, ticket);
+    pub fn handle_log_durable(&mut self, now: Time, ticket: u64) {
+        self.replica.handle_log_durable(now, ticket);
     }
 
     /// Starts an election, if this range has never had a leader.
@@ -99,12 +99,12 @@ impl<E: Engine> Range<E> {
     /// # Errors
     ///
     /// See [`TransferLeaderError`].
-    pub fn hand_over(&mut self, now: Time, to: Option<NodeId>) -> Result<NodeId, TransferLeaderError> {
-        self.seal();
+    pub fn transfer_leadership(&mut self, now: Time, to: Option<NodeId>) -> Result<NodeId, TransferLeaderError> {
+        self.propose_open_entry();
         if self.replica.raft().role() != Role::Leader {
             return Err(TransferLeaderError::NotLeader { leader: self.replica.raft().leader().map(|leader| leader.0) });
         }
-        if self.leader.as_ref().is_some_and(|leader| leader.proposals().has_open()) {
+        if self.leader.as_ref().is_some_and(|leader| leader.proposals().has_entry_to_propose()) {
             // The current log entry belongs to a term that has ended; this node is about to notice.
             return Err(TransferLeaderError::Unsettled);
         }
@@ -121,13 +121,13 @@ impl<E: Engine> Range<E> {
     ///
     /// Raft refuses the change.
     pub fn change_members(&mut self, changes: &[Change]) -> Result<(), ProposalDropped> {
-        self.seal();
+        self.propose_open_entry();
         self.replica.raft_mut().propose_change(changes).map(drop)
     }
 
-    fn seal(&mut self) {
+    fn propose_open_entry(&mut self) {
         if let Some(leader) = &mut self.leader {
-            leader.proposals_mut().seal(&mut self.replica);
+            leader.proposals_mut().propose_open_entry(&mut self.replica);
         }
     }
 
@@ -147,9 +147,9 @@ impl<E: Engine> Range<E> {
     /// # Errors
     ///
     /// The engine accepts no snapshot now.
-    pub fn offer_snapshot(&mut self, id: u64, sent: Spans, spans: &Spans) -> Result<Install, EngineError> {
+    pub fn begin_receiving_snapshot(&mut self, id: u64, sent: Spans, spans: &Spans) -> Result<Install, EngineError> {
         let mut install = Install::into_stage(self.replica.state().engine().stage(spans)?, id, sent);
-        validator::watch(&mut install, self.id());
+        validator::capture_snapshot_metadata(&mut install, self.id());
         Ok(install)
     }
 
@@ -157,7 +157,7 @@ impl<E: Engine> Range<E> {
     pub fn handle_snapshot(
         &mut self,
         now: Time,
-        announced: (&SnapshotMeta, Option<&Shape>),
+        announced: (&SnapshotMeta, Option<&LocalDescriptor>),
         message: Message,
         install: Install,
     ) {
@@ -169,17 +169,17 @@ impl<E: Engine> Range<E> {
     /// # Errors
     ///
     /// The replacement failed, or the data cannot be read: the node must stop.
-    pub fn handle_installed(&mut self, result: Result<(), EngineError>) -> Result<(), NodeError> {
-        self.replica.handle_installed(result)
+    pub fn handle_snapshot_installed(&mut self, result: Result<(), EngineError>) -> Result<(), NodeError> {
+        self.replica.handle_snapshot_installed(result)
     }
 
     /// On the leader: the index up to which the log may be truncated. Every member has these entries, or lags too far to be waited for.
-    pub fn unneeded(&self, now: Time, has_room: bool) -> LogIndex {
-        self.replica.retention().unneeded(now, &self.raft_status(), has_room)
+    pub fn truncatable_index(&self, now: Time, has_room: bool) -> LogIndex {
+        self.replica.log_retention().truncatable_index(now, &self.raft_status(), has_room)
     }
 
     /// How far the data is applied.
-    pub fn applied(&self) -> Applied {
+    pub fn applied(&self) -> AppliedState {
         self.replica.state().applied()
     }
 
@@ -207,17 +207,17 @@ impl<E: Engine> Range<E> {
     }
 
     /// Writes a range-local metadata record, if this node leads the range.
-    pub(super) fn put(&mut self, now: Now, op: WriteOp) {
+    pub(super) fn put_local_record(&mut self, now: Now, op: WriteOp) {
         if let Some(leader) = &mut self.leader {
-            leader.proposals_mut().put(now, op, &mut self.replica);
+            leader.proposals_mut().append_internal_op(now, op, &mut self.replica);
         }
     }
 
     /// Records that a node was removed from the cluster, unless that is logged already.
-    pub(super) fn record_removal(&mut self, now: Now, node: NodeId) -> Result<(), NodeError> {
+    pub(super) fn record_node_removal(&mut self, now: Now, node: NodeId) -> Result<(), NodeError> {
         let key = local::removed_key(self.id(), node.0);
         if self.get(&key)?.is_none() {
-            self.put(now, WriteOp::Put { key, value: Bytes::new() });
+            self.put_local_record(now, WriteOp::Put { key, value: Bytes::new() });
         }
         Ok(())
     }
@@ -227,11 +227,13 @@ impl<E: Engine> Range<E> {
     /// # Errors
     ///
     /// The engine failed: the node must stop.
-    pub(super) fn forget_old_incarnations(&mut self, now: Now) -> Result<(), NodeError> {
-        let Some((gateways, proposals)) = serving(&mut self.leader, &self.replica).map(Leader::gateways) else {
+    pub(super) fn delete_stale_dedup_records(&mut self, now: Now) -> Result<(), NodeError> {
+        let Some((gateways, proposals)) =
+            serving_leader_mut(&mut self.leader, &self.replica).map(Leader::gateways_and_proposals_mut)
+        else {
             return Ok(());
         };
-        gateways.forget_old_incarnations(now, proposals, &mut self.replica)
+        gateways.delete_stale_dedup_records(now, proposals, &mut self.replica)
     }
 
     /// Deletes the deduplication records of a node that was removed long ago.
@@ -239,38 +241,40 @@ impl<E: Engine> Range<E> {
     /// # Errors
     ///
     /// The engine failed: the node must stop.
-    pub(super) fn forget_node(&mut self, now: Now, node: NodeId) -> Result<(), NodeError> {
-        let Some((gateways, proposals)) = serving(&mut self.leader, &self.replica).map(Leader::gateways) else {
+    pub(super) fn delete_node_dedup_records(&mut self, now: Now, node: NodeId) -> Result<(), NodeError> {
+        let Some((gateways, proposals)) =
+            serving_leader_mut(&mut self.leader, &self.replica).map(Leader::gateways_and_proposals_mut)
+        else {
             return Ok(());
         };
-        gateways.forget_node(now, node, proposals, &mut self.replica)
+        gateways.delete_node_dedup_records(now, node, proposals, &mut self.replica)
     }
 
     /// The error reply for a command that must not run for lack of space. `metadata` is the replica of the metadata
     /// range, which has the newest `maxmemory`.
-    pub fn refuses(&self, spec: &CommandSpec, db: u8, metadata: &Range<E>) -> Option<String> {
+    pub fn out_of_space_error(&self, spec: &CommandSpec, db: u8, metadata: &Range<E>) -> Option<String> {
         let for_disks = || self.executor.settings().state.growth.as_ref()?.refusal(spec);
         metadata.executor.settings().state.refusal(spec, db).or_else(for_disks)
     }
 
     /// Reports which clients have written which keys in the entries proposed since the last call, for `NOLOOP` tracking.
     #[inline]
-    pub(super) fn report_writers(&mut self) {
-        let (last, Some(leader)) = (self.replica.state().last(), &self.leader) else { return };
-        while let Some((index, writers)) = self.replica.state_mut().tracking().poll_writers(last) {
-            self.scheduler.tell(Told::Proposed(Position { index, term: leader.proposals().term() }, writers));
+    pub(super) fn report_key_writers(&mut self) {
+        let (last, Some(leader)) = (self.replica.state().last_index(), &self.leader) else { return };
+        while let Some((index, writers)) = self.replica.state_mut().client_tracking_mut().poll_writers(last) {
+            self.scheduler.notify_gateway(Told::Proposed(Position { index, term: leader.proposals().term() }, writers));
         }
     }
 
     /// Turns reports of changed keys on or off: [`Told::Applied`](dstore_wire::Told::Applied).
     pub(super) fn set_change_reporting(&mut self, wanted: bool) {
         if !self.replica.is_system() {
-            self.replica.state_mut().tracking().set_change_reporting(wanted);
+            self.replica.state_mut().client_tracking_mut().set_change_reporting(wanted);
         }
     }
 
     /// The cluster-wide settings, as this replica has them.
-    pub fn shared(&self) -> &Shared {
+    pub fn cluster_settings(&self) -> &Shared {
         &self.executor.settings().state.shared
     }
 
@@ -279,7 +283,7 @@ impl<E: Engine> Range<E> {
         let settings = self.executor.settings_mut();
         settings.limits.commands = limits.clone();
         settings.state.shared.tuning.apply(&mut settings.limits.commands);
-        self.replica.withdraw_lease();
+        self.replica.unpublish_lease();
     }
 
     /// On the leader: raises the range to the cluster's feature level, and enables that level's features.
@@ -287,28 +291,28 @@ impl<E: Engine> Range<E> {
     /// # Errors
     ///
     /// The engine failed: the node must stop.
-    pub(super) fn follow_level(&mut self, now: Now, cluster: u32) -> Result<(), NodeError> {
-        if self.replica.is_system() || self.serving().is_none() {
+    pub(super) fn raise_feature_level(&mut self, now: Now, cluster: u32) -> Result<(), NodeError> {
+        if self.replica.is_system() || self.serving_term().is_none() {
             return Ok(());
         }
         let key = local::level_key(self.id());
         let written = self.get(&key)?.map_or(0, |stored| decode_level(&stored));
         if cluster > written {
-            self.put(now, encode_level(key, cluster));
+            self.put_local_record(now, encode_level(key, cluster));
         }
         self.executor.settings_mut().state.features = level::features(cluster.max(written));
-        self.executor.set_level(cluster.max(written));
+        self.executor.set_feature_level(cluster.max(written));
         Ok(())
     }
 
     /// On the leader: the last consistency check of the replicas.
-    pub(super) fn check_status(&self) -> Option<&CheckStatus> {
-        self.leader.as_ref()?.check()
+    pub(super) fn consistency_check(&self) -> Option<&ConsistencyCheckStatus> {
+        self.leader.as_ref()?.consistency_check()
     }
 
     /// Starts a consistency check of the replicas, if this node leads. Returns the id of the running check.
-    pub(super) fn begin_check(&mut self, now: Now) -> Option<u64> {
-        self.leader.as_mut()?.begin_check(now, &mut self.replica)
+    pub(super) fn begin_consistency_check(&mut self, now: Now) -> Option<u64> {
+        self.leader.as_mut()?.begin_consistency_check(now, &mut self.replica)
     }
 
     /// Starts a consistency check if one is due, or ends one that has timed out waiting for checksums.
@@ -316,9 +320,9 @@ impl<E: Engine> Range<E> {
     /// # Errors
     ///
     /// The engine failed: the node must stop.
-    pub(super) fn maybe_check(&mut self, now: Now) -> Result<(), NodeError> {
-        let Some(leader) = serving(&mut self.leader, &self.replica) else { return Ok(()) };
-        if let Some(check) = leader.running_check() {
+    pub(super) fn poll_consistency_check(&mut self, now: Now) -> Result<(), NodeError> {
+        let Some(leader) = serving_leader_mut(&mut self.leader, &self.replica) else { return Ok(()) };
+        if let Some(check) = leader.running_consistency_check() {
             check.end_if_overdue(now.mono, &mut self.replica);
             return Ok(());
         }
@@ -326,7 +330,7 @@ impl<E: Engine> Range<E> {
         let last = last.and_then(|stored| Some(u64::from_le_bytes(stored.as_ref().try_into().ok()?)));
         let interval_ms = self.executor.settings().limits.check_interval.as_millis() as u64;
         if now.wall_ms() >= last.unwrap_or(self.opened_ms).saturating_add(interval_ms) {
-            self.begin_check(now);
+            self.begin_consistency_check(now);
         }
         Ok(())
     }
@@ -336,10 +340,10 @@ impl<E: Engine> Range<E> {
     /// # Errors
     ///
     /// The engine failed: the node must stop.
-    pub fn suspects(&self) -> Result<BTreeSet<u64>, NodeError> {
-        let mut suspects = self.stored_suspects()?;
-        if let Some(check) = self.check_status() {
-            suspects = check.suspects(suspects);
+    pub fn suspect_replicas(&self) -> Result<BTreeSet<u64>, NodeError> {
+        let mut suspects = self.stored_suspect_replicas()?;
+        if let Some(check) = self.consistency_check() {
+            suspects = check.updated_suspect_nodes(suspects);
         }
         suspects.retain(|node| self.replica.raft().configuration().is_member(dstore_raft::NodeId(*node)));
         Ok(suspects)
@@ -350,19 +354,22 @@ impl<E: Engine> Range<E> {
     /// # Errors
     ///
     /// The engine failed: the node must stop.
-    pub(super) fn store_suspects(&mut self, now: Now, cluster_level: u32) -> Result<(), NodeError> {
-        if cluster_level < level::SUSPECTS || self.check_status().is_none() || self.serving().is_none() {
+    pub(super) fn store_suspect_replicas(&mut self, now: Now, cluster_level: u32) -> Result<(), NodeError> {
+        if cluster_level < level::SUSPECT_REPLICAS
+            || self.consistency_check().is_none()
+            || self.serving_term().is_none()
+        {
             return Ok(());
         }
-        let suspects = self.suspects()?;
-        if suspects != self.stored_suspects()? {
+        let suspects = self.suspect_replicas()?;
+        if suspects != self.stored_suspect_replicas()? {
             let value = suspects.into_iter().flat_map(u64::to_be_bytes).collect();
-            self.put(now, WriteOp::Put { key: local::suspects_key(self.id()), value });
+            self.put_local_record(now, WriteOp::Put { key: local::suspects_key(self.id()), value });
         }
         Ok(())
     }
 
-    fn stored_suspects(&self) -> Result<BTreeSet<u64>, NodeError> {
+    fn stored_suspect_replicas(&self) -> Result<BTreeSet<u64>, NodeError> {
         let stored = self.get(&local::suspects_key(self.id()))?.unwrap_or_default();
         Ok(stored.as_chunks().0.iter().copied().map(u64::from_be_bytes).collect())
     }
@@ -381,23 +388,23 @@ impl<E: Engine> Range<E> {
 
     /// Records a replica's checksum for the running consistency check.
     pub(super) fn record_checksum(&mut self, node: NodeId, sum: &Sum) {
-        if let Some(check) = self.leader.as_deref_mut().and_then(Leader::running_check) {
+        if let Some(check) = self.leader.as_deref_mut().and_then(Leader::running_consistency_check) {
             check.record_checksum(node, sum, &mut self.replica);
         }
     }
 
     /// The queueing delay of commits: how much longer recent commits have taken than the fastest.
-    pub fn queueing(&self) -> std::time::Duration {
-        self.replica.commits().queueing()
+    pub fn commit_queueing_delay(&self) -> std::time::Duration {
+        self.replica.commit_latency().queueing_delay()
     }
 
     /// The most used keys with their commands per second, in no order.
     pub fn hot_keys(&self, now: Now) -> Vec<KeyFigure> {
-        self.executor.hot_keys().busy(now.mono).map(key_figure).collect()
+        self.executor.hot_keys().hottest_key_rates(now.mono).map(to_key_metric).collect()
     }
 
     /// The transactions that are prepared in this range, if this node leads it.
-    pub fn prepared(&self) -> impl Iterator<Item = PreparedPart<'_>> {
-        self.leader.iter().flat_map(|leader| leader.prepared())
+    pub fn prepared_transactions(&self) -> impl Iterator<Item = PreparedPart<'_>> {
+        self.leader.iter().flat_map(|leader| leader.prepared_transactions())
     }
 }

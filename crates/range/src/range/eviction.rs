@@ -8,8 +8,8 @@ use dstore_wire::eviction::Scores;
 use super::Range;
 use crate::error::NodeError;
 use crate::eval::view::IoMode;
-use crate::leader::eviction::WAIT_MAX;
-use crate::scheduler::Reason;
+use crate::leader::eviction::THROTTLE_WAIT_MAX;
+use crate::scheduler::WaitReason;
 
 impl<E: Engine> Range<E> {
     /// The applied sizes that the range stores; none if the key space is not split.
@@ -33,17 +33,20 @@ impl<E: Engine> Range<E> {
     }
 
     /// On the leader: the distribution of the keys' eviction scores, for each quota that is near its limit.
-    pub fn scores(&self, now: Now) -> Vec<Scores> {
-        let (applied, now_ms) = (&self.replica.state().stored_size().0, self.replica.date_ms(now));
-        self.leader.as_ref().map(|leader| leader.eviction().scores(applied, now_ms, &self.executor)).unwrap_or_default()
+    pub fn eviction_score_histograms(&self, now: Now) -> Vec<Scores> {
+        let (applied, now_ms) = (&self.replica.state().stored_size().0, self.replica.corrected_wall_clock_ms(now));
+        self.leader
+            .as_ref()
+            .map(|leader| leader.eviction().score_histograms(applied, now_ms, &self.executor))
+            .unwrap_or_default()
     }
 
-    /// Whether the oldest batch delayed by eviction or indexing may resume: the backlog has cleared, or the batch has waited for `WAIT_MAX`.
+    /// Whether the oldest batch delayed by eviction or indexing may resume: the backlog has cleared, or the batch has waited for `THROTTLE_WAIT_MAX`.
     #[inline]
     pub(super) fn may_resume_throttled(&self, now: Now) -> bool {
-        let first = self.scheduler.waiting(Reason::Backlog).first_key_value().zip(self.leader.as_ref());
+        let first = self.scheduler.parked_tasks(WaitReason::Backlog).first_key_value().zip(self.leader.as_ref());
         first.is_some_and(|((_, waiter), leader)| {
-            now.mono.since(waiter.since) >= WAIT_MAX
+            now.mono.since(waiter.since) >= THROTTLE_WAIT_MAX
                 || !leader.must_throttle(waiter.task.batch(), &self.replica, &self.executor)
         })
     }

@@ -4,20 +4,20 @@ use dstore_raft::Time;
 use dstore_storage::{Engine, LogIndex};
 
 use super::Range;
-use crate::replica::contact::Contact;
+use crate::replica::contact::LeaderContact;
 
 impl<E: Engine> Range<E> {
     /// If this node is the serving leader: the end of its lease, before which no other node can lead. The time may be in the past.
     pub fn lease_expiry(&self) -> Option<Time> {
         let raft = self.replica.raft();
-        let until = self.serving().and_then(|_| raft.lease_until())?;
+        let until = self.serving_term().and_then(|_| raft.lease_until())?;
         let is_alone = !raft.configuration().is_joint() && raft.configuration().voters() == [raft.id()];
         Some(if is_alone { Time::FAR_FUTURE } else { until })
     }
 
     /// On a follower: the current period of uninterrupted contact with the leader.
-    pub fn contact(&self, now: Time) -> Option<Contact> {
-        self.replica.contact(now)
+    pub fn leader_contact(&self, now: Time) -> Option<LeaderContact> {
+        self.replica.leader_contact(now)
     }
 
     /// Whether the log is applied up to this index, up to the commit index, and into the present term.
@@ -30,11 +30,11 @@ impl<E: Engine> Range<E> {
     /// Such a change is a transaction over all ranges, so each range knows the latest one, unless it is frozen for a
     /// merge or was down. A change that is only prepared here does not count: its client gets no OK before this range
     /// has applied it.
-    pub fn agrees_with_metadata(&self, metadata: &Range<E>) -> bool {
+    pub fn is_acl_current_in(&self, metadata: &Range<E>) -> bool {
         self.replica.state().ownership().is_some_and(|own| {
-            !own.shape().is_sealed()
+            !own.descriptor().is_frozen_for_merge()
                 && metadata.span().is_some()
-                && metadata.executor.has_metadata(own.metadata_version())
+                && metadata.executor.has_metadata_version(own.metadata_version())
         })
     }
 }

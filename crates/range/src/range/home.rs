@@ -11,14 +11,14 @@ use dstore_transaction::messages::{Id, Subject};
 use dstore_transaction::{Member, Waiter, Waiters};
 use dstore_wire::{Hint, Now, Refused};
 
-use super::{Range, serving};
+use super::{Range, serving_leader_mut};
 use crate::error::NodeError;
 use crate::eval::decided::DecidedTransactions;
 
 use crate::eval::Settings;
 use crate::eval::ownership::Ownership;
 use crate::format::spans::METADATA_RANGE;
-use crate::replica::applied::Applied;
+use crate::replica::applied::AppliedState;
 use crate::scheduler::Task;
 
 /// The applied state of a replica, read-only.
@@ -28,7 +28,7 @@ pub struct AppliedView<'a, E> {
     /// The replica's span and its prepared transactions.
     pub ownership: &'a Arc<Ownership>,
     /// The last applied entry.
-    pub applied: Applied,
+    pub applied: AppliedState,
     /// The settings that the replica evaluates commands with.
     pub settings: &'a Arc<Settings>,
     /// The metadata version that `settings` come from.
@@ -54,9 +54,10 @@ impl<E: Engine> Range<E> {
             applied: state.applied(),
             settings: self.executor.settings(),
             metadata_version: self.executor.metadata_version(),
-            unfinished_metadata: is_ahead
-                .then(|| DecidedTransactions::of_metadata(&self.executor.pool().unfinished_metadata())),
-            date_ms: self.replica.date_ms(now),
+            unfinished_metadata: is_ahead.then(|| {
+                DecidedTransactions::from_unfinished_metadata(&self.executor.pool().unapplied_metadata_change())
+            }),
+            date_ms: self.replica.corrected_wall_clock_ms(now),
             #[cfg(feature = "planted")]
             planted: self.replica.planted,
         })
@@ -69,41 +70,46 @@ impl<E: Engine> Range<E> {
     }
 
     /// The clients that are blocked on a key of this range. `forwarded` finds a client that waits at a coordinator.
-    pub fn waiters(&self, data_key: &[u8], forwarded: impl Fn(Subject) -> Option<Waiter>) -> Option<Waiters> {
-        self.serving_leader()?.waiters(data_key, forwarded, &self.scheduler)
+    pub fn clients_blocked_on(
+        &self,
+        data_key: &[u8],
+        forwarded: impl Fn(Subject) -> Option<Waiter>,
+    ) -> Option<Waiters> {
+        self.serving_leader()?.clients_blocked_on(data_key, forwarded, &self.scheduler)
     }
 
     /// The prepared transactions whose outcome is known, from `known` or from the range's leader if it is on this node.
-    pub fn decided(&self, known: impl Fn(Id) -> Option<bool>) -> DecidedTransactions {
-        let outcome = |id| known(id).or_else(|| self.leader.as_ref()?.outcome(id, &self.replica));
+    pub fn decided_transactions(&self, known: impl Fn(Id) -> Option<bool>) -> DecidedTransactions {
+        let outcome = |id| known(id).or_else(|| self.leader.as_ref()?.transaction_outcome(id, &self.replica));
         self.replica
             .state()
             .ownership()
-            .map(|ownership| DecidedTransactions::of(ownership, outcome))
+            .map(|ownership| DecidedTransactions::from_prepared(ownership, outcome))
             .unwrap_or_default()
     }
 
     /// Renews the commit permission of a forwarded request that waits for data. False if the permission has ended.
-    pub fn renew_ticket(&mut self, now: Now, forwarded: &Member) -> bool {
+    pub fn renew_commit_ticket(&mut self, now: Now, forwarded: &Member) -> bool {
         self.leader.as_mut().is_some_and(|leader| leader.forwarded_requests_mut().renew_ticket(now.mono, forwarded))
     }
 
     /// Hands the blocked clients that an evaluation has served to the coordinator. Does nothing and returns false unless all of them still wait.
-    pub fn hand_over_woken(&mut self, now: Now, woken: &[Waiter]) -> bool {
-        serving(&mut self.leader, &self.replica).is_some_and(|it| it.hand_over_woken(now, woken, &mut self.scheduler))
+    pub fn forward_woken_clients(&mut self, now: Now, woken: &[Waiter]) -> bool {
+        serving_leader_mut(&mut self.leader, &self.replica)
+            .is_some_and(|it| it.forward_woken_clients(now, woken, &mut self.scheduler))
     }
 
-    /// Takes back a blocked client that `hand_over_woken` gave to the coordinator, because its cross-range batch has failed.
+    /// Takes back a blocked client that `forward_woken_clients` gave to the coordinator, because its cross-range batch has failed.
     ///
     /// # Errors
     ///
     /// The engine failed: the node must stop.
-    pub fn take_back(&mut self, now: Now, woken: Member) -> Result<(), NodeError> {
-        if self.leader.as_mut().is_some_and(|leader| leader.forwarded_requests_mut().reclaim(&woken)) {
+    pub fn reclaim_woken_client(&mut self, now: Now, woken: Member) -> Result<(), NodeError> {
+        if self.leader.as_mut().is_some_and(|leader| leader.forwarded_requests_mut().reclaim_request(&woken)) {
             return self.handle_request(now, woken.request);
         }
         let hint = Hint { has_waited: true, ..Hint::default() };
-        self.scheduler.refuse_with(Task::new(woken.request), Refused::Dismissed, hint);
+        self.scheduler.refuse_with_hint(Task::new(woken.request), Refused::Dismissed, hint);
         Ok(())
     }
 }

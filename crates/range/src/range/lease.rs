@@ -11,32 +11,33 @@ use crate::replica::leases::{LeaseRegistration, Leases};
 
 impl<E: Engine> Range<E> {
     /// Makes the range publish its lease in `leases` whenever it leads. The system range never publishes one.
-    pub(super) fn publish_to(&mut self, leases: &Arc<Leases>) {
-        *self.replica.registration() = (!self.replica.is_system()).then(|| LeaseRegistration::new(leases.clone()));
+    pub(super) fn set_lease_registry(&mut self, leases: &Arc<Leases>) {
+        *self.replica.lease_registration_mut() =
+            (!self.replica.is_system()).then(|| LeaseRegistration::new(leases.clone()));
     }
 
     /// Renews or withdraws the lease, if the node has I/O threads.
     #[inline]
     pub(super) fn publish_lease(&mut self, now: Now) -> Result<(), NodeError> {
-        if self.replica.registration().is_none()
-            || (planted!(self.replica, ThreadKeepsLease) && self.serving().is_none())
+        if self.replica.lease_registration_mut().is_none()
+            || (planted!(self.replica, ThreadKeepsLease) && self.serving_term().is_none())
         {
             return Ok(());
         }
         if self.leader.is_none() {
-            self.replica.registration().iter_mut().for_each(LeaseRegistration::unregister);
-        } else if self.is_latest(now) && self.may_run()? {
+            self.replica.lease_registration_mut().iter_mut().for_each(LeaseRegistration::unregister);
+        } else if self.has_valid_lease(now) && self.may_run_commands()? {
             self.replica.publish_lease(self.executor.settings().clone());
         } else {
-            self.replica.withdraw_lease();
+            self.replica.unpublish_lease();
         }
         Ok(())
     }
 
     /// Counts a sampled read of an I/O thread, for the range's load and its hot keys.
-    pub fn count_read(&mut self, now: Now, command: Command) {
+    pub fn record_lease_read(&mut self, now: Now, command: Command) {
         if self.leader.is_some() {
-            self.executor.sample(now, &Work::One(command), &self.replica);
+            self.executor.sample_load(now, &Work::One(command), &self.replica);
         }
     }
 }

@@ -15,8 +15,8 @@ use super::Range;
 use super::split_key::{self, SplitKeyChooser};
 use crate::eval::view::OverlayView;
 use crate::executor::load_epoch;
-use crate::format::feeds::{LocalFeeds, span_of};
-use crate::job::{Read, Token};
+use crate::format::feeds::{LocalFeeds, prefix_span};
+use crate::job::{JobOutput, Token};
 
 /// A split key is outdated after this time.
 const SPLIT_KEY_AGE_MAX: Duration = Duration::from_secs(30);
@@ -34,36 +34,39 @@ impl<E: Engine> Range<E> {
     /// The reads and writes a second that this replica has served in the last seconds. Both begin at zero after a split, a merge
     /// or an election.
     pub fn request_rates(&self, now: Now) -> (u64, u64) {
-        self.executor.load().rates(now.mono, load_epoch(&self.replica))
+        self.executor.load_meter().read_write_rates(now.mono, load_epoch(&self.replica))
     }
 
     /// On the leader: begins to search a split key that halves the bytes or the requests, unless a search runs or has a fresh result.
-    pub(super) fn find_split_key(&mut self, now: Now, by_load: bool, policy: Policy) {
-        if self.serving().is_none() || self.current_search(now).is_some() {
+    pub(super) fn start_split_key_search(&mut self, now: Now, by_load: bool, policy: Policy) {
+        if self.serving_term().is_none() || self.current_split_key_search(now).is_some() {
             return;
         }
         let Some(span) = self.span().cloned() else { return };
         let (range, token, wanted) = (self.id(), self.scheduler.next_token(), Arc::new(()));
-        let (state, load, is_wanted) = (self.replica.state(), self.executor.load(), Arc::downgrade(&wanted));
+        let (state, load, is_wanted) = (self.replica.state(), self.executor.load_meter(), Arc::downgrade(&wanted));
         let (data, bytes) = (state.engine().freeze(Caching::Pass), state.stored_size().bytes());
-        let requests = Vec::from_iter(load.requests(now.mono).filter(|(first, _)| span.contains(first)).cloned());
-        let mut groups: Vec<_> = load.groups(now.mono).map(split_key::group_of).collect();
+        let requests =
+            Vec::from_iter(load.recent_request_bounds(now.mono).filter(|(first, _)| span.contains(first)).cloned());
+        let mut groups: Vec<_> = load.recent_multi_key_bounds(now.mono).map(split_key::unsplittable_span).collect();
         let learned = Vec::from_iter(policy.learned_spans(now.wall_ms()));
         groups.extend(learned.iter().cloned());
-        self.scheduler.spawn(range, token, move || {
-            groups.extend(LocalFeeds { view: &OverlayView::frozen(range, &*data), range }.all()?.keys().map(span_of));
+        self.scheduler.spawn_job(range, token, move || {
+            groups.extend(
+                LocalFeeds { view: &OverlayView::of_snapshot(range, &*data), range }.all()?.keys().map(prefix_span),
+            );
             // Ignore groups of related keys that cover the whole range: every split key divides them, and they would
             // hide the smaller groups.
             groups.retain(|group| span.start < group.start || group.end < span.end);
             if by_load {
                 // Only a split by size may divide a span where an earlier split proved costly.
-                let found = Some(split_key::by_requests(&requests, groups, policy));
+                let found = Some(split_key::split_key_by_load(&requests, groups, policy));
                 let is_new =
                     |split_key: &Bytes| !learned.iter().any(|span| span.start < *split_key && *split_key < span.end);
-                return Ok(Read::SplitKey(found.filter(is_new).unwrap_or_default()));
+                return Ok(JobOutput::SplitKey(found.filter(is_new).unwrap_or_default()));
             }
             let mut cursor = data.scan(&span.start..&span.end, Direction::Forward)?;
-            Ok(Read::SplitKey(by_bytes(
+            Ok(JobOutput::SplitKey(split_key_by_bytes(
                 &mut *cursor,
                 SplitKeyChooser::new(bytes, groups).with_policy(policy),
                 &is_wanted,
@@ -75,24 +78,28 @@ impl<E: Engine> Range<E> {
 
     /// The latest split key found, while it is fresh: a [prefix](key::encode_prefix) strictly inside the span, or empty if there is no good one.
     pub fn split_key(&self, now: Now) -> Option<Bytes> {
-        self.current_search(now)?.found.as_ref().map(|(_, split_key)| split_key.clone())
+        self.current_split_key_search(now)?.found.as_ref().map(|(_, split_key)| split_key.clone())
     }
 
     /// Stores the result of a split key search, unless a newer search has started.
-    pub(super) fn found_split_key(&mut self, now: Now, token: Token, split_key: Bytes) {
+    pub(super) fn store_found_split_key(&mut self, now: Now, token: Token, split_key: Bytes) {
         if let Some(search) = self.split_key_search.as_mut().filter(|search| search.token == token) {
             search.found = Some((now.mono, split_key));
         }
     }
 
-    fn current_search(&self, now: Now) -> Option<&SplitKeySearch> {
+    fn current_split_key_search(&self, now: Now) -> Option<&SplitKeySearch> {
         let search = self.split_key_search.as_ref().filter(|search| search.generation == self.generation())?;
         search.found.as_ref().is_none_or(|(at, _)| now.mono.since(*at) < SPLIT_KEY_AGE_MAX).then_some(search)
     }
 }
 
 /// Finds the split key that halves the bytes. Usually scans a little more than half of the records.
-fn by_bytes(cursor: &mut dyn Cursor, mut choice: SplitKeyChooser, is_wanted: &Weak<()>) -> Result<Bytes, EngineError> {
+fn split_key_by_bytes(
+    cursor: &mut dyn Cursor,
+    mut choice: SplitKeyChooser,
+    is_wanted: &Weak<()>,
+) -> Result<Bytes, EngineError> {
     while let Some((data_key, stored)) = cursor.entry().filter(|_| is_wanted.strong_count() > 0) {
         if has_size(data_key)
             && key::head(data_key).is_ok_and(|head| !choice.push(head, size_of_record(data_key, stored)))

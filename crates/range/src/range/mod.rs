@@ -25,15 +25,15 @@ use dstore_wire::{CLAIM_INTERVAL, Now, Refused, Told};
 use crate::context::Context;
 use crate::error::NodeError;
 use crate::executor::Executor;
-use crate::executor::long_reads::LongReads;
+use crate::executor::long_reads::BackgroundReads;
 use crate::job::Token;
 use crate::leader::results::InDoubtResults;
 use crate::leader::{Leader, unsplit};
 use crate::output::{Event, Output};
 use crate::replica::Replica;
-use crate::replica::commits::Uncommitted;
-use crate::replica::start::RangeParts;
-use crate::scheduler::{Reason, Scheduler};
+use crate::replica::commits::UncommittedCounts;
+use crate::replica::start::RangeOpenArgs;
+use crate::scheduler::{Scheduler, WaitReason};
 
 /// One replicated range on this node.
 ///
@@ -45,7 +45,7 @@ pub struct Range<E> {
     leader: Option<Box<Leader>>,
     executor: Executor,
     scheduler: Scheduler,
-    long_reads: LongReads,
+    long_reads: BackgroundReads,
     unresolved: InDoubtResults,
     split_key_search: Option<load::SplitKeySearch>,
     /// When long work that waits for memory is tried again.
@@ -63,7 +63,7 @@ impl<E: Engine> Range<E> {
     /// # Errors
     ///
     /// The data or the log cannot be read, or they do not match.
-    pub fn open(parts: RangeParts<'_, E>, now: Now) -> Result<Range<E>, NodeError> {
+    pub fn open(parts: RangeOpenArgs<'_, E>, now: Now) -> Result<Range<E>, NodeError> {
         let mut replica = Replica::open(&parts, now)?;
         let mut executor = Executor::new(parts.limits, parts.pool, parts.seed);
         executor.refresh_settings(&mut replica)?;
@@ -72,7 +72,7 @@ impl<E: Engine> Range<E> {
             leader: None,
             executor,
             scheduler: Scheduler::default(),
-            long_reads: LongReads::default(),
+            long_reads: BackgroundReads::default(),
             unresolved: InDoubtResults::default(),
             split_key_search: None,
             claims_at: None,
@@ -84,12 +84,12 @@ impl<E: Engine> Range<E> {
 
     /// The term that this node leads, if it may execute commands. Reads the current state of Raft, which may be newer
     /// than what [`Range::end_turn`] last reported.
-    pub fn serving(&self) -> Option<Term> {
+    pub fn serving_term(&self) -> Option<Term> {
         self.serving_leader().map(|leader| leader.proposals().term())
     }
 
     fn serving_leader(&self) -> Option<&Leader> {
-        self.leader.as_deref().filter(|leader| leader.serves(&self.replica))
+        self.leader.as_deref().filter(|leader| leader.is_serving(&self.replica))
     }
 
     /// Runs everything that is due. The caller then calls [`Range::end_turn`].
@@ -102,8 +102,8 @@ impl<E: Engine> Range<E> {
             self.replica.raft_mut().tick(now.mono);
         }
         let Range { replica, leader, executor, scheduler, .. } = self;
-        if let Some(leader) = serving(leader, replica) {
-            leader.proposals().results().note_stall(now.mono, replica);
+        if let Some(leader) = serving_leader_mut(leader, replica) {
+            leader.proposals().results().record_log_stall(now.mono, replica);
             leader.handle_timeout(suspends_sweeps, &mut Context { now, replica, executor, scheduler })?;
         }
         self.long_reads.cancel_overdue(now.mono, &mut self.scheduler);
@@ -118,7 +118,7 @@ impl<E: Engine> Range<E> {
             .deadline()
             .into_iter()
             .chain(self.claims_at)
-            .chain(self.lock_deadline())
+            .chain(self.lock_wait_deadline())
             .fold(deadline, Time::min)
     }
 
@@ -129,8 +129,8 @@ impl<E: Engine> Range<E> {
     /// The engine failed: the node must stop.
     pub fn begin_turn(&mut self, now: Now) -> Result<(), NodeError> {
         // Resumes at least one batch, so that other ranges cannot starve this one.
-        while let Some(waiter) = self.scheduler.pop_if(Reason::NextTurn, |_| true) {
-            self.resume(now, waiter, Reason::NextTurn)?;
+        while let Some(waiter) = self.scheduler.pop_if(WaitReason::NextTurn, |_| true) {
+            self.resume_parked_task(now, waiter, WaitReason::NextTurn)?;
             if self.executor.pool().turn.is_spent() {
                 break;
             }
@@ -151,26 +151,26 @@ impl<E: Engine> Range<E> {
             let context = &mut Context { now, replica, executor, scheduler };
             leader.wake_blocked(context)?;
             leader.evict(context)?;
-            leader.proposals_mut().seal_or_keep(seals, replica);
+            leader.proposals_mut().propose_or_keep_open(seals, replica);
         }
-        self.report_writers();
+        self.report_key_writers();
         let mut has_more = self.process_ready(now)?;
         let pumped = self.replica.raft().last_index();
         let Range { replica, leader, executor, scheduler, long_reads, .. } = self;
         executor.refresh_settings(replica)?;
-        long_reads.start(now, leader.as_deref().map(Leader::absent), replica, executor, scheduler);
-        unsplit::set_full(leader.as_deref(), replica, executor);
+        long_reads.start_queued(now, leader.as_deref().map(Leader::absent_key_versions), replica, executor, scheduler);
+        unsplit::update_full_databases(leader.as_deref(), replica, executor);
         if let Some(leader) = leader {
             has_more |= leader.end_turn(&mut Context { now, replica, executor, scheduler })?;
         }
-        replica.note_released();
+        replica.drop_applied_commit_waits();
         executor.maybe_send_access_stats(now, replica, scheduler);
-        report_applied(replica, scheduler);
-        self.unresolved.note_waits(now.mono);
+        report_changed_keys(replica, scheduler);
+        self.unresolved.record_leader_change_waits(now.mono);
         self.unresolved.resolve(replica, scheduler);
         let waits_for_memory = long_reads.waits_for_memory() || leader.as_deref().is_some_and(Leader::waits_for_memory);
         self.claims_at = waits_for_memory.then(|| now.mono + CLAIM_INTERVAL);
-        has_more |= replica.state().has_unlocked() && !scheduler.waiting(Reason::Lock).is_empty();
+        has_more |= replica.state().has_unlocked_keys() && !scheduler.parked_tasks(WaitReason::Lock).is_empty();
         // A long write may have proposed an entry, which must be written and sent in this iteration.
         has_more |= replica.raft().last_index() != pumped;
         self.publish_lease(now)?;
@@ -183,14 +183,16 @@ impl<E: Engine> Range<E> {
     }
 
     /// Whether work for clients waits for the next event loop iteration.
-    pub fn waits_for_turn(&self) -> bool {
-        !self.scheduler.waiting(Reason::NextTurn).is_empty()
-            || self.leader.as_ref().is_some_and(|leader| leader.waits_for_turn(&self.replica, &self.executor))
+    pub fn has_deferred_work(&self) -> bool {
+        !self.scheduler.parked_tasks(WaitReason::NextTurn).is_empty()
+            || self.leader.as_ref().is_some_and(|leader| leader.has_deferred_work(&self.replica, &self.executor))
     }
 
     /// Counts of the writes that are not committed yet; all zero unless this node is the serving leader.
-    pub fn uncommitted(&self) -> Uncommitted {
-        self.serving_leader().map(|leader| leader.uncommitted(&self.replica, &self.scheduler)).unwrap_or_default()
+    pub fn uncommitted_counts(&self) -> UncommittedCounts {
+        self.serving_leader()
+            .map(|leader| leader.uncommitted_counts(&self.replica, &self.scheduler))
+            .unwrap_or_default()
     }
 
     /// Processes Raft's `Ready` output until there is none. True if leadership has changed, or ReadIndex requests have ended.
@@ -202,36 +204,36 @@ impl<E: Engine> Range<E> {
             has_news |= leadership.is_some() || !reads.is_empty() || !reads_dropped.is_empty();
             if let Some(leadership) = leadership {
                 // Must come before another leader's entries replace this node's uncommitted ones.
-                self.note_leadership(leadership);
+                self.handle_leadership_change(leadership);
             }
             self.replica.send(messages);
             if let Some(persist) = persist {
                 self.replica.persist(now.mono, persist);
             }
             for entry in committed {
-                let is_open = || self.leader.as_ref().is_some_and(|leader| leader.proposals().is_open());
+                let is_open = || self.leader.as_ref().is_some_and(|leader| leader.proposals().has_open_entry());
                 assert!(
-                    entry.index <= self.replica.state().last() || !is_open(),
+                    entry.index <= self.replica.state().last_index() || !is_open(),
                     "entry {} of another came while one is open here",
                     entry.id()
                 );
                 self.replica.commit(entry)?;
             }
             self.apply()?;
-            self.maybe_serve(now.mono)?;
+            self.maybe_start_serving(now.mono)?;
             for read in reads {
-                if let Some(waiter) = self.scheduler.take(Reason::Quorum, Token(read.id.0)) {
-                    self.resume(now, waiter, Reason::Quorum)?;
+                if let Some(waiter) = self.scheduler.take_parked(WaitReason::Quorum, Token(read.id.0)) {
+                    self.resume_parked_task(now, waiter, WaitReason::Quorum)?;
                 }
             }
             for id in reads_dropped {
                 mark!(ReadHandedBack);
-                self.scheduler.cancel(Reason::Quorum, Token(id.0), Refused::NotLeader);
+                self.scheduler.cancel(WaitReason::Quorum, Token(id.0), Refused::NotLeader);
             }
-            snapshots_wanted.into_iter().for_each(|node| self.replica.tell(Event::SnapshotWanted(node)));
+            snapshots_wanted.into_iter().for_each(|node| self.replica.emit_event(Event::SnapshotWanted(node)));
         }
         // The term's first entry may have waited for a busy engine, and then been applied between event loop iterations.
-        self.maybe_serve(now.mono)?;
+        self.maybe_start_serving(now.mono)?;
         self.replica.after_ready(now.mono);
         Ok(has_news || self.leader.is_some() != had_leader)
     }
@@ -253,18 +255,19 @@ impl<E: Engine> Range<E> {
     }
 
     /// Creates the leader once the first entry of this node's term is applied, and its clock is checked.
-    fn maybe_serve(&mut self, now: Time) -> Result<(), NodeError> {
+    fn maybe_start_serving(&mut self, now: Time) -> Result<(), NodeError> {
         if self.leader.is_none()
-            && (!self.replica.verdict().is_pending() || dstore_wire::planted!(self.replica, ServeByUncheckedClock))
+            && (!self.replica.clock_estimate().is_unchecked()
+                || dstore_wire::planted!(self.replica, ServeByUncheckedClock))
             && let Some(term) = self.replica.established_term()
         {
             self.leader = Some(Box::new(Leader::new(now, term, &self.replica, &self.executor)?));
-            self.replica.tell(Event::Serving);
+            self.replica.emit_event(Event::Serving);
         }
         Ok(())
     }
 
-    fn note_leadership(&mut self, Leadership { term, role, leader }: Leadership) {
+    fn handle_leadership_change(&mut self, Leadership { term, role, leader }: Leadership) {
         let leader = leader.map_or_else(|| "nobody".to_owned(), |leader| format!("node {:016x}", leader.0));
         tracing::debug!("range {}: {role:?} in term {term}, {leader} leads", self.id());
         #[allow(unused_mut, reason = "only the feature `planted` changes it")]
@@ -278,30 +281,33 @@ impl<E: Engine> Range<E> {
             leader.step_down(&mut self.unresolved, &mut self.scheduler);
             self.long_reads.cancel_timestamp_waits(&mut self.scheduler);
             self.replica.state_mut().drop_uncommitted();
-            self.replica.tell(Event::Lost);
+            self.replica.emit_event(Event::Lost);
         }
-        self.replica.tell(Event::Leadership);
+        self.replica.emit_event(Event::Leadership);
     }
 
     /// Injects a bug for the simulator to find.
     #[cfg(feature = "planted")]
-    pub fn plant(&mut self, bug: dstore_wire::Planted) {
+    pub fn inject_bug(&mut self, bug: dstore_wire::Planted) {
         self.replica.planted = Some(bug);
     }
 }
 
 /// The leader's state, if this node leads the range and may execute commands.
-fn serving<'a>(leader: &'a mut Option<Box<Leader>>, replica: &Replica<impl Engine>) -> Option<&'a mut Leader> {
-    leader.as_deref_mut().filter(|leader| leader.serves(replica))
+fn serving_leader_mut<'a>(
+    leader: &'a mut Option<Box<Leader>>,
+    replica: &Replica<impl Engine>,
+) -> Option<&'a mut Leader> {
+    leader.as_deref_mut().filter(|leader| leader.is_serving(replica))
 }
 
 /// Reports the keys that applied entries have changed, if client tracking is on.
 #[inline]
-fn report_applied(replica: &mut Replica<impl Engine>, scheduler: &mut Scheduler) {
-    if replica.state_mut().tracking().is_on() {
+fn report_changed_keys(replica: &mut Replica<impl Engine>, scheduler: &mut Scheduler) {
+    if replica.state_mut().client_tracking_mut().is_on() {
         let (leads, applied) = (replica.raft().role() == Role::Leader, replica.state().applied().position.index);
         let unapplied = Some(replica.raft().commit()).filter(|commit| applied < *commit);
-        let changes = replica.state_mut().tracking().take(leads, unapplied, applied);
-        changes.into_iter().for_each(|changes| scheduler.tell(Told::Applied(changes)));
+        let changes = replica.state_mut().client_tracking_mut().take_applied_changes(leads, unapplied, applied);
+        changes.into_iter().for_each(|changes| scheduler.notify_gateway(Told::Applied(changes)));
     }
 }

@@ -18,18 +18,18 @@ use dstore_wire::messages::{Awaited, Forget, UNBLOCKED};
 use dstore_wire::waits::Cause;
 use dstore_wire::{Batch, Done, Item, LaneId, Now, Origin, Refused, Request, Routing, Work, planted};
 
-use super::{Range, serving};
+use super::{Range, serving_leader_mut};
 use crate::context::Context;
 use crate::error::NodeError;
 use crate::eval::Attempt;
 use crate::eval::decided::DecidedTransactions;
 use crate::executor::{Executor, prefetch, searches};
-use crate::job::{Prefetched, Read, ReadDone, Token};
+use crate::job::{FinishedJob, JobOutput, PrefetchedReply, Token};
 use crate::leader::Leader;
-use crate::leader::gateways::forget_connections;
-use crate::leader::steps::not_leader;
+use crate::leader::gateways::delete_client_dedup_records;
+use crate::leader::steps::not_leader_answer;
 use crate::replica::Replica;
-use crate::scheduler::{GatewayEpoch, ParkedTask, Reason, Resume, Task};
+use crate::scheduler::{GatewayEpoch, ParkedTask, ResumeAction, Task, WaitReason};
 
 /// If the key space is split, a batch waits at most this long for locks. Then it runs as a transaction, whose unreplicated locks are
 /// granted in order. The batch itself cannot join the lock queue: its evaluation has stopped at the first lock, so its keys are
@@ -44,14 +44,14 @@ impl<E: Engine> Range<E> {
     /// The engine failed: the node must stop.
     pub fn handle_request(&mut self, now: Now, request: Request) -> Result<(), NodeError> {
         let task = Task::new(request);
-        self.executor.note_batch(now, task.batch(), &self.replica);
-        self.executor.note_pipeline(now, &task.request);
+        self.executor.record_batch_accesses(now, task.batch(), &self.replica);
+        self.executor.sample_pipeline_bounds(now, &task.request);
         if !task.batch().only_reads() || task.request.routing == Routing::ToHome {
             self.write(now, task, None)
-        } else if self.is_latest(now) {
+        } else if self.has_valid_lease(now) {
             self.read(now, task, None)
         } else {
-            self.request_read_index(now, task, Resume::Read);
+            self.request_read_index(now, task, ResumeAction::Read);
             Ok(())
         }
     }
@@ -69,12 +69,12 @@ impl<E: Engine> Range<E> {
         is_congested: bool,
     ) -> Result<(), NodeError> {
         let origin = request.origin;
-        match self.admit(term, origin.node, GatewayEpoch { incarnation: origin.incarnation, epoch }) {
+        match self.admit_remote_request(term, origin.node, GatewayEpoch { incarnation: origin.incarnation, epoch }) {
             Err(why) => self.scheduler.refuse(Task::new(request), why),
             Ok(()) if is_congested => self.scheduler.refuse(Task::new(request), Refused::Busy),
             Ok(()) => {
                 // Cancels earlier attempts of the batch, which could otherwise run after the client has this attempt's result.
-                self.leave(origin);
+                self.cancel_connection_work(origin);
                 self.handle_request(now, request)?;
             }
         }
@@ -87,80 +87,90 @@ impl<E: Engine> Range<E> {
     /// # Errors
     ///
     /// The engine failed: the node must stop.
-    pub fn handle_step(&mut self, now: Now, from: NodeId, step: Step, is_congested: bool) -> Result<(), NodeError> {
+    pub fn handle_transaction_step(
+        &mut self,
+        now: Now,
+        from: NodeId,
+        step: Step,
+        is_congested: bool,
+    ) -> Result<(), NodeError> {
         let Range { replica, leader, executor, scheduler, .. } = self;
-        executor.note_step(now, &step, replica);
-        let Some(leader) = serving(leader, replica).filter(|leader| leader.proposals().ownership().is_some()) else {
-            scheduler.push(not_leader(from, step.subject));
+        executor.sample_transaction_step(now, &step, replica);
+        let Some(leader) =
+            serving_leader_mut(leader, replica).filter(|leader| leader.proposals().ownership().is_some())
+        else {
+            scheduler.push_output(not_leader_answer(from, step.subject));
             return Ok(());
         };
-        let is_stalled = leader.check_stall(now.mono, replica, executor);
-        let is_congested = is_congested || leader.index_lags_for_step(&step);
-        match (is_congested || is_stalled).then(|| leader.refuse_for_load(from, &step, is_stalled)).flatten() {
-            Some(refusal) => scheduler.push(refusal),
-            None => leader.handle_step((from, step), &mut Context { now, replica, executor, scheduler })?,
+        let is_stalled = leader.detect_apply_stall(now.mono, replica, executor);
+        let is_congested = is_congested || leader.index_lags_for_prepare(&step);
+        match (is_congested || is_stalled).then(|| leader.shed_transaction_step(from, &step, is_stalled)).flatten() {
+            Some(refusal) => scheduler.push_output(refusal),
+            None => leader.handle_transaction_step((from, step), &mut Context { now, replica, executor, scheduler })?,
         }
         Ok(())
     }
 
     /// On the leader: advances the hybrid logical clock to another range's `stamp`, so that later writes get higher versions.
     pub fn advance_clock(&mut self, now: Now, stamp: u64) {
-        if let Some(leader) = serving(&mut self.leader, &self.replica).filter(|_| self.replica.state().span().is_some())
+        if let Some(leader) =
+            serving_leader_mut(&mut self.leader, &self.replica).filter(|_| self.replica.state().span().is_some())
         {
-            leader.proposals_mut().catch_up(now, stamp, &self.replica);
+            leader.proposals_mut().advance_clock_if_behind(now, stamp, &self.replica);
         }
     }
 
     /// Whether commands may run: the range is not frozen for a merge, and this node has the users and settings that they need.
     #[inline]
-    pub(super) fn may_run(&mut self) -> Result<bool, NodeError> {
+    pub(super) fn may_run_commands(&mut self) -> Result<bool, NodeError> {
         let Some(applied) = self.replica.state().ownership() else { return Ok(true) };
         let latest = self.leader.as_ref().and_then(|leader| leader.proposals().ownership()).unwrap_or(applied);
-        let version = latest.metadata_version().max(self.executor.pool().latest_metadata());
-        Ok(!applied.shape().is_sealed() && self.executor.load_metadata(version, &self.replica)?)
+        let version = latest.metadata_version().max(self.executor.pool().latest_metadata_version());
+        Ok(!applied.descriptor().is_frozen_for_merge() && self.executor.load_metadata(version, &self.replica)?)
     }
 
-    fn admit(&mut self, term: Term, node: NodeId, life: GatewayEpoch) -> Result<(), Refused> {
-        self.leader.as_mut().ok_or(Refused::NotLeader)?.admit(term, node, life, &self.replica)
+    fn admit_remote_request(&mut self, term: Term, node: NodeId, life: GatewayEpoch) -> Result<(), Refused> {
+        self.leader.as_mut().ok_or(Refused::NotLeader)?.admit_remote_request(term, node, life, &self.replica)
     }
 
     /// Whether the lease proves that the applied state is the latest.
-    pub(super) fn is_latest(&mut self, now: Now) -> bool {
-        self.leader.as_ref().is_some_and(|leader| self.replica.is_latest(now, leader.proposals().term()))
+    pub(super) fn has_valid_lease(&mut self, now: Now) -> bool {
+        self.leader.as_ref().is_some_and(|leader| self.replica.has_valid_lease(now, leader.proposals().term()))
             || planted!(self.replica, ReadWithoutLease)
     }
 
     /// Parks a read until a quorum confirms that the applied state is the latest (ReadIndex).
-    fn request_read_index(&mut self, now: Now, task: Task, resume: Resume) {
+    fn request_read_index(&mut self, now: Now, task: Task, resume: ResumeAction) {
         mark!(ReadWithoutLease);
-        let token = self.scheduler.park(now.mono, task, Reason::Quorum, resume);
+        let token = self.scheduler.park(now.mono, task, WaitReason::Quorum, resume);
         if self.replica.raft_mut().read(ReadId(token.0)).is_err() {
-            self.scheduler.cancel(Reason::Quorum, token, Refused::NotLeader);
+            self.scheduler.cancel(WaitReason::Quorum, token, Refused::NotLeader);
         }
     }
 
     /// Whether a batch must wait for the next event loop iteration. `waited` is what it has just waited for.
-    fn is_busy(&self, waited: Option<Reason>) -> bool {
-        let is_spent = self.executor.pool().turn.is_spent() || !self.scheduler.waiting(Reason::NextTurn).is_empty();
-        is_spent && waited != Some(Reason::NextTurn)
+    fn must_defer_batch(&self, waited: Option<WaitReason>) -> bool {
+        let is_spent =
+            self.executor.pool().turn.is_spent() || !self.scheduler.parked_tasks(WaitReason::NextTurn).is_empty();
+        is_spent && waited != Some(WaitReason::NextTurn)
     }
 
     /// Answers a read-only batch from the applied state. The lease or ReadIndex must have confirmed that state after
     /// the batch arrived.
-    fn read(&mut self, now: Now, task: Task, waited: Option<Reason>) -> Result<(), NodeError> {
-        if !self.may_run()? {
+    fn read(&mut self, now: Now, task: Task, waited: Option<WaitReason>) -> Result<(), NodeError> {
+        if !self.may_run_commands()? {
             self.scheduler.refuse(task, Refused::NotReady);
             return Ok(());
         }
-        if self.is_busy(waited) {
+        if self.must_defer_batch(waited) {
             mark!(BatchPutOff);
-            self.scheduler.park(now.mono, task, Reason::NextTurn, Resume::Read);
+            self.scheduler.park(now.mono, task, WaitReason::NextTurn, ResumeAction::Read);
             return Ok(());
         }
         let Range { replica, executor, scheduler, .. } = self;
         let is_one_search = matches!(&task.batch().items[..], [item] if searches::is_search(&item.work));
         if is_one_search && self.long_reads.should_offload_search(&task.batch().items[0].work, executor, replica) {
-            executor.maybe_sample(now, &task.batch().items[0].work, replica);
+            executor.maybe_sample_load(now, &task.batch().items[0].work, replica);
             self.long_reads.push(now.mono, task, executor, scheduler);
             return Ok(());
         }
@@ -172,7 +182,7 @@ impl<E: Engine> Range<E> {
         &mut self,
         now: Now,
         mut task: Task,
-        waited: Option<Reason>,
+        waited: Option<WaitReason>,
         is_one_search: bool,
     ) -> Result<(), NodeError> {
         let Range { replica, leader, executor, scheduler, .. } = self;
@@ -183,18 +193,26 @@ impl<E: Engine> Range<E> {
             let watches_ahead = planted!(replica, WatchAhead) && matches!(work, Work::Watch { .. });
             let tried = match leader {
                 Some(leader) if watches_ahead || planted!(replica, ReadUncommitted) => {
-                    leader.try_work(work, &task, task.io(), &mut Context { now, replica, executor, scheduler })
+                    leader.try_run_work(work, &task, task.io_mode(), &mut Context { now, replica, executor, scheduler })
                 }
-                _ => executor.read(now, work, task.io(), leader.as_deref().map(Leader::absent), replica),
+                _ => executor.read(
+                    now,
+                    work,
+                    task.io_mode(),
+                    leader.as_deref().map(Leader::absent_key_versions),
+                    replica,
+                ),
             };
             let tried = match (tried?, &leader) {
-                (Attempt::Locked, Some(leader)) => read_decided(now, work, &task, leader, replica, executor)?,
+                (Attempt::Locked, Some(leader)) => read_with_txn_outcomes(now, work, &task, leader, replica, executor)?,
                 (tried, _) => tried,
             };
             match tried {
                 Attempt::Done(result, _) => {
                     if is_one_search {
-                        self.long_reads.search_costs.note(work, executor.pool().turn.read_bytes() - spent_before);
+                        self.long_reads
+                            .search_costs
+                            .record_cost(work, executor.pool().turn.read_bytes() - spent_before);
                     }
                     if let Some(new) = executor.take_read_events() {
                         events.push((done.len(), new));
@@ -203,7 +221,7 @@ impl<E: Engine> Range<E> {
                 }
                 Attempt::NotInMemory => {
                     mark!(ColdRead);
-                    prefetch::park(now, task, Resume::Read, replica, executor, scheduler);
+                    prefetch::prefetch_and_park(now, task, ResumeAction::Read, replica, executor, scheduler);
                     return Ok(());
                 }
                 Attempt::TooMuch if done.is_empty() => {
@@ -216,7 +234,7 @@ impl<E: Engine> Range<E> {
                 }
                 Attempt::Locked if done.is_empty() => {
                     mark!(ReadWaitsForLock);
-                    scheduler.park(now.mono, task, Reason::Lock, Resume::Read);
+                    scheduler.park(now.mono, task, WaitReason::Lock, ResumeAction::Read);
                     return Ok(());
                 }
                 Attempt::TooMuch | Attempt::NotHere | Attempt::Locked => break,
@@ -227,66 +245,79 @@ impl<E: Engine> Range<E> {
                 }
             }
             bytes += done.last().map_or(0, Done::bytes);
-            if executor.ends_batch(bytes) || matches!(done.last(), Some(Done::Question(_))) {
+            if executor.must_end_batch(bytes) || matches!(done.last(), Some(Done::Question(_))) {
                 break;
             }
         }
         task.script_calls = executor.take_script_calls();
         events.into_iter().for_each(|(at, events)| scheduler.publish_events(&task, at, events));
-        scheduler.finish(task, done);
+        scheduler.send_results(task, done);
         Ok(())
     }
 
     /// Executes a batch in log order. The result is sent when its entry is applied.
-    fn write(&mut self, now: Now, task: Task, waited: Option<Reason>) -> Result<(), NodeError> {
-        if !self.may_run()? {
+    fn write(&mut self, now: Now, task: Task, waited: Option<WaitReason>) -> Result<(), NodeError> {
+        if !self.may_run_commands()? {
             self.scheduler.refuse(task, Refused::NotReady);
             return Ok(());
         }
-        let is_busy = self.is_busy(waited);
+        let is_busy = self.must_defer_batch(waited);
         let Range { replica, leader, executor, scheduler, .. } = self;
-        let Some(leader) = serving(leader, replica) else {
+        let Some(leader) = serving_leader_mut(leader, replica) else {
             scheduler.refuse(task, Refused::NotLeader);
             return Ok(());
         };
         let context = &mut Context { now, replica, executor, scheduler };
         if is_busy {
             mark!(BatchPutOff);
-            leader.park(task, Reason::NextTurn, context);
-        } else if waited != Some(Reason::Backlog)
+            leader.park(task, WaitReason::NextTurn, context);
+        } else if waited != Some(WaitReason::Backlog)
             && leader.must_throttle(task.batch(), context.replica, context.executor)
         {
-            leader.park(task, Reason::Backlog, context);
+            leader.park(task, WaitReason::Backlog, context);
         } else if let Some(long_read) = leader.execute(task, context)? {
-            if self.is_latest(now) {
+            if self.has_valid_lease(now) {
                 self.long_reads.push(now.mono, long_read, &self.executor, &mut self.scheduler);
             } else {
-                self.request_read_index(now, long_read, Resume::LongRead);
+                self.request_read_index(now, long_read, ResumeAction::LongRead);
             }
         }
         Ok(())
     }
 
     /// Records a finished wait in the batch's latency breakdown.
-    fn note_wait(&self, now: Now, waiter: &ParkedTask, waited: Reason) {
+    fn record_wait_latency(&self, now: Now, waiter: &ParkedTask, waited: WaitReason) {
         let raft = self.replica.raft();
         let (cause, node) = match waited {
-            Reason::Quorum => (Cause::Peer, raft.leader().filter(|leader| *leader != raft.id())),
-            Reason::Disk => (Cause::Read, None),
-            Reason::Lock => (Cause::Lock, None),
-            Reason::NextTurn | Reason::Backlog | Reason::Key | Reason::LongRead | Reason::LongWrite => return,
+            WaitReason::Quorum => (Cause::Peer, raft.leader().filter(|leader| *leader != raft.id())),
+            WaitReason::Disk => (Cause::Read, None),
+            WaitReason::Lock => (Cause::Lock, None),
+            WaitReason::NextTurn
+            | WaitReason::Backlog
+            | WaitReason::Key
+            | WaitReason::LongRead
+            | WaitReason::LongWrite => return,
         };
         waiter.task.batch().stopwatch.note(waiter.since..now.mono, cause, node);
     }
 
     /// Goes on with a batch whose wait is over.
-    pub(super) fn resume(&mut self, now: Now, waiter: ParkedTask, waited: Reason) -> Result<(), NodeError> {
-        self.note_wait(now, &waiter, waited);
+    pub(super) fn resume_parked_task(
+        &mut self,
+        now: Now,
+        waiter: ParkedTask,
+        waited: WaitReason,
+    ) -> Result<(), NodeError> {
+        self.record_wait_latency(now, &waiter, waited);
         match waiter.resume {
-            Resume::Read => self.read(now, waiter.task, Some(waited))?,
-            Resume::LongRead => self.long_reads.push(now.mono, waiter.task, &self.executor, &mut self.scheduler),
-            Resume::Write(_) => {
-                match self.leader.as_ref().expect("a step-down cancels waiting writes").readmit(&waiter, &self.replica)
+            ResumeAction::Read => self.read(now, waiter.task, Some(waited))?,
+            ResumeAction::LongRead => self.long_reads.push(now.mono, waiter.task, &self.executor, &mut self.scheduler),
+            ResumeAction::Write(_) => {
+                match self
+                    .leader
+                    .as_ref()
+                    .expect("a step-down cancels waiting writes")
+                    .readmit_parked_task(&waiter, &self.replica)
                 {
                     Ok(()) => self.write(now, waiter.task, Some(waited))?,
                     Err(why) => {
@@ -301,12 +332,13 @@ impl<E: Engine> Range<E> {
 
     /// Resumes the batches that need no longer wait for locks, eviction or indexing, in order.
     pub(super) fn resume_writes(&mut self, now: Now) -> Result<(), NodeError> {
-        let has_released = self.leader.as_deref_mut().is_some_and(|leader| leader.concurrency_mut().take_released());
-        if self.replica.state_mut().take_unlocked() || has_released {
+        let has_released =
+            self.leader.as_deref_mut().is_some_and(|leader| leader.concurrency_mut().take_released_flag());
+        if self.replica.state_mut().take_keys_unlocked_flag() || has_released {
             // Retries each batch only once: it may meet another lock and be parked again.
-            for _ in 0..self.scheduler.waiting(Reason::Lock).len() {
-                let Some(waiter) = self.scheduler.pop_if(Reason::Lock, |_| true) else { break };
-                self.resume(now, waiter, Reason::Lock)?;
+            for _ in 0..self.scheduler.parked_tasks(WaitReason::Lock).len() {
+                let Some(waiter) = self.scheduler.pop_if(WaitReason::Lock, |_| true) else { break };
+                self.resume_parked_task(now, waiter, WaitReason::Lock)?;
             }
         }
         if has_released && let Range { replica, leader: Some(leader), executor, scheduler, .. } = self {
@@ -314,26 +346,26 @@ impl<E: Engine> Range<E> {
             leader.wake_blocked(context)?;
             leader.grant_locks(context);
         }
-        while self.lock_deadline().is_some_and(|at| at <= now.mono)
-            && let Some(waiter) = self.scheduler.pop_if(Reason::Lock, |_| true)
+        while self.lock_wait_deadline().is_some_and(|at| at <= now.mono)
+            && let Some(waiter) = self.scheduler.pop_if(WaitReason::Lock, |_| true)
         {
             mark!(BatchLeavesLock);
-            self.note_wait(now, &waiter, Reason::Lock);
+            self.record_wait_latency(now, &waiter, WaitReason::Lock);
             self.scheduler.refuse(waiter.task, Refused::Locked);
         }
         while self.may_resume_throttled(now)
-            && let Some(waiter) = self.scheduler.pop_if(Reason::Backlog, |_| true)
+            && let Some(waiter) = self.scheduler.pop_if(WaitReason::Backlog, |_| true)
         {
-            self.resume(now, waiter, Reason::Backlog)?;
+            self.resume_parked_task(now, waiter, WaitReason::Backlog)?;
         }
         Ok(())
     }
 
     /// When the first batch that waits for a lock has waited for [`LOCK_WAIT_MAX`].
     #[inline]
-    pub(super) fn lock_deadline(&self) -> Option<Time> {
+    pub(super) fn lock_wait_deadline(&self) -> Option<Time> {
         self.span()?;
-        Some(self.scheduler.waiting(Reason::Lock).first_key_value()?.1.task.locked_at + LOCK_WAIT_MAX)
+        Some(self.scheduler.parked_tasks(WaitReason::Lock).first_key_value()?.1.task.locked_at + LOCK_WAIT_MAX)
     }
 
     /// The read that [`Output::Read`](crate::Output::Read) asked for has finished or failed.
@@ -341,48 +373,48 @@ impl<E: Engine> Range<E> {
     /// # Errors
     ///
     /// The engine or the log failed: the node must stop.
-    pub fn handle_read(&mut self, now: Now, done: ReadDone) -> Result<(), NodeError> {
+    pub fn handle_job_result(&mut self, now: Now, done: FinishedJob) -> Result<(), NodeError> {
         let Range { replica, leader, executor, scheduler, long_reads, .. } = self;
         let (token, read) = (done.token, done.result?);
-        if let Some(waiter) = scheduler.take(Reason::Disk, token) {
-            self.note_wait(now, &waiter, Reason::Disk);
+        if let Some(waiter) = scheduler.take_parked(WaitReason::Disk, token) {
+            self.record_wait_latency(now, &waiter, WaitReason::Disk);
             return self.resume_prefetched(now, waiter, read);
         }
         match read {
             // Raft asks for these entries again at the end of this event loop iteration.
-            Read::Entries(from, found) => replica.raft().storage().finish_read(from, found).map_err(|error| {
+            JobOutput::Entries(from, found) => replica.raft().storage().finish_read(from, found).map_err(|error| {
                 mark!(LogDamaged);
                 NodeError::Log(error)
             })?,
-            Read::Stopped => _ = long_reads.ended(token, None, replica, executor, scheduler),
-            Read::Answer(answer) => {
-                let needs_time = long_reads.ended(token, Some(answer), replica, executor, scheduler);
-                match serving(leader, replica) {
+            JobOutput::Stopped => _ = long_reads.handle_job_result(token, None, replica, executor, scheduler),
+            JobOutput::Answer(answer) => {
+                let needs_time = long_reads.handle_job_result(token, Some(answer), replica, executor, scheduler);
+                match serving_leader_mut(leader, replica) {
                     _ if !needs_time => {}
                     Some(leader) => leader.proposals_mut().log_timestamp(now, replica),
                     None => long_reads.cancel(token, Refused::NotLeader, scheduler),
                 }
             }
-            Read::Refused(why) if scheduler.waiting(Reason::LongRead).contains_key(&token) => {
+            JobOutput::Refused(why) if scheduler.parked_tasks(WaitReason::LongRead).contains_key(&token) => {
                 long_reads.cancel(token, why, scheduler)
             }
-            Read::SplitKey(split_key) => self.found_split_key(now, token, split_key),
-            Read::Refused(_)
-            | Read::Nothing
-            | Read::Prefetched(_)
-            | Read::Records(_)
-            | Read::Written(_)
-            | Read::KeyStats(_)
-            | Read::EvictionSample(_)
-            | Read::Catalog(_)
-            | Read::Indexed(_)
-            | Read::IndexChecked(_)
-            | Read::Uses(..) => {
-                if let (Read::KeyStats(tally), Some(division)) = (&read, replica.state_mut().division()) {
+            JobOutput::SplitKey(split_key) => self.store_found_split_key(now, token, split_key),
+            JobOutput::Refused(_)
+            | JobOutput::Nothing
+            | JobOutput::Prefetched(_)
+            | JobOutput::Records(_)
+            | JobOutput::Written(_)
+            | JobOutput::KeyStats(_)
+            | JobOutput::EvictionSample(_)
+            | JobOutput::Catalog(_)
+            | JobOutput::Indexed(_)
+            | JobOutput::IndexChecked(_)
+            | JobOutput::Uses(..) => {
+                if let (JobOutput::KeyStats(tally), Some(division)) = (&read, replica.state_mut().pending_split_mut()) {
                     division.add_snapshot_counts(token, tally);
                 }
                 if let Some(leader) = leader {
-                    leader.handle_read(token, read, &mut Context { now, replica, executor, scheduler })?;
+                    leader.handle_job_result(token, read, &mut Context { now, replica, executor, scheduler })?;
                 }
             }
         }
@@ -390,19 +422,21 @@ impl<E: Engine> Range<E> {
     }
 
     /// Sends the answer of a prefetch if it has one that is current; otherwise runs the batch again.
-    fn resume_prefetched(&mut self, now: Now, waiter: ParkedTask, read: Read) -> Result<(), NodeError> {
-        if let Read::Records(misses) = &read {
+    fn resume_prefetched(&mut self, now: Now, waiter: ParkedTask, read: JobOutput) -> Result<(), NodeError> {
+        if let JobOutput::Records(misses) = &read {
             self.replica.state().engine().cache_misses(misses);
         }
-        let Read::Prefetched(prefetched) = read else { return self.resume(now, waiter, Reason::Disk) };
-        let Prefetched { done, events, read, frozen_at } = *prefetched;
+        let JobOutput::Prefetched(prefetched) = read else {
+            return self.resume_parked_task(now, waiter, WaitReason::Disk);
+        };
+        let PrefetchedReply { done, events, read, frozen_at } = *prefetched;
         if !read.is_current(self.replica.state().engine(), frozen_at) {
             mark!(ColdAnswerOutdated);
-            self.resume(now, waiter, Reason::Disk)?;
+            self.resume_parked_task(now, waiter, WaitReason::Disk)?;
         } else if self.executor.pool().replies.admits(|| done.bytes()) {
             mark!(ColdReadAnswered);
             self.scheduler.publish_events(&waiter.task, 0, events);
-            self.scheduler.finish(waiter.task, vec![done]);
+            self.scheduler.send_results(waiter.task, vec![done]);
         } else {
             self.long_reads.push(now.mono, waiter.task, &self.executor, &mut self.scheduler);
         }
@@ -411,18 +445,18 @@ impl<E: Engine> Range<E> {
 
     /// Drops the pending work of a connection: it is closed, or its gateway has given up the batch and may resend it.
     /// Work that has not started must not be executed any more.
-    pub fn leave(&mut self, origin: Origin) {
+    pub fn cancel_connection_work(&mut self, origin: Origin) {
         self.leader.iter_mut().for_each(|leader| leader.forwarded_requests_mut().revoke_ticket(origin));
-        for (reason, token) in self.scheduler.of_connection(origin) {
-            self.cancel(reason, token);
+        for (reason, token) in self.scheduler.parked_by_connection(origin) {
+            self.cancel_parked_task(reason, token);
         }
     }
 
-    fn cancel(&mut self, reason: Reason, token: Token) {
-        if reason == Reason::LongRead {
+    fn cancel_parked_task(&mut self, reason: WaitReason, token: Token) {
+        if reason == WaitReason::LongRead {
             self.long_reads.cancel(token, Refused::Cancelled, &mut self.scheduler);
         } else if let Some(leader) = &mut self.leader {
-            leader.cancel(reason, token, &mut self.scheduler);
+            leader.cancel_parked_task(reason, token, &mut self.scheduler);
         }
     }
 
@@ -431,17 +465,20 @@ impl<E: Engine> Range<E> {
     /// # Errors
     ///
     /// The engine failed: the node must stop.
-    pub fn forget(&mut self, now: Now, node: NodeId, forget: &Forget) -> Result<(), NodeError> {
+    pub fn delete_client_dedup_records(&mut self, now: Now, node: NodeId, forget: &Forget) -> Result<(), NodeError> {
         let Forget { term, epoch, incarnation, .. } = *forget;
-        if self.admit(Term(term), node, GatewayEpoch { incarnation: Incarnation(incarnation), epoch }).is_err() {
+        if self
+            .admit_remote_request(Term(term), node, GatewayEpoch { incarnation: Incarnation(incarnation), epoch })
+            .is_err()
+        {
             return Ok(());
         }
         let origins =
             forget.connections.iter().map(|&connection| Origin::from_numbers(node.0, incarnation, connection));
-        origins.clone().for_each(|origin| self.leave(origin));
+        origins.clone().for_each(|origin| self.cancel_connection_work(origin));
         let Some(leader) = &mut self.leader else { return Ok(()) };
-        origins.clone().for_each(|origin| leader.forget_forwarded(origin));
-        forget_connections(now, origins, leader.proposals_mut(), &mut self.replica)
+        origins.clone().for_each(|origin| leader.drop_forwarded_dedup_records(origin));
+        delete_client_dedup_records(now, origins, leader.proposals_mut(), &mut self.replica)
     }
 
     /// The connection to another node is lost.
@@ -449,28 +486,29 @@ impl<E: Engine> Range<E> {
         self.replica.raft_mut().peer_lost(now, peer);
         self.leader.iter_mut().for_each(|leader| leader.peer_lost(peer));
         // Elements popped for the peer's blocked clients would be lost. A live peer resends their requests, with the original arrival times.
-        for token in self.scheduler.select(Reason::Key, |origin| origin.node == peer) {
-            self.cancel(Reason::Key, token);
+        for token in self.scheduler.find_parked_tokens(WaitReason::Key, |origin| origin.node == peer) {
+            self.cancel_parked_task(WaitReason::Key, token);
         }
     }
 
     /// Ends a client's wait early: CLIENT UNBLOCK.
-    pub fn unblock(&mut self, now: Now, client: (NodeId, LaneId), with_error: bool) {
+    pub fn unblock_client(&mut self, now: Now, client: (NodeId, LaneId), with_error: bool) {
         let Range { replica, leader, executor, scheduler, .. } = self;
-        let Some(leader) = serving(leader, replica) else { return };
-        for token in scheduler.select(Reason::Key, |of| (of.node, of.lane) == client) {
+        let Some(leader) = serving_leader_mut(leader, replica) else { return };
+        for token in scheduler.find_parked_tokens(WaitReason::Key, |of| (of.node, of.lane) == client) {
             let error = with_error.then(|| Reply::error(UNBLOCKED));
-            leader.unblock(token, error, &mut Context { now, replica, executor, scheduler });
+            leader.unblock_client(token, error, &mut Context { now, replica, executor, scheduler });
         }
     }
 
     /// The subset of a gateway's `awaited` batches that are long reads or writes, or are queued behind other work. Their clients do not
     /// time out meanwhile. Batches other than long reads are included only while entries commit within the request timeout.
-    pub fn working_on(&self, now: Now, gateway: NodeId, awaited: &Awaited) -> Awaited {
+    pub fn batches_in_progress(&self, now: Now, gateway: NodeId, awaited: &Awaited) -> Awaited {
         let timeout = self.executor.settings().limits.request_timeout;
-        let commits = self.replica.commits().first_proposed_at().is_none_or(|at| now.mono.since(at) < timeout);
-        let reasons = [Reason::Lock, Reason::NextTurn, Reason::LongWrite].into_iter().filter(|_| commits);
-        let waiters = reasons.chain([Reason::LongRead]).flat_map(|reason| self.scheduler.waiting(reason).values());
+        let commits = self.replica.commit_latency().first_proposed_at().is_none_or(|at| now.mono.since(at) < timeout);
+        let reasons = [WaitReason::Lock, WaitReason::NextTurn, WaitReason::LongWrite].into_iter().filter(|_| commits);
+        let waiters =
+            reasons.chain([WaitReason::LongRead]).flat_map(|reason| self.scheduler.parked_tasks(reason).values());
         let origins = waiters.map(|waiter| waiter.task.origin()).filter(|origin| awaited.has(gateway, *origin));
         let mut connections: Vec<u64> = origins.map(|origin| origin.lane.encode()).collect();
         connections.sort_unstable();
@@ -478,21 +516,22 @@ impl<E: Engine> Range<E> {
     }
 
     /// The batches whose first item runs on another thread.
-    pub fn long_work(&self) -> impl Iterator<Item = &Batch> {
-        self.long_reads.running().chain(self.leader.as_deref().and_then(Leader::long_write))
+    pub fn background_batches(&self) -> impl Iterator<Item = &Batch> {
+        self.long_reads.running_batches().chain(self.leader.as_deref().and_then(Leader::running_background_write))
     }
 
     /// Extends the deadlines of the long reads that a remote gateway still waits for.
-    pub fn renew(&mut self, now: Now, gateway: NodeId, awaited: &Awaited) {
-        self.long_reads
-            .renew(now.mono + self.executor.settings().limits.request_timeout, |origin| awaited.has(gateway, origin));
+    pub fn extend_read_deadlines(&mut self, now: Now, gateway: NodeId, awaited: &Awaited) {
+        self.long_reads.extend_deadlines(now.mono + self.executor.settings().limits.request_timeout, |origin| {
+            awaited.has(gateway, origin)
+        });
     }
 }
 
 /// Retries a read that has met the lock of a prepared transaction, using the outcomes that the leader knows. Prefetches and long reads
 /// do not know these outcomes, so a read that needs either returns `Locked` and waits.
 #[cold]
-fn read_decided(
+fn read_with_txn_outcomes(
     now: Now,
     work: &Work,
     task: &Task,
@@ -501,9 +540,10 @@ fn read_decided(
     executor: &mut Executor,
 ) -> Result<Attempt, ViewError> {
     let ownership = replica.state().ownership().filter(|_| !matches!(work, Work::Watch { .. }));
-    let decided = ownership.map(|ownership| DecidedTransactions::of(ownership, |id| leader.outcome(id, replica)));
+    let decided = ownership
+        .map(|ownership| DecidedTransactions::from_prepared(ownership, |id| leader.transaction_outcome(id, replica)));
     let Some(decided) = decided.filter(|decided| !decided.is_empty()) else { return Ok(Attempt::Locked) };
-    let tried = executor.read_decided(now, work, task.io(), &decided, replica)?;
+    let tried = executor.read_with_txn_outcomes(now, work, task.io_mode(), &decided, replica)?;
     if !matches!(tried, Attempt::Done(..)) {
         return Ok(Attempt::Locked);
     }

@@ -8,19 +8,19 @@ use dstore_wire::plan::Plan;
 use super::Range;
 use crate::context::Context;
 use crate::error::NodeError;
-use crate::format::shape::Shape;
+use crate::format::shape::LocalDescriptor;
 use crate::output::Output;
 
 impl<E: Engine> Range<E> {
     /// The applied span, generation and split or merge phase; none if the key space is not split.
-    pub fn shape(&self) -> Option<&Shape> {
-        self.replica.state().shape()
+    pub fn descriptor(&self) -> Option<&LocalDescriptor> {
+        self.replica.state().descriptor()
     }
 
     /// The range's applied generation; 0 if the key space is not split.
     #[inline]
     pub fn generation(&self) -> u64 {
-        self.shape().map_or(0, |shape| shape.generation)
+        self.descriptor().map_or(0, |shape| shape.generation)
     }
 
     /// Whether the replica has data. Otherwise it waits for a snapshot.
@@ -34,16 +34,21 @@ impl<E: Engine> Range<E> {
     /// # Errors
     ///
     /// The engine failed: the node must stop.
-    pub(super) fn follow_plan(&mut self, now: Now, plan: &Plan, left: Option<&Shape>) -> Result<bool, NodeError> {
+    pub(super) fn advance_split_merge_plan(
+        &mut self,
+        now: Now,
+        plan: &Plan,
+        left: Option<&LocalDescriptor>,
+    ) -> Result<bool, NodeError> {
         let Range { replica, leader: Some(leader), executor, scheduler, .. } = self else { return Ok(false) };
-        leader.follow_plan(plan, left, &mut Context { now, replica, executor, scheduler })
+        leader.advance_split_merge_plan(plan, left, &mut Context { now, replica, executor, scheduler })
     }
 
     /// The new descriptor, if the next committed entry is a split or a merge. Only [`Range::apply_boundary_change`] applies
     /// such an entry.
     #[inline]
-    pub fn boundary(&self) -> Option<&Shape> {
-        self.replica.state().boundary()
+    pub fn pending_boundary_change(&self) -> Option<&LocalDescriptor> {
+        self.replica.state().pending_boundary_change()
     }
 
     /// Applies a split or merge entry, together with the creation of the child or the removal of the absorbed range.
@@ -61,35 +66,39 @@ impl<E: Engine> Range<E> {
     }
 
     /// After a split: copies the parent's clock skew estimate and key creation times to this child. The child campaigns if the parent leads here.
-    pub fn succeed(&mut self, now: Time, parent: &Range<E>) {
-        self.replica.set_clock_estimate(parent.replica.verdict().clone());
-        if let Some((own, known)) = self.replica.state().creations().zip(parent.replica.state().creations()) {
-            own.copy(known);
+    pub fn inherit_from_parent(&mut self, now: Time, parent: &Range<E>) {
+        self.replica.set_clock_estimate(parent.replica.clock_estimate().clone());
+        if let Some((own, known)) =
+            self.replica.state().key_creation_times().zip(parent.replica.state().key_creation_times())
+        {
+            own.copy_from(known);
         }
-        if parent.leads() {
+        if parent.is_leader() {
             self.campaign_if_new(now);
         }
     }
 
     /// After a merge: adds the key creation times of the absorbed range, for WATCH.
-    pub fn absorb(&mut self, right: &Range<E>) {
-        if let Some((own, known)) = self.replica.state().creations().zip(right.replica.state().creations()) {
-            own.join(known);
+    pub fn merge_key_creation_times(&mut self, right: &Range<E>) {
+        if let Some((own, known)) =
+            self.replica.state().key_creation_times().zip(right.replica.state().key_creation_times())
+        {
+            own.merge_from(known);
         }
     }
 
     /// Closes a replica whose range is gone or has moved away. Returns its last outputs: results, and refusals of the waiting batches.
     pub fn close(mut self) -> impl Iterator<Item = Output> {
         if let Some(mut leader) = self.leader.take() {
-            leader.proposals_mut().release(&self.replica, &mut self.scheduler);
+            leader.proposals_mut().send_applied_results(&self.replica, &mut self.scheduler);
             leader.step_down(&mut self.unresolved, &mut self.scheduler);
         }
         self.unresolved.resolve(&self.replica, &mut self.scheduler);
-        self.unresolved.give_up(&mut self.scheduler);
+        self.unresolved.report_all_unknown(&mut self.scheduler);
         self.scheduler.cancel_all();
         let has_unapplied = self.replica.state().applied().position.index < self.replica.raft().commit();
-        self.replica.state_mut().tracking().end(has_unapplied);
-        super::report_applied(&mut self.replica, &mut self.scheduler);
+        self.replica.state_mut().client_tracking_mut().close(has_unapplied);
+        super::report_changed_keys(&mut self.replica, &mut self.scheduler);
         std::iter::from_fn(move || self.poll_output()).filter(|output| !matches!(output, Output::Event(_)))
     }
 }

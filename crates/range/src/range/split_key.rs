@@ -8,12 +8,12 @@ use std::ops::Range;
 use bytes::Bytes;
 use dstore_wire::placement::Policy;
 
-use crate::format::feeds::span_of;
+use crate::format::feeds::prefix_span;
 
 /// The offset of the key name in an encoded key, after the tag byte and the database byte.
-const NAME_OFFSET: usize = 2;
+const KEY_NAME_OFFSET: usize = 2;
 /// The maximum length of a split key's name, in bytes.
-const NAME_BYTES_MAX: usize = 1024;
+const KEY_NAME_BYTES_MAX: usize = 1024;
 /// Maximum distance of a split key from the middle, in thousandths of the total weight. So each side gets at least a tenth.
 const IMBALANCE_PERMILLE_MAX: u64 = 400;
 /// Distances are compared in buckets of this many thousandths. Within a bucket, the shorter split key wins.
@@ -21,7 +21,7 @@ const IMBALANCE_BUCKET_PERMILLE: u64 = 20;
 /// Minimum number of sampled requests for a split by load.
 const SAMPLES_MIN: usize = 32;
 /// A split by load helps only if at most 1 in N requests would cross it, since a cross-range request costs several times as much.
-const CROSS_RANGE_ONE_IN: usize = 20;
+const CROSS_RANGE_SHARE_DIVISOR: usize = 20;
 
 /// The rank of a candidate split key, compared field by field. Lower is better.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -78,7 +78,7 @@ impl SplitKeyChooser {
         let distance = position.abs_diff(500);
         if head != self.last {
             if distance <= IMBALANCE_PERMILLE_MAX {
-                self.consider(&head[..=common_length(&self.last, head)], distance);
+                self.consider_candidate(&head[..=common_prefix_len(&self.last, head)], distance);
             }
             head.clone_into(&mut self.last);
         }
@@ -88,13 +88,13 @@ impl SplitKeyChooser {
         position < 500 || (distance <= IMBALANCE_PERMILLE_MAX && may_improve)
     }
 
-    fn consider(&mut self, split_key: &[u8], distance: u64) {
+    fn consider_candidate(&mut self, split_key: &[u8], distance: u64) {
         let before = &self.groups[..self.groups.partition_point(|group| group.start[..] < *split_key)];
         let parts_group = before.last().is_some_and(|group| *split_key < group.end[..]);
         let rank = Rank { parts_group, steps: distance / IMBALANCE_BUCKET_PERMILLE, length: split_key.len(), distance };
         if self.best.is_none_or(|best| rank < best)
-            && split_key.len() <= NAME_OFFSET + NAME_BYTES_MAX
-            && !split_key.get(NAME_OFFSET..split_key.len() - 1).is_some_and(has_tag)
+            && split_key.len() <= KEY_NAME_OFFSET + KEY_NAME_BYTES_MAX
+            && !split_key.get(KEY_NAME_OFFSET..split_key.len() - 1).is_some_and(has_hash_tag)
             && !self.policy.forbids_split_at(split_key)
         {
             self.best = Some(rank);
@@ -110,7 +110,7 @@ impl SplitKeyChooser {
 
 /// The split key that halves `requests` and that few of them cross; empty if there is none. Each request is given by
 /// its lowest and highest user key, oldest request first.
-pub(super) fn by_requests(requests: &[(Bytes, Bytes)], groups: Vec<Range<Bytes>>, policy: Policy) -> Bytes {
+pub(super) fn split_key_by_load(requests: &[(Bytes, Bytes)], groups: Vec<Range<Bytes>>, policy: Policy) -> Bytes {
     let keys = Vec::from_iter(requests.iter().map(|(first, _)| first.clone()));
     let (mut sorted, mut choice) = (keys.clone(), SplitKeyChooser::new(keys.len() as u64, groups).with_policy(policy));
     sorted.sort();
@@ -123,25 +123,25 @@ pub(super) fn by_requests(requests: &[(Bytes, Bytes)], groups: Vec<Range<Bytes>>
     };
     let (older, newer) = keys.split_at(keys.len() / 2);
     let crossing = requests.iter().filter(|(first, last)| *first < split_key && split_key <= *last).count();
-    let helps = divides(older) && divides(newer) && crossing * CROSS_RANGE_ONE_IN <= keys.len();
+    let helps = divides(older) && divides(newer) && crossing * CROSS_RANGE_SHARE_DIVISOR <= keys.len();
     if keys.len() >= SAMPLES_MIN && helps { split_key } else { Bytes::new() }
 }
 
 /// The span to keep whole for a script or MULTI with these lowest and highest user keys. Scripts also build names from
 /// a prefix such as `bull:mail:`, so the span covers the keys' common prefix up to its last colon, if it has one.
-pub fn group_of((first, last): &(Bytes, Bytes)) -> Range<Bytes> {
-    match first[..common_length(first, last)].iter().rposition(|byte| *byte == b':') {
-        Some(colon) => span_of(&first.slice(..=colon)),
+pub fn unsplittable_span((first, last): &(Bytes, Bytes)) -> Range<Bytes> {
+    match first[..common_prefix_len(first, last)].iter().rposition(|byte| *byte == b':') {
+        Some(colon) => prefix_span(&first.slice(..=colon)),
         None => first.clone()..last.clone(),
     }
 }
 
-fn common_length(a: &[u8], b: &[u8]) -> usize {
+fn common_prefix_len(a: &[u8], b: &[u8]) -> usize {
     a.iter().zip(b).take_while(|(a, b)| a == b).count()
 }
 
 /// Whether a name has a Redis Cluster hash tag: at least one byte between the first `{` and the next `}`.
-fn has_tag(name: &[u8]) -> bool {
+fn has_hash_tag(name: &[u8]) -> bool {
     name.iter().skip_while(|byte| **byte != b'{').position(|byte| *byte == b'}').is_some_and(|at| at > 1)
 }
 
@@ -172,7 +172,7 @@ mod tests {
         assert_eq!(split_key(&[("key:", 980)], vec![]), prefix("key:5"));
         assert_eq!(split_key(&[("cart:", 490), ("user:", 510)], vec![]), prefix("u"));
         assert_eq!(split_key(&[("one", 1)], vec![]), "");
-        assert_eq!(split_key(&[(&"x".repeat(NAME_BYTES_MAX), 100)], vec![]), "");
+        assert_eq!(split_key(&[(&"x".repeat(KEY_NAME_BYTES_MAX), 100)], vec![]), "");
     }
 
     #[test]
@@ -209,7 +209,8 @@ mod tests {
 
     #[test]
     fn keys_that_are_used_together_stay_together_while_another_split_key_will_do() {
-        let queue = || vec![group_of(&(head("bull:a:active"), head("bull:a:wait"))), span_of(&prefix("bull:a:1"))];
+        let queue =
+            || vec![unsplittable_span(&(head("bull:a:active"), head("bull:a:wait"))), prefix_span(&prefix("bull:a:1"))];
         assert_eq!(split_key(&[("bull:a:", 800), ("bull:b:", 200)], queue()), prefix("bull:b"));
         assert_eq!(split_key(&[("bull:a:", 1000)], queue()), prefix("bull:a:5"));
     }
@@ -218,12 +219,12 @@ mod tests {
     fn requests_are_halved_unless_their_key_rises_or_is_one() {
         let split_key = |number: fn(u64) -> u64| {
             let keys = (0..200).map(|at| head(&format!("{:03}", number(at))));
-            by_requests(&Vec::from_iter(keys.map(|key| (key.clone(), key))), vec![], Policy::default())
+            split_key_by_load(&Vec::from_iter(keys.map(|key| (key.clone(), key))), vec![], Policy::default())
         };
         assert_eq!(split_key(|at| at * 77 % 200), prefix("1"));
         assert_eq!(split_key(|at| at), "");
         assert_eq!(split_key(|at| if at % 7 == 0 { at * 77 % 200 } else { 100 }), "");
-        assert_eq!(by_requests(&[], vec![], Policy::default()), "");
+        assert_eq!(split_key_by_load(&[], vec![], Policy::default()), "");
     }
 
     #[test]
@@ -234,7 +235,7 @@ mod tests {
                 let session = head(&format!("session:{:03}", at * 77 % 200));
                 (session.clone(), if at.is_multiple_of(one_in) { head("timeouts") } else { session })
             };
-            by_requests(&Vec::from_iter((0..200).map(request)), vec![], Policy::default())
+            split_key_by_load(&Vec::from_iter((0..200).map(request)), vec![], Policy::default())
         };
         assert_eq!([split_key(1), split_key(3), split_key(21)], [Bytes::new(), Bytes::new(), prefix("session:1")]);
     }

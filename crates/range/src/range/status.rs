@@ -6,10 +6,10 @@ use dstore_storage::{Engine, LogIndex, PowerHistogram, RangeId, Term};
 use dstore_wire::indexes::IndexOverview;
 
 use super::Range;
-use crate::format::shape::Shape;
-use crate::leader::check::CheckStatus;
+use crate::format::shape::LocalDescriptor;
+use crate::leader::check::ConsistencyCheckStatus;
 use crate::replica::RangeCounts;
-use crate::replica::applied::Applied;
+use crate::replica::applied::AppliedState;
 use crate::replica::clock_skew::ClockEstimate;
 
 /// A point-in-time status of a replica. The larger fields are borrowed, so a status costs no allocation.
@@ -32,9 +32,9 @@ pub struct ReplicaStatus<'a> {
     /// The last entry that is known to be committed.
     pub commit: LogIndex,
     /// How far the data is applied.
-    pub applied: Applied,
+    pub applied: AppliedState,
     /// The applied descriptor. The system range, an empty replica and a cluster's only range have none.
-    pub shape: Option<&'a Shape>,
+    pub shape: Option<&'a LocalDescriptor>,
     /// The size of each database as `maxmemory` counts it. If the key space is not split, only a leader with a size limit knows the sizes.
     pub database_bytes: Option<PerDatabase>,
     /// The metadata version in the applied state; 0 if the key space is not split.
@@ -42,7 +42,7 @@ pub struct ReplicaStatus<'a> {
     /// The cluster-wide settings, as this replica has them.
     pub shared: &'a Shared,
     /// The data on its way to the log and the engine.
-    pub backlog: Backlog,
+    pub backlog: WriteBacklog,
     /// Whether log writes are in progress.
     pub is_writing: bool,
     /// Submission time of the oldest log write that is not durable.
@@ -56,7 +56,7 @@ pub struct ReplicaStatus<'a> {
     /// The estimate of this node's clock skew against the other voters.
     pub verdict: &'a ClockEstimate,
     /// On the leader: the last consistency check of the replicas.
-    pub check: Option<&'a CheckStatus>,
+    pub check: Option<&'a ConsistencyCheckStatus>,
     /// Whether a checksum for a consistency check is being computed.
     pub is_checksumming: bool,
     /// The counters.
@@ -74,7 +74,7 @@ impl ReplicaStatus<'_> {
 
 /// A replica's data on its way to the log and the engine.
 #[derive(Clone, Copy, Debug)]
-pub struct Backlog {
+pub struct WriteBacklog {
     /// Bytes of changes that are not applied yet.
     pub inflight_bytes: usize,
     /// Bytes that were submitted to the log and are not durable yet.
@@ -91,38 +91,38 @@ impl<E: Engine> Range<E> {
         ReplicaStatus {
             id: self.id(),
             leader: self.leader(),
-            leads: self.leads(),
-            serving: self.serving(),
+            leads: self.is_leader(),
+            serving: self.serving_term(),
             members: raft.configuration(),
             last: raft.last(),
             durable: raft.durable_index(),
             commit: raft.commit(),
             applied: self.applied(),
-            shape: self.shape(),
+            shape: self.descriptor(),
             database_bytes: self.database_bytes(),
             metadata_version: replica.state().ownership().map_or(0, |ownership| ownership.metadata_version()),
-            shared: self.shared(),
-            backlog: self.backlog(),
-            is_writing: !replica.writes().is_empty(),
-            oldest_write: replica.writes().oldest(),
-            largest_write_bytes: replica.writes().largest_bytes(),
+            shared: self.cluster_settings(),
+            backlog: self.write_backlog(),
+            is_writing: !replica.log_writes().is_empty(),
+            oldest_write: replica.log_writes().oldest_submitted_at(),
+            largest_write_bytes: replica.log_writes().largest_write_bytes(),
             is_receiving_snapshot: replica.is_receiving_snapshot(),
-            is_installing: replica.is_installing(),
-            verdict: replica.verdict(),
-            check: self.check_status(),
+            is_installing: replica.is_installing_snapshot(),
+            verdict: replica.clock_estimate(),
+            check: self.consistency_check(),
             is_checksumming: replica.is_checksumming(),
             counts: replica.counts(),
-            commit_us: &replica.commits().took_us,
+            commit_us: &replica.commit_latency().took_us,
         }
     }
 
     /// On the leader: the total size of the range's search index segments.
-    pub fn index_bytes(&self) -> u64 {
+    pub fn search_index_bytes(&self) -> u64 {
         self.leader.as_ref().map_or(0, |leader| leader.indexer().bytes())
     }
 
     /// On the leader: statistics for each index section (the part of a search index for one key span) in this range.
-    pub fn sections(&self) -> impl Iterator<Item = IndexOverview> {
+    pub fn index_section_stats(&self) -> impl Iterator<Item = IndexOverview> {
         let sections = self.leader.iter().flat_map(|leader| leader.indexer().status());
         sections.map(|IndexStatus { name, segments, rows, bytes, backlog, is_filling }| IndexOverview {
             name,
@@ -136,12 +136,12 @@ impl<E: Engine> Range<E> {
 
     /// The part of the status that the node needs after each event loop iteration, for backpressure.
     #[inline]
-    pub fn backlog(&self) -> Backlog {
-        let open_bytes = self.leader.as_ref().map_or(0, |leader| leader.proposals().open_bytes());
-        Backlog {
-            inflight_bytes: self.replica.state().logged_bytes() + open_bytes,
-            unwritten_bytes: self.replica.writes().bytes(),
-            is_behind: self.replica.state().is_behind(),
+    pub fn write_backlog(&self) -> WriteBacklog {
+        let open_bytes = self.leader.as_ref().map_or(0, |leader| leader.proposals().open_entry_bytes());
+        WriteBacklog {
+            inflight_bytes: self.replica.state().unapplied_bytes() + open_bytes,
+            unwritten_bytes: self.replica.log_writes().in_flight_bytes(),
+            is_behind: self.replica.state().has_apply_backlog(),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! [`Applied`]: the last entry and timestamp that the data of a range includes.
+//! [`AppliedState`]: the last entry and timestamp that the data of a range includes.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use dstore_storage::layout::{Stamp, local};
@@ -15,17 +15,17 @@ use crate::error::NodeError;
 ///  17  8   last stamp, little-endian
 /// ```
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Applied {
+pub struct AppliedState {
     /// The last applied entry.
     pub position: Position,
     /// The highest timestamp up to that entry. Reads decide expiry by this time.
     pub stamp: Stamp,
 }
 
-const APPLIED_VERSION: u8 = 1;
-const APPLIED_BYTES: usize = 25;
+const APPLIED_FORMAT_VERSION: u8 = 1;
+const APPLIED_RECORD_BYTES: usize = 25;
 
-impl Applied {
+impl AppliedState {
     /// The engine key of the applied state of `range`.
     pub fn key(range: RangeId) -> Bytes {
         local::applied_key(range)
@@ -33,8 +33,8 @@ impl Applied {
 
     /// Encodes the applied state for the engine.
     pub fn encode(&self) -> Bytes {
-        let mut out = BytesMut::with_capacity(APPLIED_BYTES);
-        out.put_u8(APPLIED_VERSION);
+        let mut out = BytesMut::with_capacity(APPLIED_RECORD_BYTES);
+        out.put_u8(APPLIED_FORMAT_VERSION);
         out.put_u64_le(self.position.index.0);
         out.put_u64_le(self.position.term.0);
         out.put_u64_le(self.stamp.as_u64());
@@ -46,13 +46,13 @@ impl Applied {
     /// # Errors
     ///
     /// The record is damaged or has a version that this build does not know.
-    pub fn decode(stored: Option<&[u8]>) -> Result<Applied, NodeError> {
-        let Some(stored) = stored else { return Ok(Applied::default()) };
-        let bytes: &[u8; APPLIED_BYTES] = stored.try_into().map_err(|_| NodeError::AppliedState)?;
-        if bytes[0] != APPLIED_VERSION {
+    pub fn decode(stored: Option<&[u8]>) -> Result<AppliedState, NodeError> {
+        let Some(stored) = stored else { return Ok(AppliedState::default()) };
+        let bytes: &[u8; APPLIED_RECORD_BYTES] = stored.try_into().map_err(|_| NodeError::AppliedState)?;
+        if bytes[0] != APPLIED_FORMAT_VERSION {
             return Err(NodeError::AppliedState);
         }
         let word = |at: usize| u64::from_le_bytes(bytes[at..at + 8].try_into().expect("eight bytes"));
-        Ok(Applied { position: Position::new(word(1), word(9)), stamp: Stamp::from_u64(word(17)) })
+        Ok(AppliedState { position: Position::new(word(1), word(9)), stamp: Stamp::from_u64(word(17)) })
     }
 }

@@ -8,29 +8,36 @@ use dstore_raft::{Configuration, Restored};
 use dstore_storage::layout::{Stamp, local};
 use dstore_storage::{Direction, EngineError, LogIndex, RangeId, Reader, WriteOp};
 
-use super::applied::Applied;
-use super::log::position;
+use super::applied::AppliedState;
+use super::log::to_storage_position;
 use super::tombstone::Tombstone;
-use crate::format::shape::{Phase, Shape};
+use crate::format::shape::{LocalDescriptor, SplitMergePhase};
 
 /// The operations to apply atomically with the entry that gives `range` this descriptor. `stamp` is the entry's last timestamp.
 ///
 /// # Errors
 ///
 /// The data cannot be read.
-pub fn ops(range: RangeId, shape: &Shape, stamp: Stamp, data: &dyn Reader) -> Result<Vec<WriteOp>, EngineError> {
-    if let Some(Phase::Absorbed(absorbed)) = shape.phase {
+pub fn boundary_change_ops(
+    range: RangeId,
+    shape: &LocalDescriptor,
+    stamp: Stamp,
+    data: &dyn Reader,
+) -> Result<Vec<WriteOp>, EngineError> {
+    if let Some(SplitMergePhase::Absorbed(absorbed)) = shape.phase {
         return tombstone_ops(RangeId(absorbed.range), Some(LogIndex(absorbed.seal.index)), data);
     }
-    let Some((child, first)) = shape.child() else { return Ok(Vec::new()) };
-    let applied = Applied { position: position(Restored::bootstrap(Configuration::default()).applied), stamp };
-    let mut ops = vec![first.put(child), WriteOp::Put { key: Applied::key(child), value: applied.encode() }];
+    let Some((child, first)) = shape.split_child() else { return Ok(Vec::new()) };
+    let applied =
+        AppliedState { position: to_storage_position(Restored::bootstrap(Configuration::default()).applied), stamp };
+    let mut ops =
+        vec![first.to_write_op(child), WriteOp::Put { key: AppliedState::key(child), value: applied.encode() }];
     let mut inherit = |key: &[u8], value| ops.push(WriteOp::Put { key: local::moved_to(child, key), value });
     for key in [local::members_key, local::level_key, local::suspects_key, local::library_version_key] {
         data.get(&key(range))?.into_iter().for_each(|value| inherit(&key(range), value));
     }
     keys_in(local::removed_span(range), data)?.iter().for_each(|key| inherit(key, Bytes::new()));
-    if let Some(Phase::Divided(divided)) = &shape.phase {
+    if let Some(SplitMergePhase::Divided(divided)) = &shape.phase {
         let keys = (0..=u8::MAX).map(|db| local::count_key(child, db)).zip(&divided.keys);
         let bytes = (0..=u8::MAX).map(|db| local::size_key(child, db)).zip(&divided.bytes);
         let numbers = keys.chain(bytes).filter(|(_, number)| **number > 0);
@@ -53,7 +60,7 @@ pub fn tombstone_ops(range: RangeId, seal: Option<LogIndex>, data: &dyn Reader) 
         let keys = keys_in(std::mem::replace(&mut start, skipped.end)..skipped.start, data)?;
         ops.extend(keys.into_iter().map(|key| WriteOp::Delete { key }));
     }
-    ops.push(Tombstone::Absorbed(seal).put(range));
+    ops.push(Tombstone::Absorbed(seal).to_write_op(range));
     Ok(ops)
 }
 

@@ -35,7 +35,7 @@ pub fn monotonic_ms(time: Time) -> i64 {
 }
 
 /// The epoch of this node's own clock: its wall-clock time when the monotonic clock was 0.
-pub fn own_epoch_ms(now: Now) -> i64 {
+pub fn own_wall_clock_offset_ms(now: Now) -> i64 {
     i64::try_from(now.wall_ms()).unwrap_or(i64::MAX / 2) - monotonic_ms(now.mono)
 }
 
@@ -47,20 +47,20 @@ impl ClockEstimate {
     }
 
     /// The state of a node that has not yet compared its clock with any other voter's.
-    pub fn pending() -> ClockEstimate {
+    pub fn unchecked() -> ClockEstimate {
         ClockEstimate { is_pending: true, ..ClockEstimate::default() }
     }
 
     /// Whether the clock is still unchecked. The range must not begin to serve then: timestamps never decrease, and
     /// wrong ones would spread to all ranges.
-    pub fn is_pending(&self) -> bool {
+    pub fn is_unchecked(&self) -> bool {
         self.is_pending
     }
 
     /// How far this node's clock is ahead of most voters' clocks; negative if behind. 0 if it agrees or the clocks
     /// cannot decide.
     pub fn skew_ms(&self, now: Now) -> i64 {
-        let (own, (earliest, latest)) = (own_epoch_ms(now), self.epoch_ms);
+        let (own, (earliest, latest)) = (own_wall_clock_offset_ms(now), self.epoch_ms);
         if own > latest.saturating_add(CLOCK_SKEW_MS_MAX) {
             own - latest
         } else if own < earliest.saturating_sub(CLOCK_SKEW_MS_MAX) {
@@ -71,11 +71,11 @@ impl ClockEstimate {
     }
 
     /// The wall-clock time for the next log entry, corrected for skew. `last` is the last timestamp of the log.
-    pub fn date_ms(&self, now: Now, last: Stamp) -> u64 {
-        let own = own_epoch_ms(now);
+    pub fn corrected_wall_clock_ms(&self, now: Now, last: Stamp) -> u64 {
+        let own = own_wall_clock_offset_ms(now);
         let epoch = match self.skew_ms(now) {
             0 if self.heard_ms.is_empty() => return now.wall_ms(),
-            0 => self.best_epoch_guess(now, last),
+            0 => self.guess_wall_clock_offset_ms(now, last),
             skew_ms => own - skew_ms,
         };
         u64::try_from(epoch.saturating_add(monotonic_ms(now.mono))).unwrap_or(0)
@@ -84,8 +84,8 @@ impl ClockEstimate {
     /// Picks the clock to trust when two disagree and no third was heard. Clocks behind the log's last timestamp are
     /// ruled out. Of the rest, the earliest does the least harm, since timestamps can still rise once the third voter
     /// is heard.
-    fn best_epoch_guess(&self, now: Now, last: Stamp) -> i64 {
-        let own = own_epoch_ms(now);
+    fn guess_wall_clock_offset_ms(&self, now: Now, last: Stamp) -> i64 {
+        let own = own_wall_clock_offset_ms(now);
         let logged = i64::try_from(last.ms()).unwrap_or(i64::MAX / 2) - monotonic_ms(now.mono) - CLOCK_SKEW_MS_MAX;
         let others =
             self.heard_ms.iter().copied().filter(|other| other.abs_diff(own) > CLOCK_SKEW_MS_MAX.unsigned_abs());

@@ -26,7 +26,7 @@ pub(crate) struct CommitWait {
 
 impl CommitWait {
     /// Adds this commit's waits to the latency breakdown of a batch that is answered now.
-    pub(crate) fn note(&self, now: Time, stopwatch: &Stopwatch) {
+    pub(crate) fn add_to_latency_breakdown(&self, now: Time, stopwatch: &Stopwatch) {
         let sync = Wait::new(Cause::Sync, Some(self.node), self.sync);
         stopwatch.note_answer(self.proposed_at..self.committed_at, Some(self.node), &[sync]);
         if self.is_deferred {
@@ -46,12 +46,12 @@ pub(crate) struct CommitWaits {
 
 impl CommitWaits {
     /// Records that this leader has proposed the entries up to `last`.
-    pub(super) fn note_proposed(&mut self, now: Time, last: LogIndex) {
+    pub(super) fn record_proposed(&mut self, now: Time, last: LogIndex) {
         self.proposed.push_back((last, now));
     }
 
     /// Attributes the newly committed entries up to `commit` to the log write of `node`, which took `sync`.
-    pub(super) fn note_written(&mut self, now: Time, commit: LogIndex, node: NodeId, sync: Duration) {
+    pub(super) fn attribute_commit_to_sync(&mut self, now: Time, commit: LogIndex, node: NodeId, sync: Duration) {
         while let Some((last, proposed_at)) = self.proposed.pop_front_if(|(last, _)| *last <= commit) {
             self.committed.push_back(CommitWait {
                 last,
@@ -65,7 +65,7 @@ impl CommitWaits {
     }
 
     /// Drops the timings up to `applied`, whose results were sent. Marks the remaining committed entries as delayed by the engine.
-    pub(crate) fn note_released(&mut self, applied: LogIndex) {
+    pub(crate) fn drop_applied(&mut self, applied: LogIndex) {
         while self.committed.pop_front_if(|wait| wait.last <= applied).is_some() {}
         for wait in self.committed.iter_mut().rev().take_while(|wait| !wait.is_deferred) {
             wait.is_deferred = true;
@@ -84,13 +84,13 @@ impl CommitWaits {
     }
 
     /// The latency breakdown of an answer that waited for the first entry proposed at or after `since`. `here` is this node.
-    pub(crate) fn explain(&self, since: Time, now: Time, here: NodeId) -> Vec<Wait> {
+    pub(crate) fn latency_breakdown(&self, since: Time, now: Time, here: NodeId) -> Vec<Wait> {
         if now.since(since) < REPORTED_WAIT_MIN {
             return Vec::new();
         }
         let stopwatch = Stopwatch::new(since, since);
         if let Some(wait) = self.committed.get(self.committed.partition_point(|wait| wait.proposed_at < since)) {
-            wait.note(now, &stopwatch);
+            wait.add_to_latency_breakdown(now, &stopwatch);
         }
         stopwatch.report(now, here)
     }

@@ -9,15 +9,15 @@ use dstore_storage::PowerHistogram;
 use super::commit_waits::CommitWaits;
 
 /// Each sample has a weight of 1/N in the moving average of the queueing delay.
-const SMOOTHING: u32 = 8;
+const QUEUEING_EWMA_DIVISOR: u32 = 8;
 
 /// The minimum commit latency drifts up by 1/N of each sample, since the followers may be further away now.
-const MIN_LATENCY_SMOOTHING: u32 = 4096;
+const BASE_LATENCY_DRIFT_DIVISOR: u32 = 4096;
 
 /// Counts of a leader's uncommitted writes, from which the node decides when to close and propose (*seal*) the open entries. A *writer*
 /// is a batch or a transaction vote that waits for an entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Uncommitted {
+pub struct UncommittedCounts {
     /// Entries that still collect writes; a range has at most one.
     pub open_entries: usize,
     /// Unproposed entries that only commit or clean up transactions, and that no client waits for.
@@ -32,8 +32,8 @@ pub struct Uncommitted {
     pub sealed_writers: usize,
 }
 
-impl std::ops::AddAssign for Uncommitted {
-    fn add_assign(&mut self, other: Uncommitted) {
+impl std::ops::AddAssign for UncommittedCounts {
+    fn add_assign(&mut self, other: UncommittedCounts) {
         self.open_entries += other.open_entries;
         self.unawaited_entries += other.unawaited_entries;
         self.open_bytes += other.open_bytes;
@@ -60,27 +60,29 @@ pub(crate) struct CommitLatency {
 
 impl CommitLatency {
     /// Records the proposal time of the leader's new entries up to `last`.
-    pub(crate) fn note_proposed(&mut self, now: Time, last: LogIndex) {
+    pub(crate) fn record_proposed(&mut self, now: Time, last: LogIndex) {
         if last > self.last {
             self.waiting.push_back((last, now));
-            self.waits.note_proposed(now, last);
+            self.waits.record_proposed(now, last);
             self.last = last;
         }
     }
 
     /// Records the latency of the entries up to `commit`, which are committed now.
-    pub(crate) fn note_committed(&mut self, now: Time, commit: LogIndex) {
+    pub(crate) fn record_committed(&mut self, now: Time, commit: LogIndex) {
         while let Some((_, since)) = self.waiting.pop_front_if(|(last, _)| *last <= commit) {
             let took = now.since(since);
-            let least = self.least.map_or(took, |least| took.min(least + took / MIN_LATENCY_SMOOTHING));
-            (self.least, self.queueing) =
-                (Some(least), self.queueing - self.queueing / SMOOTHING + (took - least) / SMOOTHING);
+            let least = self.least.map_or(took, |least| took.min(least + took / BASE_LATENCY_DRIFT_DIVISOR));
+            (self.least, self.queueing) = (
+                Some(least),
+                self.queueing - self.queueing / QUEUEING_EWMA_DIVISOR + (took - least) / QUEUEING_EWMA_DIVISOR,
+            );
             self.took_us.record(u64::try_from(took.as_micros()).unwrap_or(u64::MAX));
         }
     }
 
     /// How long recent entries have waited for busy nodes or disks. Excludes the constant network latency.
-    pub(crate) fn queueing(&self) -> Duration {
+    pub(crate) fn queueing_delay(&self) -> Duration {
         self.queueing
     }
 
@@ -90,7 +92,7 @@ impl CommitLatency {
     }
 
     /// Drops the pending measurements after a step-down: the next leader decides whether their entries commit.
-    pub(crate) fn forget(&mut self) {
+    pub(crate) fn clear_pending(&mut self) {
         self.waiting.clear();
         self.waits.clear();
         self.last = LogIndex::ZERO;
@@ -106,10 +108,10 @@ mod tests {
         let mut commits = CommitLatency::default();
         for (took_ms, queueing_ms) in [(60, 0), (70, 9), (60, 0)] {
             for _ in 0..40 {
-                commits.note_proposed(Time::default(), commits.last.next());
-                commits.note_committed(Time::from_millis(took_ms), commits.last);
+                commits.record_proposed(Time::default(), commits.last.next());
+                commits.record_committed(Time::from_millis(took_ms), commits.last);
             }
-            assert_eq!(commits.queueing().as_millis(), queueing_ms);
+            assert_eq!(commits.queueing_delay().as_millis(), queueing_ms);
         }
     }
 
@@ -117,17 +119,17 @@ mod tests {
     fn each_turn_with_entries_counts_once_when_all_of_them_are_committed() {
         let mut commits = CommitLatency::default();
         let at = Time::from_millis;
-        commits.note_proposed(at(1), LogIndex(5));
-        commits.note_proposed(at(2), LogIndex(5));
-        commits.note_proposed(at(3), LogIndex(9));
-        commits.note_committed(at(4), LogIndex(8));
+        commits.record_proposed(at(1), LogIndex(5));
+        commits.record_proposed(at(2), LogIndex(5));
+        commits.record_proposed(at(3), LogIndex(9));
+        commits.record_committed(at(4), LogIndex(8));
         assert_eq!((commits.took_us.count, commits.took_us.sum), (1, 3000));
-        commits.note_committed(at(5), LogIndex(9));
+        commits.record_committed(at(5), LogIndex(9));
         assert_eq!((commits.took_us.count, commits.took_us.sum), (2, 5000));
-        commits.note_proposed(at(6), LogIndex(9));
-        commits.note_proposed(at(6), LogIndex(10));
-        commits.forget();
-        commits.note_committed(at(7), LogIndex(10));
+        commits.record_proposed(at(6), LogIndex(9));
+        commits.record_proposed(at(6), LogIndex(10));
+        commits.clear_pending();
+        commits.record_committed(at(7), LogIndex(10));
         assert_eq!(commits.took_us.count, 2);
     }
 }

@@ -1,4 +1,4 @@
-//! [`Contact`]: for how long a follower has heard from its leader without a break.
+//! [`LeaderContact`]: for how long a follower has heard from its leader without a break.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use dstore_storage::Term;
 
 /// A period in which a follower has heard from the leader of one term, with no gap as long as an election timeout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Contact {
+pub struct LeaderContact {
     term: Term,
     /// When the period's first message arrived.
     pub since: Time,
@@ -17,14 +17,19 @@ pub struct Contact {
     pub until: Time,
 }
 
-impl Contact {
+impl LeaderContact {
     /// Extends the contact period after a message from the leader of `term`, or starts a new one after a gap.
-    pub(super) fn renewed(before: Option<Contact>, now: Time, term: Term, silence_max: Duration) -> Contact {
-        let since = before.filter(|before| before.lasts(now, term)).map_or(now, |before| before.since);
-        Contact { term, since, heard_at: now, until: now + silence_max }
+    pub(super) fn renewed(
+        before: Option<LeaderContact>,
+        now: Time,
+        term: Term,
+        silence_max: Duration,
+    ) -> LeaderContact {
+        let since = before.filter(|before| before.is_ongoing(now, term)).map_or(now, |before| before.since);
+        LeaderContact { term, since, heard_at: now, until: now + silence_max }
     }
 
-    pub(super) fn lasts(&self, now: Time, term: Term) -> bool {
+    pub(super) fn is_ongoing(&self, now: Time, term: Term) -> bool {
         self.term == term && now < self.until
     }
 }

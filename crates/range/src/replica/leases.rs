@@ -38,22 +38,22 @@ pub(crate) struct Lease {
     pub(crate) planted: Option<dstore_wire::Planted>,
 }
 
-type Slot = Arc<ArcSwapOption<Lease>>;
+type LeaseSlot = Arc<ArcSwapOption<Lease>>;
 
 /// The leases of a node, by the first encoded key of their ranges. Only the event loop changes them, and readers take no lock.
 #[derive(Debug, Default)]
-pub struct Leases(ArcSwap<BTreeMap<Bytes, Slot>>);
+pub struct Leases(ArcSwap<BTreeMap<Bytes, LeaseSlot>>);
 
 impl Leases {
     /// Calls `read` with the only lease that may cover `data_key`. The caller must check the key against the lease's `ownership`.
     #[inline]
-    pub(crate) fn with<T>(&self, data_key: &[u8], read: impl FnOnce(&Lease) -> Option<T>) -> Option<T> {
+    pub(crate) fn with_lease_for<T>(&self, data_key: &[u8], read: impl FnOnce(&Lease) -> Option<T>) -> Option<T> {
         let slots = self.0.load();
         let (_, slot) = slots.range::<[u8], _>((Bound::Unbounded, Bound::Included(data_key))).next_back()?;
         read(slot.load().as_ref()?)
     }
 
-    fn change(&self, change: impl FnOnce(&mut BTreeMap<Bytes, Slot>)) {
+    fn update_slots(&self, change: impl FnOnce(&mut BTreeMap<Bytes, LeaseSlot>)) {
         let mut slots = BTreeMap::clone(&self.0.load());
         change(&mut slots);
         self.0.store(Arc::new(slots));
@@ -64,7 +64,7 @@ impl Leases {
 #[derive(Debug)]
 pub(crate) struct LeaseRegistration {
     leases: Arc<Leases>,
-    slot: Slot,
+    slot: LeaseSlot,
     /// The range's key in `Leases`, the start of its span; none while the range is not listed.
     start: Option<Bytes>,
     is_published: bool,
@@ -72,7 +72,7 @@ pub(crate) struct LeaseRegistration {
 
 impl LeaseRegistration {
     pub(crate) fn new(leases: Arc<Leases>) -> LeaseRegistration {
-        LeaseRegistration { leases, slot: Slot::default(), start: None, is_published: false }
+        LeaseRegistration { leases, slot: LeaseSlot::default(), start: None, is_published: false }
     }
 
     pub(crate) fn publish(&mut self, lease: Lease) {
@@ -81,7 +81,7 @@ impl LeaseRegistration {
         if self.start.as_deref() != Some(start) {
             self.unregister();
             let start = self.start.insert(Bytes::copy_from_slice(start));
-            self.leases.change(|slots| drop(slots.insert(start.clone(), self.slot.clone())));
+            self.leases.update_slots(|slots| drop(slots.insert(start.clone(), self.slot.clone())));
         }
         self.slot.store(Some(Arc::new(lease)));
         self.is_published = true;
@@ -98,7 +98,7 @@ impl LeaseRegistration {
     pub(crate) fn unregister(&mut self) {
         self.withdraw();
         if self.start.take().is_some() {
-            self.leases.change(|slots| slots.retain(|_, slot| !Arc::ptr_eq(slot, &self.slot)));
+            self.leases.update_slots(|slots| slots.retain(|_, slot| !Arc::ptr_eq(slot, &self.slot)));
         }
     }
 }

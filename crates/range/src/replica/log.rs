@@ -22,13 +22,14 @@ const FINISHED_READS_MAX: usize = 4;
 /// # Errors
 ///
 /// The log begins later, or is lost.
-pub fn check_log_continues(log: &dyn Log, range: RangeId, applied: storage::Position) -> Result<(), NodeError> {
+pub fn check_no_log_gap(log: &dyn Log, range: RangeId, applied: storage::Position) -> Result<(), NodeError> {
     let begin = log.status(range).map(|status| status.begin);
     if let Some(begin) = begin.filter(|begin| begin.index > applied.index) {
         return Err(NodeError::LogGap { range, begin, applied });
     }
     // The bootstrap state was never in a log.
-    let bootstrapped = applied == position(raft::Restored::bootstrap(raft::Configuration::default()).applied);
+    let bootstrapped =
+        applied == to_storage_position(raft::Restored::bootstrap(raft::Configuration::default()).applied);
     // A node that joins has no data yet.
     let fresh = bootstrapped || applied == storage::Position::default();
     if begin.is_none() && !fresh { Err(NodeError::LogMissing { range, applied }) } else { Ok(()) }
@@ -70,7 +71,7 @@ impl RangeLog {
         self.async_reads = Some(RefCell::default());
     }
 
-    /// Takes the log reads that Raft has requested. Run each with [`RangeLog::reader`], and pass its result to
+    /// Takes the log reads that Raft has requested. Run each with [`RangeLog::read_job`], and pass its result to
     /// [`RangeLog::finish_read`].
     pub(crate) fn take_read_requests(&self) -> Vec<ReadRequest> {
         let Some(async_reads) = &self.async_reads else { return Vec::new() };
@@ -81,7 +82,10 @@ impl RangeLog {
     }
 
     /// A closure that reads the entries; it may block on the disk.
-    pub(crate) fn reader(&self, wanted: ReadRequest) -> impl FnOnce() -> Result<Vec<storage::Entry>, LogError> + use<> {
+    pub(crate) fn read_job(
+        &self,
+        wanted: ReadRequest,
+    ) -> impl FnOnce() -> Result<Vec<storage::Entry>, LogError> + use<> {
         let (log, range) = (self.log.clone(), self.range);
         let ReadRequest { from, to, bytes_max } = wanted;
         move || log.entries(range, from, to.next(), bytes_max)
@@ -138,7 +142,7 @@ impl RangeLog {
             Some((_, Err(error))) => return Err(error),
             Some((_, Ok(mut entries))) => {
                 entries.retain(|entry| entry.index <= wanted.to);
-                if self.are_current(&entries) {
+                if self.entries_match_log(&entries) {
                     return Ok(entries);
                 }
             }
@@ -151,7 +155,7 @@ impl RangeLog {
     /// Whether entries read some time ago are still those of the log. If the last one has the same index and term, all
     /// before it match too: the Log Matching Property (Ongaro and Ousterhout, "In Search of an Understandable Consensus
     /// Algorithm", section 5.3).
-    fn are_current(&self, entries: &[raft::Entry]) -> bool {
+    fn entries_match_log(&self, entries: &[raft::Entry]) -> bool {
         use raft::LogStorage as _;
         entries.last().is_some_and(|last| self.term(last.index) == Some(last.term))
     }
@@ -159,7 +163,7 @@ impl RangeLog {
 
 impl raft::LogStorage for RangeLog {
     fn base(&self) -> raft::EntryId {
-        entry_id(self.status().begin)
+        to_raft_entry_id(self.status().begin)
     }
 
     fn last_index(&self) -> raft::LogIndex {
@@ -217,7 +221,7 @@ fn to_raft_result(
 pub(crate) fn write_ops(range: RangeId, persist: &mut raft::Persist) -> Vec<LogOp> {
     let mut ops = Vec::with_capacity(2);
     if let Some(begin) = persist.restart_log {
-        ops.push(LogOp::Reset { range, begin: position(begin) });
+        ops.push(LogOp::Reset { range, begin: to_storage_position(begin) });
     }
     if let Some(state) = persist.hard_state {
         let vote = state.vote.map_or(0, |node| node.0);
@@ -241,12 +245,12 @@ fn from_stored(entry: storage::Entry) -> Option<raft::Entry> {
 }
 
 /// Converts a position from Raft to the log's type.
-pub fn position(id: raft::EntryId) -> storage::Position {
+pub fn to_storage_position(id: raft::EntryId) -> storage::Position {
     storage::Position::new(id.index.0, id.term.0)
 }
 
 /// Converts a position from the log to Raft's type.
-pub fn entry_id(position: storage::Position) -> raft::EntryId {
+pub fn to_raft_entry_id(position: storage::Position) -> raft::EntryId {
     raft::EntryId::new(position.term, position.index)
 }
 
@@ -301,7 +305,7 @@ mod tests {
         assert_eq!(wanted.iter().map(|wanted| wanted.from.0).collect::<Vec<_>>(), [2]);
         assert_eq!(ask(&log, 2, 4), Err(raft::ReadLogError::NotNow));
         assert!(log.take_read_requests().is_empty(), "it is under way");
-        log.finish_read(wanted[0].from, log.reader(wanted[0])()).unwrap();
+        log.finish_read(wanted[0].from, log.read_job(wanted[0])()).unwrap();
         assert_eq!(ask(&log, 2, 4), Ok(vec![2, 3, 4]));
         assert_eq!(ask(&log, 2, 4), Err(raft::ReadLogError::NotNow), "what was given is not kept");
     }
@@ -311,12 +315,12 @@ mod tests {
         let (log, range_log) = six_entry_log();
         assert_eq!(ask(&range_log, 2, 4), Err(raft::ReadLogError::NotNow));
         let wanted = range_log.take_read_requests()[0];
-        let old = range_log.reader(wanted)();
+        let old = range_log.read_job(wanted)();
         append(&log, &[3, 3, 3, 3], 3);
         range_log.finish_read(wanted.from, old).unwrap();
         assert_eq!(ask(&range_log, 2, 4), Err(raft::ReadLogError::NotNow));
         let wanted = range_log.take_read_requests()[0];
-        range_log.finish_read(wanted.from, range_log.reader(wanted)()).unwrap();
+        range_log.finish_read(wanted.from, range_log.read_job(wanted)()).unwrap();
         let found = range_log.entries(raft::LogIndex(2), raft::LogIndex(4), 1 << 20).unwrap();
         assert_eq!(found.iter().map(|entry| entry.term.0).collect::<Vec<_>>(), [1, 3, 3]);
     }
@@ -328,7 +332,7 @@ mod tests {
         let wanted = range_log.take_read_requests()[0];
         let op = LogOp::TruncatePrefix { range: RANGE, index: storage::LogIndex(3) };
         log.submit(vec![op], Box::new(|result| result.unwrap())).unwrap();
-        range_log.finish_read(wanted.from, range_log.reader(wanted)()).unwrap();
+        range_log.finish_read(wanted.from, range_log.read_job(wanted)()).unwrap();
         assert_eq!(ask(&range_log, 2, 4), Err(raft::ReadLogError::NotHeld));
     }
 
@@ -339,7 +343,7 @@ mod tests {
         let wanted = range_log.take_read_requests()[0];
         let rots = |seed| log.rot(seed) && log.damage().is_some_and(|error| error.to_string().contains("entry 3 "));
         assert!((0..1000).any(rots));
-        let error = range_log.finish_read(wanted.from, range_log.reader(wanted)()).unwrap_err();
+        let error = range_log.finish_read(wanted.from, range_log.read_job(wanted)()).unwrap_err();
         assert!(error.to_string().contains("entry 3 "), "{error}");
     }
 
@@ -350,7 +354,7 @@ mod tests {
         for from in 1..=6 {
             assert_eq!(ask(&range_log, from, 6), Err(raft::ReadLogError::NotNow));
             let wanted = range_log.take_read_requests()[0];
-            range_log.finish_read(wanted.from, range_log.reader(wanted)()).unwrap();
+            range_log.finish_read(wanted.from, range_log.read_job(wanted)()).unwrap();
         }
         assert_eq!(range_log.async_reads.unwrap().borrow().read.len(), FINISHED_READS_MAX);
     }

@@ -8,7 +8,7 @@ use dstore_storage::LogOp;
 use crate::output::Output;
 
 /// What follows a log write once it is durable: the number to pass to `Raft::persisted`, if any, and the messages to send.
-pub(crate) type AfterWrite = (Option<u64>, Vec<Message>);
+pub(crate) type AfterDurableActions = (Option<u64>, Vec<Message>);
 
 /// Writes of one range to the log that are not durable yet, oldest first.
 ///
@@ -40,7 +40,7 @@ impl LogWrites {
     pub(crate) fn submit(
         &mut self,
         now: Time,
-        (number, messages): AfterWrite,
+        (number, messages): AfterDurableActions,
         ops: Vec<LogOp>,
         outputs: &mut VecDeque<Output>,
     ) {
@@ -59,25 +59,25 @@ impl LogWrites {
     }
 
     /// Holds back all writes from now on.
-    pub(crate) fn hold(&mut self) {
+    pub(crate) fn pause_submission(&mut self) {
         self.held.get_or_insert_default();
     }
 
     /// Submits the writes that were held back.
-    pub(crate) fn release(&mut self, outputs: &mut VecDeque<Output>) {
+    pub(crate) fn resume_submission(&mut self, outputs: &mut VecDeque<Output>) {
         let held = self.held.take().into_iter().flatten();
         outputs.extend(held.map(|(ticket, ops)| Output::Write { ticket, ops }));
     }
 
     /// Removes the oldest write if it is durable, given that all writes up to `ticket` are.
-    pub(crate) fn pop(&mut self, ticket: u64) -> Option<Write> {
+    pub(crate) fn pop_durable(&mut self, ticket: u64) -> Option<Write> {
         let write = self.waiting.pop_front_if(|write| write.ticket <= ticket)?;
         self.bytes -= write.bytes;
         Some(write)
     }
 
     /// Submission time of the oldest write; none while writes are held back.
-    pub(crate) fn oldest(&self) -> Option<Time> {
+    pub(crate) fn oldest_submitted_at(&self) -> Option<Time> {
         self.waiting.front().filter(|_| self.held.is_none()).map(|write| write.since)
     }
 
@@ -86,12 +86,12 @@ impl LogWrites {
     }
 
     /// The payload of the largest write.
-    pub(crate) fn largest_bytes(&self) -> usize {
+    pub(crate) fn largest_write_bytes(&self) -> usize {
         self.waiting.iter().map(|write| write.bytes).max().unwrap_or(0)
     }
 
     /// Total payload that was submitted and is not durable.
-    pub(crate) fn bytes(&self) -> usize {
+    pub(crate) fn in_flight_bytes(&self) -> usize {
         self.bytes
     }
 }

@@ -16,7 +16,7 @@ impl MemberChanges {
     }
 
     /// Records a committed membership. A change that `is_old` is not reported: it is replayed at startup, or came with a snapshot.
-    pub(super) fn note(&mut self, after: Configuration, is_old: bool) {
+    pub(super) fn record_membership(&mut self, after: Configuration, is_old: bool) {
         let before = std::mem::replace(&mut self.current, after.clone());
         if !is_old && !before.is_empty() {
             self.unreported = Some((self.unreported.take().map_or(before, |(before, _)| before), after));

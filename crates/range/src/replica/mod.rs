@@ -44,23 +44,23 @@ use prost::Message as _;
 use self::clock_skew::ClockEstimate;
 use self::commit_waits::REPORTED_WAIT_MIN;
 use self::commits::CommitLatency;
-use self::contact::Contact;
+use self::contact::LeaderContact;
 use self::leases::{Lease, LeaseRegistration};
-use self::log::{RangeLog, entry_id, position, write_ops};
+use self::log::{RangeLog, to_raft_entry_id, to_storage_position, write_ops};
 use self::log_writes::{LogWrites, Write};
 use self::members::MemberChanges;
 use self::pause::PauseDetector;
-use self::retention::Retention;
+use self::retention::LogRetention;
 use self::snapshot::SnapshotInstallState;
-use self::start::RangeParts;
+use self::start::RangeOpenArgs;
 use self::state_machine::StateMachine;
-use self::validator::Validator;
+use self::validator::EntryValidator;
 use crate::error::NodeError;
 use crate::eval::Settings;
 use crate::eval::overlay::Overlay;
 use crate::format::entry::Entry;
 use crate::format::spans::SYSTEM_RANGE;
-use crate::job::Reading;
+use crate::job::RangeJob;
 use crate::output::{Event, Output};
 
 /// Counters since the start or the last reset.
@@ -85,9 +85,9 @@ pub(crate) struct Replica<E> {
     raft: Raft<RangeLog>,
     state: StateMachine<E>,
     /// Validates entries from the leader before Raft accepts them.
-    validator: Validator,
+    validator: EntryValidator,
     writes: LogWrites,
-    retention: Retention,
+    retention: LogRetention,
     installation: SnapshotInstallState,
     /// The log position at which this node was earlier removed from the range, from its [tombstone](tombstone). Cleared
     /// by the next snapshot.
@@ -97,7 +97,7 @@ pub(crate) struct Replica<E> {
     lease_reads: bool,
     pauses: PauseDetector,
     /// The latest period of contact with a leader. A silence of `election_timeout` ends it.
-    contact: Option<Contact>,
+    contact: Option<LeaderContact>,
     election_timeout: Duration,
     /// Where the lease is published; set if the node has I/O threads.
     registration: Option<LeaseRegistration>,
@@ -115,14 +115,14 @@ pub(crate) struct Replica<E> {
 
 impl<E: Engine> Replica<E> {
     /// Opens a replica from disk, or bootstraps a new one: see [`Range::open`](crate::Range::open).
-    pub(crate) fn open(parts: &RangeParts<'_, E>, now: Now) -> Result<Replica<E>, NodeError> {
-        let RangeParts { range, me, founders, ref engine, ref log, ref limits, seed, .. } = *parts;
-        let (applied, configuration) = start::restore(engine, range, founders, parts.span.as_ref())?;
+    pub(crate) fn open(parts: &RangeOpenArgs<'_, E>, now: Now) -> Result<Replica<E>, NodeError> {
+        let RangeOpenArgs { range, me, founders, ref engine, ref log, ref limits, seed, .. } = *parts;
+        let (applied, configuration) = start::load_or_bootstrap_state(engine, range, founders, parts.span.as_ref())?;
         start::align_log_with_data(&**log, range, applied.position)?;
         let (storage, members) = (RangeLog::new(log.clone(), range), MemberChanges::new(configuration.clone()));
         let restored =
-            Restored { hard_state: storage.hard_state(), applied: entry_id(applied.position), configuration };
-        let mut raft = Raft::new(me, start::config(limits, &**log), restored, storage, now.mono, seed)
+            Restored { hard_state: storage.hard_state(), applied: to_raft_entry_id(applied.position), configuration };
+        let mut raft = Raft::new(me, start::raft_config(limits, &**log), restored, storage, now.mono, seed)
             .map_err(|error| NodeError::Start { range, error: error.to_string() })?;
         raft.storage_mut().enable_async_reads();
         if raft.configuration().voters() == [me] {
@@ -130,11 +130,11 @@ impl<E: Engine> Replica<E> {
         }
         let state = StateMachine::new(range, engine.clone(), applied, raft.last_index())?;
         Ok(Replica {
-            validator: Validator::new(range),
+            validator: EntryValidator::new(range),
             state,
             raft,
             writes: LogWrites::default(),
-            retention: Retention::default(),
+            retention: LogRetention::default(),
             installation: SnapshotInstallState::None,
             departed: tombstone::departed_at(engine, range)?,
             members,
@@ -178,21 +178,21 @@ impl<E: Engine> Replica<E> {
         &mut self.state
     }
 
-    pub(crate) fn writes(&self) -> &LogWrites {
+    pub(crate) fn log_writes(&self) -> &LogWrites {
         &self.writes
     }
 
-    pub(crate) fn retention(&self) -> &Retention {
+    pub(crate) fn log_retention(&self) -> &LogRetention {
         &self.retention
     }
 
-    pub(crate) fn commits(&self) -> &CommitLatency {
+    pub(crate) fn commit_latency(&self) -> &CommitLatency {
         &self.commits
     }
 
     /// Drops the commit timings of the applied entries, after their results were sent.
-    pub(crate) fn note_released(&mut self) {
-        self.commits.waits.note_released(self.state.applied().position.index);
+    pub(crate) fn drop_applied_commit_waits(&mut self) {
+        self.commits.waits.drop_applied(self.state.applied().position.index);
     }
 
     pub(crate) fn counts(&self) -> RangeCounts {
@@ -203,13 +203,13 @@ impl<E: Engine> Replica<E> {
         &mut self.counts
     }
 
-    pub(crate) fn verdict(&self) -> &ClockEstimate {
+    pub(crate) fn clock_estimate(&self) -> &ClockEstimate {
         &self.verdict
     }
 
     pub(crate) fn set_clock_estimate(&mut self, verdict: ClockEstimate) {
         if self.verdict != verdict {
-            self.withdraw_lease();
+            self.unpublish_lease();
         }
         self.verdict = verdict;
     }
@@ -219,17 +219,21 @@ impl<E: Engine> Replica<E> {
     }
 
     /// The wall-clock time: by this node's clock, or by the other voters' clocks if this one is skewed.
-    pub(crate) fn date_ms(&self, now: Now) -> u64 {
-        if planted!(self, TrustOwnClock) { now.wall_ms() } else { self.verdict.date_ms(now, self.state.last_stamp()) }
+    pub(crate) fn corrected_wall_clock_ms(&self, now: Now) -> u64 {
+        if planted!(self, TrustOwnClock) {
+            now.wall_ms()
+        } else {
+            self.verdict.corrected_wall_clock_ms(now, self.state.last_timestamp())
+        }
     }
 
     /// The timestamp that an entry gets if it is opened now.
-    pub(crate) fn next_stamp(&self, now: Now) -> Stamp {
-        Stamp::next(self.state.last_stamp().as_u64(), self.date_ms(now))
+    pub(crate) fn next_timestamp(&self, now: Now) -> Stamp {
+        Stamp::next(self.state.last_timestamp().as_u64(), self.corrected_wall_clock_ms(now))
     }
 
     /// Whether Raft accepts proposals of this term.
-    pub(crate) fn leads_in(&self, term: Term) -> bool {
+    pub(crate) fn is_leader_in_term(&self, term: Term) -> bool {
         self.raft.role() == Role::Leader && !self.raft.is_transferring() && self.raft.term() == term
     }
 
@@ -240,27 +244,27 @@ impl<E: Engine> Replica<E> {
     }
 
     /// Whether the lease of `term` proves at `now` that the applied state is the latest.
-    pub(crate) fn is_latest(&mut self, now: Now, term: Term) -> bool {
-        self.check_clock_step(now);
-        self.leads_in(term)
+    pub(crate) fn has_valid_lease(&mut self, now: Now, term: Term) -> bool {
+        self.drop_lease_on_clock_step(now);
+        self.is_leader_in_term(term)
             && self.lease_reads
             && self.state.applied().position.index == self.raft.commit()
             && self.raft.holds_lease(now.mono)
     }
 
     /// Gives up the lease, because the monotonic clock may have stood still in a pause. Reads need a quorum until the lease is renewed.
-    pub(crate) fn drop_lease(&mut self) {
+    pub(crate) fn invalidate_raft_lease(&mut self) {
         if !planted!(self, KeepLeaseAfterPause) {
             self.raft.drop_lease();
-            self.withdraw_lease();
+            self.unpublish_lease();
         }
     }
 
-    pub(crate) fn registration(&mut self) -> &mut Option<LeaseRegistration> {
+    pub(crate) fn lease_registration_mut(&mut self) -> &mut Option<LeaseRegistration> {
         &mut self.registration
     }
 
-    /// Lets I/O threads read the applied state, which must be the [latest](Self::is_latest).
+    /// Lets I/O threads read the applied state, which must be the [latest](Self::has_valid_lease).
     pub(crate) fn publish_lease(&mut self, settings: Arc<Settings>) {
         let Some(registration) = &mut self.registration else { return };
         registration.publish(Lease {
@@ -269,7 +273,7 @@ impl<E: Engine> Replica<E> {
             pauses: self.pauses.clone(),
             verdict: self.verdict.clone(),
             applied: self.state.applied().stamp,
-            last_stamp: self.state.last_stamp(),
+            last_stamp: self.state.last_timestamp(),
             ownership: self.state.ownership().cloned(),
             settings,
             #[cfg(feature = "planted")]
@@ -277,15 +281,15 @@ impl<E: Engine> Replica<E> {
         });
     }
 
-    pub(crate) fn withdraw_lease(&mut self) {
+    pub(crate) fn unpublish_lease(&mut self) {
         self.registration.iter_mut().for_each(LeaseRegistration::withdraw);
     }
 
     /// Drops the lease if the wall clock has stepped, which may indicate a pause. Must be called before each use of the lease.
-    fn check_clock_step(&mut self, now: Now) {
+    fn drop_lease_on_clock_step(&mut self, now: Now) {
         // With ReadIndex the wall clock may drift freely. Drift would end every lease at once, and the node could never confirm its ACL users.
         if self.pauses.detect_step(now) && self.lease_reads {
-            self.drop_lease();
+            self.invalidate_raft_lease();
         }
     }
 
@@ -293,35 +297,35 @@ impl<E: Engine> Replica<E> {
     pub(crate) fn handle_message(&mut self, now: Now, message: Message, sync: Duration) {
         let is_of_leader = matches!(message.body, Body::Append { .. } | Body::Heartbeat { .. });
         let (from, term) = (message.from, message.term);
-        if !self.ignores(&message)
+        if !self.should_ignore_message(&message)
             && self.validator.accepts(self.state.applied(), &message)
             && let Err(error) = self.raft.step(now.mono, message)
         {
             tracing::warn!("range {}: {error}", self.id());
         }
-        self.commits.waits.note_written(now.mono, self.raft.commit(), from, sync);
+        self.commits.waits.attribute_commit_to_sync(now.mono, self.raft.commit(), from, sync);
         if is_of_leader && self.raft.leader() == Some(from) && self.raft.term() == term {
-            self.contact = Some(Contact::renewed(self.contact, now.mono, term, self.election_timeout));
+            self.contact = Some(LeaderContact::renewed(self.contact, now.mono, term, self.election_timeout));
         }
     }
 
     /// The current period of contact with the leader; none if it has ended.
-    pub(crate) fn contact(&self, now: Time) -> Option<Contact> {
-        self.contact.filter(|contact| contact.lasts(now, self.raft.term()))
+    pub(crate) fn leader_contact(&self, now: Time) -> Option<LeaderContact> {
+        self.contact.filter(|contact| contact.is_ongoing(now, self.raft.term()))
     }
 
-    fn ignores(&self, message: &Message) -> bool {
-        self.departed.is_some_and(|departed| tombstone::ignores(departed, message))
+    fn should_ignore_message(&self, message: &Message) -> bool {
+        self.departed.is_some_and(|departed| tombstone::tombstone_ignores_message(departed, message))
     }
 
     /// Handles the report that the log writes up to number `ticket` are durable.
-    pub(crate) fn handle_durable(&mut self, now: Time, ticket: u64) {
-        while let Some(Write { number, messages, since, .. }) = self.writes.pop(ticket) {
+    pub(crate) fn handle_log_durable(&mut self, now: Time, ticket: u64) {
+        while let Some(Write { number, messages, since, .. }) = self.writes.pop_durable(ticket) {
             let Some(number) = number else { continue };
             let sync = now.since(since);
             self.send_after_sync(messages, if sync < REPORTED_WAIT_MIN { 0 } else { micros(sync) });
             self.raft.persisted(now, number);
-            self.commits.waits.note_written(now, self.raft.commit(), self.raft.id(), sync);
+            self.commits.waits.attribute_commit_to_sync(now, self.raft.commit(), self.raft.id(), sync);
         }
     }
 
@@ -339,8 +343,8 @@ impl<E: Engine> Replica<E> {
     }
 
     /// On the leader: gives the state machine the next configuration entry that Raft has appended by itself. Returns its index.
-    pub(crate) fn adopt_own_entry(&mut self) -> Option<LogIndex> {
-        let index = Some(self.state.last().next()).filter(|index| *index <= self.raft.last_index())?;
+    pub(crate) fn adopt_raft_internal_entry(&mut self) -> Option<LogIndex> {
+        let index = Some(self.state.last_index().next()).filter(|index| *index <= self.raft.last_index())?;
         let (term, members) = (self.raft.term_at(index)?, self.raft.configuration_at(index)?.encode());
         self.state.append_raft_entry(Position { index, term }, Some(members));
         Some(index)
@@ -349,22 +353,22 @@ impl<E: Engine> Replica<E> {
     /// Updates the commit timings and checks for a pause. Must be called before Raft's `Ready` output is processed.
     pub(crate) fn before_ready(&mut self, now: Now) {
         if self.raft.role() == Role::Leader {
-            self.commits.note_committed(now.mono, self.raft.commit());
-            self.commits.note_proposed(now.mono, self.raft.last_index());
+            self.commits.record_committed(now.mono, self.raft.commit());
+            self.commits.record_proposed(now.mono, self.raft.last_index());
         } else {
-            self.commits.forget();
+            self.commits.clear_pending();
         }
-        self.check_clock_step(now);
+        self.drop_lease_on_clock_step(now);
     }
 
     /// Must be called after Raft's `Ready` output is processed. Starts the log reads that Raft needs for lagging followers, or for replay at startup.
     pub(crate) fn after_ready(&mut self, now: Time) {
         for wanted in self.raft.storage().take_read_requests() {
-            let reading = Reading::of_entries(self.id(), wanted.from, self.raft.storage().reader(wanted));
+            let reading = RangeJob::read_log_entries(self.id(), wanted.from, self.raft.storage().read_job(wanted));
             self.outputs.push_back(Output::Read(reading));
         }
         if planted!(self, DurableWhenSubmitted) {
-            self.handle_durable(now, u64::MAX);
+            self.handle_log_durable(now, u64::MAX);
         }
         self.drop_unwanted_snapshot();
         self.begin_checksum();
@@ -383,7 +387,7 @@ impl<E: Engine> Replica<E> {
             body.sync_us = sync_us;
             let body = Bytes::from(body.encode_to_vec());
             if is_snapshot {
-                self.tell(Event::SnapshotReady(to, body));
+                self.emit_event(Event::SnapshotReady(to, body));
             } else {
                 self.outputs.push_back(Output::Send { to, method: messages::RAFT.number, body });
             }
@@ -397,15 +401,15 @@ impl<E: Engine> Replica<E> {
         let ops = write_ops(self.id(), &mut persist);
         let write = (Some(persist.number), persist.messages);
         match persist.snapshot {
-            Some(snapshot) => self.install(now, &snapshot, write, ops),
+            Some(snapshot) => self.install_snapshot(now, &snapshot, write, ops),
             None => self.writes.submit(now, write, ops, &mut self.outputs),
         }
     }
 
     /// Marks an entry as committed in the state machine. Appends it first, unless this node has proposed it.
     pub(crate) fn commit(&mut self, entry: dstore_raft::Entry) -> Result<(), NodeError> {
-        let at = position(entry.id());
-        if at.index > self.state.last() {
+        let at = to_storage_position(entry.id());
+        if at.index > self.state.last_index() {
             match entry.kind {
                 EntryKind::Normal => self.state.append_encoded(at, &entry.data)?,
                 EntryKind::Blank => self.state.append_raft_entry(at, None),
@@ -418,8 +422,8 @@ impl<E: Engine> Replica<E> {
         } else if entry.kind == EntryKind::Config
             && let Some(members) = Configuration::decode(&entry.data).ok().filter(|members| !members.is_joint())
         {
-            self.members.note(members, self.state.is_replayed(at.index));
-            self.tell(Event::Members);
+            self.members.record_membership(members, self.state.is_replayed(at.index));
+            self.emit_event(Event::Members);
         }
         Ok(())
     }
@@ -427,8 +431,8 @@ impl<E: Engine> Replica<E> {
     /// Applies committed entries: see [`StateMachine::apply`].
     pub(crate) fn apply(&mut self, overlay: Option<&mut Overlay>) -> Result<(), NodeError> {
         let keeps_lease = [planted!(self, ThreadSeesHalfEntry), planted!(self, ThreadKeepsLease)].contains(&true);
-        if self.state.is_behind() && !keeps_lease {
-            self.withdraw_lease();
+        if self.state.has_apply_backlog() && !keeps_lease {
+            self.unpublish_lease();
         }
         self.state.apply(overlay)?;
         let applied = self.state.applied().position.index;
@@ -439,9 +443,9 @@ impl<E: Engine> Replica<E> {
     }
 
     /// Truncates the log after an engine flush, which has made the data durable up to `persisted`.
-    pub(crate) fn handle_flushed(&mut self, now: Time, persisted: LogIndex, is_archived: bool) {
+    pub(crate) fn handle_engine_flushed(&mut self, now: Time, persisted: LogIndex, is_archived: bool) {
         self.retention.set_archived(is_archived);
-        self.retention.note_flushed(persisted);
+        self.retention.record_engine_flush(persisted);
         self.trim_log(now);
     }
 
@@ -454,8 +458,8 @@ impl<E: Engine> Replica<E> {
     /// Truncates the prefix of the log that is no longer needed. False if there is none.
     fn trim_log(&mut self, now: Time) -> bool {
         let durable = self.raft.durable_index();
-        let persisted = if planted!(self, CutAheadOfData) { durable } else { self.retention.persisted() };
-        let index = persisted.min(durable).min(self.retention.released());
+        let persisted = if planted!(self, CutAheadOfData) { durable } else { self.retention.persisted_index() };
+        let index = persisted.min(durable).min(self.retention.released_index());
         let is_due = index > LogIndex::ZERO && index > self.raft.status().base.index;
         if is_due {
             mark!(LogCut);
@@ -496,7 +500,7 @@ impl<E: Engine> Replica<E> {
         None
     }
 
-    pub(crate) fn tell(&mut self, event: Event) {
+    pub(crate) fn emit_event(&mut self, event: Event) {
         self.outputs.push_back(Output::Event(event));
     }
 

@@ -15,28 +15,28 @@ use dstore_raft::{ProgressState, Status, Time};
 use dstore_storage::LogIndex;
 
 /// The log of at most this many flushes is kept, even if no leader releases it.
-pub const FLUSHES_MAX: usize = 52;
+pub const RETAINED_FLUSHES_MAX: usize = 52;
 
 /// A replica that was silent for this long counts as absent, so less log is kept for it.
-const ABSENT_AFTER: Duration = Duration::from_secs(10);
+const REPLICA_SILENCE_MAX: Duration = Duration::from_secs(10);
 
 /// For an absent member the log of this many flushes is kept. Enough for a restart.
-const FLUSHES_FOR_ABSENT: usize = 2;
+const FLUSHES_KEPT_FOR_ABSENT: usize = 2;
 
 /// For a lagging member that still responds, the log of this many flushes is kept.
-const FLUSHES_FOR_SLOW: usize = 10;
+const FLUSHES_KEPT_FOR_LAGGING: usize = 10;
 
 /// For a member that receives a snapshot, the log of this many flushes is kept if disk space is ample. Without the entries after the
 /// snapshot, the member would need one snapshot after another under a steady write load.
-const FLUSHES_FOR_SNAPSHOT: usize = 50;
+const FLUSHES_KEPT_FOR_SNAPSHOT: usize = 50;
 
 /// While a backup archives the logs of several ranges, the log of this many engine flushes is kept: the backup reads
 /// only up to its latest consistent position.
-const FLUSHES_FOR_BACKUP: usize = 3;
+const FLUSHES_KEPT_FOR_BACKUP: usize = 3;
 
 /// Decides how far a range's log may be truncated.
 #[derive(Debug, Default)]
-pub(crate) struct Retention {
+pub(crate) struct LogRetention {
     /// A leader has reported that no member needs entries up to here.
     unneeded: LogIndex,
     /// How far the data was durable after each of the last flushes, oldest first. Never decreases.
@@ -45,10 +45,10 @@ pub(crate) struct Retention {
     is_archived: bool,
 }
 
-impl Retention {
-    pub(crate) fn note_flushed(&mut self, index: LogIndex) {
-        self.flushed.push_back(index.max(self.durable_flushes_ago(1)));
-        if self.flushed.len() > FLUSHES_MAX {
+impl LogRetention {
+    pub(crate) fn record_engine_flush(&mut self, index: LogIndex) {
+        self.flushed.push_back(index.max(self.durable_index_flushes_ago(1)));
+        if self.flushed.len() > RETAINED_FLUSHES_MAX {
             self.flushed.pop_front();
         }
     }
@@ -58,14 +58,14 @@ impl Retention {
     }
 
     /// On the leader: the index up to which the log may be truncated. Every member has these entries, or lags too far to be waited for.
-    pub(crate) fn unneeded(&self, now: Time, status: &Status, has_room: bool) -> LogIndex {
+    pub(crate) fn truncatable_index(&self, now: Time, status: &Status, has_room: bool) -> LogIndex {
         let needed_from = status.peers.iter().map(|peer| {
             let (has, flushes) = match peer.state {
-                _ if now.since(peer.heard_at) > ABSENT_AFTER => (peer.matched, FLUSHES_FOR_ABSENT),
-                ProgressState::SnapshotSent { last } if has_room => (last, FLUSHES_FOR_SNAPSHOT),
-                _ => (peer.matched, FLUSHES_FOR_SLOW),
+                _ if now.since(peer.heard_at) > REPLICA_SILENCE_MAX => (peer.matched, FLUSHES_KEPT_FOR_ABSENT),
+                ProgressState::SnapshotSent { last } if has_room => (last, FLUSHES_KEPT_FOR_SNAPSHOT),
+                _ => (peer.matched, FLUSHES_KEPT_FOR_LAGGING),
             };
-            has.max(self.durable_flushes_ago(flushes))
+            has.max(self.durable_index_flushes_ago(flushes))
         });
         needed_from.fold(status.durable, LogIndex::min)
     }
@@ -75,18 +75,18 @@ impl Retention {
     }
 
     /// How far the data on this disk is durable.
-    pub(crate) fn persisted(&self) -> LogIndex {
-        self.durable_flushes_ago(1)
+    pub(crate) fn persisted_index(&self) -> LogIndex {
+        self.durable_index_flushes_ago(1)
     }
 
     /// The index up to which the log is not kept for other members, or for a backup.
-    pub(crate) fn released(&self) -> LogIndex {
-        let released = self.unneeded.max(self.durable_flushes_ago(FLUSHES_MAX));
-        if self.is_archived { released.min(self.durable_flushes_ago(FLUSHES_FOR_BACKUP)) } else { released }
+    pub(crate) fn released_index(&self) -> LogIndex {
+        let released = self.unneeded.max(self.durable_index_flushes_ago(RETAINED_FLUSHES_MAX));
+        if self.is_archived { released.min(self.durable_index_flushes_ago(FLUSHES_KEPT_FOR_BACKUP)) } else { released }
     }
 
     /// How far the data was durable `flushes` flushes ago.
-    fn durable_flushes_ago(&self, flushes: usize) -> LogIndex {
+    fn durable_index_flushes_ago(&self, flushes: usize) -> LogIndex {
         let at = self.flushed.len().checked_sub(flushes);
         at.and_then(|at| self.flushed.get(at)).copied().unwrap_or_default()
     }
@@ -98,30 +98,33 @@ mod tests {
 
     #[test]
     fn a_flush_counts_for_a_range_that_had_nothing_new() {
-        let mut retention = Retention::default();
+        let mut retention = LogRetention::default();
         for index in [3, 5, 9, 9, 9] {
-            retention.note_flushed(LogIndex(index));
+            retention.record_engine_flush(LogIndex(index));
         }
-        let ago = |flushes| retention.durable_flushes_ago(flushes).0;
+        let ago = |flushes| retention.durable_index_flushes_ago(flushes).0;
         assert_eq!([ago(1), ago(2), ago(3), ago(4), ago(5), ago(6)], [9, 9, 9, 5, 3, 0]);
     }
 
     #[test]
     fn a_backup_keeps_the_log_of_two_more_flushes() {
-        let mut retention = Retention::default();
-        (1..=9).for_each(|index| retention.note_flushed(LogIndex(index)));
+        let mut retention = LogRetention::default();
+        (1..=9).for_each(|index| retention.record_engine_flush(LogIndex(index)));
         retention.set_truncatable_index(LogIndex(9));
         retention.set_archived(true);
-        assert_eq!(retention.released(), LogIndex(7));
+        assert_eq!(retention.released_index(), LogIndex(7));
         retention.set_archived(false);
-        assert_eq!(retention.released(), LogIndex(9));
+        assert_eq!(retention.released_index(), LogIndex(9));
     }
 
     #[test]
     fn the_flush_history_is_bounded() {
-        let mut retention = Retention::default();
-        (1..1000).for_each(|index| retention.note_flushed(LogIndex(index)));
-        assert_eq!(retention.flushed.len(), FLUSHES_MAX);
-        assert_eq!(retention.durable_flushes_ago(FLUSHES_MAX), LogIndex(1000 - FLUSHES_MAX as u64));
+        let mut retention = LogRetention::default();
+        (1..1000).for_each(|index| retention.record_engine_flush(LogIndex(index)));
+        assert_eq!(retention.flushed.len(), RETAINED_FLUSHES_MAX);
+        assert_eq!(
+            retention.durable_index_flushes_ago(RETAINED_FLUSHES_MAX),
+            LogIndex(1000 - RETAINED_FLUSHES_MAX as u64)
+        );
     }
 }

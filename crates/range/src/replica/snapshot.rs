@@ -15,11 +15,11 @@ use dstore_storage::snapshot::Install;
 use dstore_storage::{Engine, EngineError, LogOp, Reader};
 use dstore_wire::planted;
 
-use super::applied::Applied;
-use super::log_writes::AfterWrite;
+use super::applied::AppliedState;
+use super::log_writes::AfterDurableActions;
 use super::{Replica, validator};
 use crate::error::NodeError;
-use crate::format::shape::Shape;
+use crate::format::shape::LocalDescriptor;
 use crate::output::Output;
 
 /// The state of an incoming snapshot.
@@ -45,7 +45,7 @@ impl<E: Engine> Replica<E> {
         !matches!(self.installation, SnapshotInstallState::None)
     }
 
-    pub(crate) fn is_installing(&self) -> bool {
+    pub(crate) fn is_installing_snapshot(&self) -> bool {
         matches!(self.installation, SnapshotInstallState::Running)
     }
 
@@ -53,15 +53,15 @@ impl<E: Engine> Replica<E> {
     pub(crate) fn handle_snapshot(
         &mut self,
         now: Time,
-        (meta, shape): (&SnapshotMeta, Option<&Shape>),
+        (meta, shape): (&SnapshotMeta, Option<&LocalDescriptor>),
         message: Message,
         install: Install,
     ) {
-        if self.is_receiving_snapshot() || self.ignores(&message) {
+        if self.is_receiving_snapshot() || self.should_ignore_message(&message) {
             return;
         }
         let range = self.id();
-        if !validator::matches_announcement(&install, range, meta, shape) {
+        if !validator::snapshot_is_as_announced(&install, range, meta, shape) {
             let from = message.from.0;
             tracing::error!(
                 "range {range}: the snapshot of node {from:016x} is refused: its content does not match its description"
@@ -75,7 +75,13 @@ impl<E: Engine> Replica<E> {
     }
 
     /// Raft has accepted the snapshot: replaces the data, and holds back log writes until that is done.
-    pub(super) fn install(&mut self, now: Time, snapshot: &SnapshotMeta, waiting: AfterWrite, ops: Vec<LogOp>) {
+    pub(super) fn install_snapshot(
+        &mut self,
+        now: Time,
+        snapshot: &SnapshotMeta,
+        waiting: AfterDurableActions,
+        ops: Vec<LogOp>,
+    ) {
         let range = self.id();
         let SnapshotInstallState::Staged { last, install } =
             std::mem::replace(&mut self.installation, SnapshotInstallState::Running)
@@ -85,7 +91,7 @@ impl<E: Engine> Replica<E> {
         assert_eq!(last, snapshot.last, "range {range}: consensus accepts the snapshot that came");
         tracing::info!("range {range}: the data is replaced by a snapshot at entry {last}");
         if !planted!(self, LogBeforeData) {
-            self.writes.hold();
+            self.writes.pause_submission();
         }
         self.outputs.push_back(Output::Install(Box::new(install)));
         self.writes.submit(now, waiting, ops, &mut self.outputs);
@@ -101,19 +107,19 @@ impl<E: Engine> Replica<E> {
     }
 
     /// The snapshot has replaced the data.
-    pub(crate) fn handle_installed(&mut self, result: Result<(), EngineError>) -> Result<(), NodeError> {
+    pub(crate) fn handle_snapshot_installed(&mut self, result: Result<(), EngineError>) -> Result<(), NodeError> {
         // Raft has accepted the snapshot and cannot go back, so a failure is fatal.
         result?;
         let range = self.id();
-        let applied = Applied::decode(self.state.engine().get(&Applied::key(range))?.as_deref())?;
+        let applied = AppliedState::decode(self.state.engine().get(&AppliedState::key(range))?.as_deref())?;
         if !planted!(self, KeepReplica) {
-            self.state.restart(applied)?;
+            self.state.reset_after_snapshot(applied)?;
         }
         mark!(SnapshotInstalled);
         self.departed = None;
-        self.members.note(self.raft.configuration().clone(), true);
+        self.members.record_membership(self.raft.configuration().clone(), true);
         self.installation = SnapshotInstallState::None;
-        self.writes.release(&mut self.outputs);
+        self.writes.resume_submission(&mut self.outputs);
         tracing::info!("range {range}: the snapshot is installed, at entry {}", self.state.applied().position);
         Ok(())
     }

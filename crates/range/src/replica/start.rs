@@ -10,14 +10,14 @@ use dstore_storage::layout::local;
 use dstore_storage::{Engine, Log, LogOp, Position, RangeId, WriteOp};
 use dstore_wire::NodeLimits;
 
-use super::applied::Applied;
-use super::log::{check_log_continues, position};
+use super::applied::AppliedState;
+use super::log::{check_no_log_gap, to_storage_position};
 use crate::error::NodeError;
-use crate::format::shape::Shape;
-use crate::pool::NodePool;
+use crate::format::shape::LocalDescriptor;
+use crate::pool::NodeResources;
 
 /// The arguments for opening a range.
-pub struct RangeParts<'a, E> {
+pub struct RangeOpenArgs<'a, E> {
     /// The range's id.
     pub range: RangeId,
     /// This node's id.
@@ -33,29 +33,29 @@ pub struct RangeParts<'a, E> {
     /// The node's size limits and timeouts.
     pub limits: NodeLimits,
     /// What the ranges of the node share.
-    pub pool: NodePool,
+    pub pool: NodeResources,
     /// Random seed; must differ at every start and for each range of a node.
     pub seed: u64,
 }
 
 /// Loads the applied state and its membership. Bootstraps an empty replica if `founders` are given.
-pub(super) fn restore<E: Engine>(
+pub(super) fn load_or_bootstrap_state<E: Engine>(
     engine: &E,
     range: RangeId,
     founders: &[NodeId],
     span: Option<&Range<Bytes>>,
-) -> Result<(Applied, Configuration), NodeError> {
-    let mut applied = Applied::decode(engine.get(&Applied::key(range))?.as_deref())?;
+) -> Result<(AppliedState, Configuration), NodeError> {
+    let mut applied = AppliedState::decode(engine.get(&AppliedState::key(range))?.as_deref())?;
     let mut members = engine.get(&local::members_key(range))?;
     if applied.position == Position::default() && !founders.is_empty() {
         let first = Restored::bootstrap(Configuration::new(founders.iter().copied(), []));
-        applied.position = position(first.applied);
+        applied.position = to_storage_position(first.applied);
         let encoded = first.configuration.encode();
         let mut records = vec![
             WriteOp::Put { key: local::members_key(range), value: encoded.clone() },
-            WriteOp::Put { key: Applied::key(range), value: applied.encode() },
+            WriteOp::Put { key: AppliedState::key(range), value: applied.encode() },
         ];
-        records.extend(span.map(|span| Shape::first(span.clone()).put(range)));
+        records.extend(span.map(|span| LocalDescriptor::at_bootstrap(span.clone()).to_write_op(range)));
         engine.write(&records)?;
         members = Some(encoded);
     }
@@ -67,7 +67,7 @@ pub(super) fn restore<E: Engine>(
     Ok((applied, configuration))
 }
 
-pub(super) fn config(limits: &dstore_wire::NodeLimits, log: &dyn Log) -> Config {
+pub(super) fn raft_config(limits: &dstore_wire::NodeLimits, log: &dyn Log) -> Config {
     Config {
         election_timeout: limits.election_timeout,
         heartbeat_interval: limits.heartbeat_interval,
@@ -84,7 +84,7 @@ pub(super) fn config(limits: &dstore_wire::NodeLimits, log: &dyn Log) -> Config 
 /// After a crash the data may be ahead of the log: a majority had committed entries that this disk had not synced. The
 /// log is then reset to continue from the applied position.
 pub(super) fn align_log_with_data(log: &dyn Log, range: RangeId, applied: Position) -> Result<(), NodeError> {
-    check_log_continues(log, range, applied)?;
+    check_no_log_gap(log, range, applied)?;
     let begin = log.status(range).map(|status| status.begin);
     let reset = match begin {
         None => Some(LogOp::Reset { range, begin: applied }),

@@ -4,7 +4,7 @@
 //! committed entries go to the engine in one write batch, together with the new applied index.
 //!
 //! Invariants: `applied <= committed <= last`. `unapplied` holds the entries from `applied + 1` to `last`, in order
-//! without gaps. Timestamps never decrease along the log. An entry with a new range descriptor (`Shape`) is applied
+//! without gaps. Timestamps never decrease along the log. An entry with a new range descriptor (`LocalDescriptor`) is applied
 //! alone. If it changes the key span, it waits until the node allows it with `allow_boundary_change`.
 
 use std::collections::VecDeque;
@@ -18,16 +18,16 @@ use dstore_storage::layout::{Stamp, library, local, tag};
 use dstore_storage::snapshot::Checksum;
 use dstore_storage::{Engine, EngineError, LogIndex, Position, RangeId, WriteOp};
 
-use super::applied::Applied;
+use super::applied::AppliedState;
 use super::boundary;
-use super::tracking::Tracking;
+use super::tracking::ChangeTracker;
 use crate::division::SplitTracker;
 use crate::error::NodeError;
 use crate::eval::overlay::Overlay;
 use crate::eval::ownership::Ownership;
 use crate::eval::view::{IoMode, OverlayView};
 use crate::format::entry::Entry;
-use crate::format::shape::Shape;
+use crate::format::shape::LocalDescriptor;
 use crate::format::spans::spans_of;
 use crate::format::stored_size::StoredSize;
 use crate::pool::creations::CreationTimes;
@@ -55,13 +55,13 @@ pub(crate) struct StateMachine<E> {
     pending_split: Option<Box<SplitTracker>>,
     /// The new range descriptor, while the next entry is a split or merge that waits for the node to set
     /// `may_change_span`.
-    pending_descriptor: Option<Box<Shape>>,
+    pending_descriptor: Option<Box<LocalDescriptor>>,
     may_change_span: bool,
     engine: Cached<E>,
     unapplied: VecDeque<UnappliedEntry>,
     /// The total size of the entries in `unapplied`.
     unapplied_bytes: usize,
-    applied: Applied,
+    applied: AppliedState,
     /// Highest index known to be committed. Never moves back.
     committed: LogIndex,
     /// The highest timestamp of any appended entry, applied or not.
@@ -70,7 +70,7 @@ pub(crate) struct StateMachine<E> {
     replays_until: LogIndex,
     /// The engine snapshot of the latest consistency check. A new leader may begin a check at any time, which supersedes earlier ones.
     pending_checksum: Option<PendingChecksum>,
-    tracking: Tracking,
+    tracking: ChangeTracker,
     /// Whether the cluster's settings may have changed since they were last read.
     has_new_settings: bool,
 }
@@ -92,11 +92,11 @@ struct ApplyBatch {
     has_range_deletion: bool,
     changes_settings: bool,
     /// The applied state after these entries.
-    applied: Applied,
+    applied: AppliedState,
     /// The id of the consistency check that the last entry starts, if any.
     consistency_check_id: Option<u64>,
     /// The new range descriptor, if the batch is a single entry that writes one.
-    shape: Option<Box<Shape>>,
+    shape: Option<Box<LocalDescriptor>>,
 }
 
 impl<E: Engine> StateMachine<E> {
@@ -104,7 +104,7 @@ impl<E: Engine> StateMachine<E> {
     pub(super) fn new(
         range: RangeId,
         engine: Cached<E>,
-        applied: Applied,
+        applied: AppliedState,
         replays_until: LogIndex,
     ) -> Result<Self, NodeError> {
         let mut state = StateMachine {
@@ -124,7 +124,7 @@ impl<E: Engine> StateMachine<E> {
             last_stamp: applied.stamp,
             replays_until,
             pending_checksum: None,
-            tracking: Tracking::default(),
+            tracking: ChangeTracker::default(),
             has_new_settings: true,
         };
         state.read_ownership()?;
@@ -134,7 +134,7 @@ impl<E: Engine> StateMachine<E> {
     /// Loads the range's span, locks and sizes from the engine, if the key space is split.
     fn read_ownership(&mut self) -> Result<(), NodeError> {
         let Some(ownership) = Ownership::read(self.range(), &self.engine)? else { return Ok(()) };
-        self.stored_size = StoredSize::read(self.range(), &OverlayView::frozen(self.range(), &self.engine))?;
+        self.stored_size = StoredSize::read(self.range(), &OverlayView::of_snapshot(self.range(), &self.engine))?;
         self.creations = Some(Arc::new(CreationTimes::new(self.applied.stamp)));
         (self.owner.span, self.has_new_ownership) = (ownership.span().clone(), true);
         self.ownership = Some(Arc::new(ownership));
@@ -142,10 +142,10 @@ impl<E: Engine> StateMachine<E> {
     }
 
     /// Resets the state machine after a snapshot has replaced the data, which is now at `applied`.
-    pub(super) fn restart(&mut self, applied: Applied) -> Result<(), NodeError> {
+    pub(super) fn reset_after_snapshot(&mut self, applied: AppliedState) -> Result<(), NodeError> {
         let tracking = std::mem::take(&mut self.tracking);
         *self = StateMachine { tracking, ..Self::new(self.range(), self.engine.clone(), applied, LogIndex::ZERO)? };
-        self.tracking.add_gap();
+        self.tracking.mark_changes_incomplete();
         Ok(())
     }
 
@@ -154,7 +154,7 @@ impl<E: Engine> StateMachine<E> {
     }
 
     /// The range and its key spans.
-    pub(crate) fn owner(&self) -> &Owner {
+    pub(crate) fn range_and_spans(&self) -> &Owner {
         &self.owner
     }
 
@@ -168,11 +168,11 @@ impl<E: Engine> StateMachine<E> {
     }
 
     #[inline]
-    pub(crate) fn shape(&self) -> Option<&Shape> {
-        self.ownership.as_deref().map(Ownership::shape)
+    pub(crate) fn descriptor(&self) -> Option<&LocalDescriptor> {
+        self.ownership.as_deref().map(Ownership::descriptor)
     }
 
-    pub(crate) fn creations(&self) -> Option<&Arc<CreationTimes>> {
+    pub(crate) fn key_creation_times(&self) -> Option<&Arc<CreationTimes>> {
         self.creations.as_ref()
     }
 
@@ -180,7 +180,7 @@ impl<E: Engine> StateMachine<E> {
         self.pending_split = Some(Box::new(division));
     }
 
-    pub(crate) fn division(&mut self) -> Option<&mut SplitTracker> {
+    pub(crate) fn pending_split_mut(&mut self) -> Option<&mut SplitTracker> {
         self.pending_split.as_deref_mut()
     }
 
@@ -190,7 +190,7 @@ impl<E: Engine> StateMachine<E> {
 
     /// The new range descriptor, if the next committed entry changes the range's key span (a split or merge).
     #[inline]
-    pub(crate) fn boundary(&self) -> Option<&Shape> {
+    pub(crate) fn pending_boundary_change(&self) -> Option<&LocalDescriptor> {
         self.pending_descriptor.as_deref()
     }
 
@@ -204,21 +204,21 @@ impl<E: Engine> StateMachine<E> {
     }
 
     /// Whether applied entries may have unlocked keys.
-    pub(crate) fn has_unlocked(&self) -> bool {
+    pub(crate) fn has_unlocked_keys(&self) -> bool {
         self.has_new_ownership
     }
 
-    /// Returns and clears `has_unlocked`. The caller must resume the waiting reads.
-    pub(crate) fn take_unlocked(&mut self) -> bool {
+    /// Returns and clears `has_unlocked_keys`. The caller must resume the waiting reads.
+    pub(crate) fn take_keys_unlocked_flag(&mut self) -> bool {
         std::mem::take(&mut self.has_new_ownership)
     }
 
-    pub(crate) fn applied(&self) -> Applied {
+    pub(crate) fn applied(&self) -> AppliedState {
         self.applied
     }
 
     /// Whether committed entries are ready but not applied yet, as happens when the engine stalls writes.
-    pub(crate) fn is_behind(&self) -> bool {
+    pub(crate) fn has_apply_backlog(&self) -> bool {
         self.applied.position.index < self.committed && (self.pending_descriptor.is_none() || self.may_change_span)
     }
 
@@ -231,11 +231,11 @@ impl<E: Engine> StateMachine<E> {
         OverlayView { range: Some(self.range()), engine: &self.engine, overlay: None, io, ownership: None }
     }
 
-    pub(crate) fn last(&self) -> LogIndex {
+    pub(crate) fn last_index(&self) -> LogIndex {
         LogIndex(self.applied.position.index.0 + self.unapplied.len() as u64)
     }
 
-    pub(crate) fn last_stamp(&self) -> Stamp {
+    pub(crate) fn last_timestamp(&self) -> Stamp {
         self.last_stamp
     }
 
@@ -243,11 +243,11 @@ impl<E: Engine> StateMachine<E> {
         !self.unapplied.is_empty()
     }
 
-    pub(crate) fn logged_bytes(&self) -> usize {
+    pub(crate) fn unapplied_bytes(&self) -> usize {
         self.unapplied_bytes
     }
 
-    pub(crate) fn tracking(&mut self) -> &mut Tracking {
+    pub(crate) fn client_tracking_mut(&mut self) -> &mut ChangeTracker {
         &mut self.tracking
     }
 
@@ -256,7 +256,7 @@ impl<E: Engine> StateMachine<E> {
     }
 
     /// Whether the cluster's settings or the range's feature level may have changed since the last call.
-    pub(crate) fn take_new_settings(&mut self) -> bool {
+    pub(crate) fn take_settings_changed_flag(&mut self) -> bool {
         std::mem::take(&mut self.has_new_settings)
     }
 
@@ -266,7 +266,7 @@ impl<E: Engine> StateMachine<E> {
 
     /// Appends the next log entry to the queue of unapplied entries.
     pub(super) fn append(&mut self, position: Position, ops: Vec<WriteOp>, last_stamp: Stamp, bytes: usize) {
-        assert_eq!(position.index, self.last().next(), "entries are logged in order");
+        assert_eq!(position.index, self.last_index().next(), "entries are logged in order");
         self.last_stamp = last_stamp;
         self.unapplied_bytes += bytes;
         self.unapplied.push_back(UnappliedEntry { position, ops, last_stamp, bytes });
@@ -298,7 +298,7 @@ impl<E: Engine> StateMachine<E> {
 
     /// Drops the uncommitted entries after a step-down. If another leader commits them, they come back through the log.
     pub(crate) fn drop_uncommitted(&mut self) {
-        if self.last() > self.committed {
+        if self.last_index() > self.committed {
             mark!(StepDownDropsEntries);
         }
         self.tracking.forget_writers();
@@ -309,9 +309,9 @@ impl<E: Engine> StateMachine<E> {
     }
 
     /// Applies committed entries, and removes their writes from the leader's `overlay` of unapplied writes. Returns
-    /// early without an error if the engine is busy; see [`Self::is_behind`].
+    /// early without an error if the engine is busy; see [`Self::has_apply_backlog`].
     pub(crate) fn apply(&mut self, mut overlay: Option<&mut Overlay>) -> Result<(), NodeError> {
-        while self.is_behind() {
+        while self.has_apply_backlog() {
             let batch = self.next_apply_batch();
             let mut extra_ops = Vec::new();
             if let Some(shape) = batch.shape.as_ref().filter(|shape| Some(&shape.span) != self.span()) {
@@ -319,14 +319,15 @@ impl<E: Engine> StateMachine<E> {
                 if !std::mem::take(&mut self.may_change_span) {
                     return Ok(());
                 }
-                extra_ops = boundary::ops(self.range(), shape, batch.applied.stamp, &self.engine)?;
+                extra_ops = boundary::boundary_change_ops(self.range(), shape, batch.applied.stamp, &self.engine)?;
             }
             let ops = || self.unapplied.iter().take(batch.entries).flat_map(|entry| &entry.ops);
             let split_changes =
-                self.pending_split.as_ref().map(|division| division.changes(ops(), &self.engine)).transpose()?;
+                self.pending_split.as_ref().map(|division| division.compute_delta(ops(), &self.engine)).transpose()?;
             let entries = self.unapplied.iter().take(if self.tracking.is_on() { batch.entries } else { 0 });
-            let touched: Vec<_> =
-                entries.map(|it| self.tracking.of(it.position, &it.ops, self.ownership().map(|it| &**it))).collect();
+            let touched: Vec<_> = entries
+                .map(|it| self.tracking.changes_of_entry(it.position, &it.ops, self.ownership().map(|it| &**it)))
+                .collect();
             match self.apply_batch(&batch, extra_ops, overlay.as_deref_mut()) {
                 Ok(()) => {}
                 Err(EngineError::Busy(_)) => {
@@ -338,18 +339,18 @@ impl<E: Engine> StateMachine<E> {
             self.applied = batch.applied;
             self.unapplied_bytes -= batch.bytes;
             if let Some((division, changes)) = self.pending_split.as_mut().zip(split_changes) {
-                division.applied(changes);
+                division.apply_delta(changes);
                 self.pending_split.take_if(|_| batch.has_range_deletion);
             }
             if let Some(shape) = batch.shape {
                 self.install_descriptor(*shape)?;
             }
             self.has_new_settings |= batch.changes_settings;
-            touched.into_iter().for_each(|entry| self.tracking.add(entry));
-            self.tracking.applied(batch.applied.position.index);
+            touched.into_iter().for_each(|entry| self.tracking.record_applied_entry(entry));
+            self.tracking.forget_writers_up_to(batch.applied.position.index);
             if let Some(check) = batch.consistency_check_id {
                 mark!(CheckOfReplicas);
-                let checksum = Checksum::begin(&self.engine, spans_of(self.range(), self.shape()));
+                let checksum = Checksum::begin(&self.engine, spans_of(self.range(), self.descriptor()));
                 self.pending_checksum = Some((check, batch.applied.position, checksum));
             }
         }
@@ -357,11 +358,11 @@ impl<E: Engine> StateMachine<E> {
     }
 
     /// Installs the range descriptor from the entry that was just applied.
-    fn install_descriptor(&mut self, shape: Shape) -> Result<(), NodeError> {
+    fn install_descriptor(&mut self, shape: LocalDescriptor) -> Result<(), NodeError> {
         self.pending_descriptor = None;
         let Some(ownership) = &mut self.ownership else { return self.read_ownership() };
         (self.owner.span, self.has_new_ownership) = (shape.span.clone(), true);
-        Arc::make_mut(ownership).set_shape(shape);
+        Arc::make_mut(ownership).set_descriptor(shape);
         Ok(())
     }
 
@@ -379,7 +380,7 @@ impl<E: Engine> StateMachine<E> {
             shape: None,
         };
         for entry in self.unapplied.iter().take_while(|entry| entry.position.index <= self.committed) {
-            let shape = entry.ops.last().and_then(Shape::written_by).map(Box::new);
+            let shape = entry.ops.last().and_then(LocalDescriptor::from_write_op).map(Box::new);
             let is_full = || {
                 batch.ops + entry.ops.len() > APPLY_OPS_MAX || batch.bytes + entry.bytes > self.engine.paced_bytes_max()
             };
@@ -399,7 +400,7 @@ impl<E: Engine> StateMachine<E> {
                     WriteOp::Delete { key } => batch.changes_settings |= is_setting_or_index(key),
                 }
             }
-            batch.applied = Applied { position: entry.position, stamp: entry.last_stamp };
+            batch.applied = AppliedState { position: entry.position, stamp: entry.last_stamp };
             batch.consistency_check_id =
                 entry.consistency_check_id(self.range()).filter(|_| entry.position.index > self.replays_until);
             if batch.consistency_check_id.is_some() || batch.shape.is_some() {
@@ -419,20 +420,20 @@ impl<E: Engine> StateMachine<E> {
         let engine = &self.engine;
         let mut on_applied = |entry: UnappliedEntry| {
             if let Some(overlay) = &mut overlay {
-                overlay.applied(entry.position.index, &entry.ops);
+                overlay.remove_applied(entry.position.index, &entry.ops);
             } else if let Some(creations) = &self.creations {
-                creations.note_entry(&entry.ops, entry.last_stamp);
+                creations.record_entry_keys(&entry.ops, entry.last_stamp);
             }
             if let Some(ownership) = &mut self.ownership {
-                entry.ops.iter().for_each(|op| self.stored_size.note(op));
-                for op in entry.ops.iter().filter(|op| Ownership::follows(op)) {
-                    Arc::make_mut(ownership).note(op);
+                entry.ops.iter().for_each(|op| self.stored_size.apply_op(op));
+                for op in entry.ops.iter().filter(|op| Ownership::is_affected_by(op)) {
+                    Arc::make_mut(ownership).apply_op(op);
                     self.has_new_ownership = true;
                 }
             }
             entry.ops
         };
-        let applied = WriteOp::Put { key: Applied::key(self.owner.range), value: batch.applied.encode() };
+        let applied = WriteOp::Put { key: AppliedState::key(self.owner.range), value: batch.applied.encode() };
         if !batch.has_range_deletion && engine.make_room(batch.ops + extra_ops.len() + 1, batch.bytes)? {
             if batch.ops > 1 {
                 let ops = self.unapplied.iter().take(batch.entries).flat_map(|entry| &entry.ops);

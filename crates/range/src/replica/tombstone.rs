@@ -39,7 +39,7 @@ impl Tombstone {
     }
 
     /// The operation that stores the tombstone.
-    pub fn put(self, range: RangeId) -> WriteOp {
+    pub fn to_write_op(self, range: RangeId) -> WriteOp {
         let value = match self {
             Tombstone::Absorbed(seal) => seal.map(|seal| local::encode_count(seal.0)).unwrap_or_default(),
             Tombstone::Departed(entry) => Bytes::from([entry.term.0, entry.index.0].map(u64::to_be_bytes).concat()),
@@ -63,7 +63,7 @@ pub fn departed_at(data: &dyn Reader, range: RangeId) -> Result<Option<EntryId>,
 }
 
 /// Whether a replica with this tombstone must ignore a message.
-pub(super) fn ignores(departed: EntryId, message: &Message) -> bool {
+pub(super) fn tombstone_ignores_message(departed: EntryId, message: &Message) -> bool {
     message.term < departed.term
         || match &message.body {
             Body::PreVote { .. } | Body::Vote { .. } => true,

@@ -1,4 +1,4 @@
-//! [`Tracking`]: collects the keys that applied entries change, to invalidate client-side caches. Also records each key's writer,
+//! [`ChangeTracker`]: collects the keys that applied entries change, to invalidate client-side caches. Also records each key's writer,
 //! because clients with `CLIENT TRACKING ... NOLOOP` get no invalidations for their own writes.
 //!
 //! Entries do not name their writers, so the leader reports them to the writers' nodes. If a report is lost or late, a client gets an
@@ -20,15 +20,15 @@ use crate::format::transaction_record;
 
 /// Who has changed a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Author {
+pub(crate) enum ChangeAuthor {
     Client(Origin),
     /// A cross-range batch. Its clients are filled in later, key by key.
     Batch(dstore_transaction::messages::Id),
 }
 
-impl Author {
+impl ChangeAuthor {
     fn client(self) -> Option<Origin> {
-        if let Author::Client(origin) = self { Some(origin) } else { None }
+        if let ChangeAuthor::Client(origin) = self { Some(origin) } else { None }
     }
 }
 
@@ -37,23 +37,26 @@ const REPORTED_ENTRIES_MAX: usize = 64;
 
 /// Collects a range's changed keys and their writers, for CLIENT TRACKING.
 #[derive(Debug, Default)]
-pub(crate) struct Tracking {
-    /// The changes applied since the last call of [`Tracking::take`]; none while tracking is off.
+pub(crate) struct ChangeTracker {
+    /// The changes applied since the last call of [`ChangeTracker::take_applied_changes`]; none while tracking is off.
     changes: Option<AppliedChanges>,
     /// Whether this node led at the last `take`, and the last entry that it may have committed as leader but had not applied by then.
     led: (bool, Option<LogIndex>),
     /// Who has changed a key in an entry that is not applied yet; none if there are several, or it is unknown.
-    writers: BTreeMap<(LogIndex, Bytes), Option<Author>>,
+    writers: BTreeMap<(LogIndex, Bytes), Option<ChangeAuthor>>,
     /// The last entry whose writers `poll_writers` has returned.
     told: LogIndex,
     /// The writers that leaders have reported, by entry and key.
     heard: BTreeMap<(LogIndex, Term), BTreeMap<Bytes, Origin>>,
 }
 
-impl Tracking {
+impl ChangeTracker {
     /// Turns the collection on or off.
     pub(crate) fn set_change_reporting(&mut self, wanted: bool) {
-        *self = Tracking { changes: wanted.then(|| self.changes.take().unwrap_or_default()), ..Tracking::default() };
+        *self = ChangeTracker {
+            changes: wanted.then(|| self.changes.take().unwrap_or_default()),
+            ..ChangeTracker::default()
+        };
     }
 
     /// Forgets the writers of unapplied entries after a step-down. These entries are dropped, or will come from another leader.
@@ -68,7 +71,7 @@ impl Tracking {
     }
 
     /// Records who writes the key of `op` in entry `index`. `writer` is none for the range's own writes.
-    pub(crate) fn note(&mut self, op: &WriteOp, index: LogIndex, writer: &Option<Author>) {
+    pub(crate) fn record_key_writer(&mut self, op: &WriteOp, index: LogIndex, writer: &Option<ChangeAuthor>) {
         if self.changes.is_some()
             && let Some(key) = op.key().filter(|key| key::is_head(key) == Ok(true))
         {
@@ -79,12 +82,12 @@ impl Tracking {
     }
 
     /// Attributes a key's change in an entry to `writer`, if its recorded writer is `known`.
-    pub(crate) fn replace_writer(&mut self, change: (LogIndex, Bytes), known: Option<Author>, writer: Origin) {
+    pub(crate) fn replace_writer(&mut self, change: (LogIndex, Bytes), known: Option<ChangeAuthor>, writer: Origin) {
         self.writers
             .get_mut(&change)
             .filter(|it| **it == known)
             .into_iter()
-            .for_each(|it| *it = Some(Author::Client(writer)));
+            .for_each(|it| *it = Some(ChangeAuthor::Client(writer)));
     }
 
     /// The next entry up to `last` whose writers are not reported yet, with its keys and their writers.
@@ -104,7 +107,7 @@ impl Tracking {
     }
 
     /// The user keys that an entry changes, and their writers. `ownership` is the state before the entry.
-    pub(crate) fn of(
+    pub(crate) fn changes_of_entry(
         &self,
         Position { index, term }: Position,
         ops: &[WriteOp],
@@ -138,7 +141,7 @@ impl Tracking {
     }
 
     /// Drops the writers of the entries up to `index`, which are applied.
-    pub(crate) fn applied(&mut self, index: LogIndex) {
+    pub(crate) fn forget_writers_up_to(&mut self, index: LogIndex) {
         self.heard.retain(|(entry, _), _| *entry > index);
         if !self.writers.is_empty() {
             self.writers = self.writers.split_off(&(index.next(), Bytes::new()));
@@ -146,12 +149,12 @@ impl Tracking {
     }
 
     /// Records that the replica skips entries, so that the collected changes are incomplete.
-    pub(crate) fn add_gap(&mut self) {
+    pub(crate) fn mark_changes_incomplete(&mut self) {
         self.changes.iter_mut().for_each(|changes| changes.has_gap = true);
     }
 
     /// Collects the changed keys of an applied entry.
-    pub(crate) fn add(&mut self, entry: AppliedEntry) {
+    pub(crate) fn record_applied_entry(&mut self, entry: AppliedEntry) {
         let is_news = entry.touched != Touched::default() || !entry.finished.is_empty();
         if let Some(changes) = self.changes.as_mut().filter(|_| is_news) {
             changes.entries.push(entry);
@@ -159,7 +162,7 @@ impl Tracking {
     }
 
     /// Takes the changes applied since the last call, if any. `unapplied` is the commit index, if it is ahead of `applied`.
-    pub(crate) fn take(
+    pub(crate) fn take_applied_changes(
         &mut self,
         leads: bool,
         unapplied: Option<LogIndex>,
@@ -172,9 +175,9 @@ impl Tracking {
     }
 
     /// Closes the tracking. Records a gap if the replica has committed entries as leader but not applied them: no node would report their keys.
-    pub(crate) fn end(&mut self, has_unapplied: bool) {
+    pub(crate) fn close(&mut self, has_unapplied: bool) {
         if has_unapplied && self.led != (false, None) {
-            self.add_gap();
+            self.mark_changes_incomplete();
         }
     }
 }
@@ -193,7 +196,7 @@ fn take_committed_changes(
     // A replica that applies a Prepare and its commit together does not know the transaction's keys. They are reported
     // without waiting for other ranges.
     let unknown = KeySet::default();
-    let writes = ownership.writes_of(id).unwrap_or(&unknown);
+    let writes = ownership.prepared_write_keys(id).unwrap_or(&unknown);
     let keys = Vec::from_iter(before.keys.extract_if(.., |(key, _)| writes.has(key)));
     let all = std::mem::take(&mut before.all);
     let part = FinishedPart { transaction: id.encode_to_vec().into(), parts, keys: keys.len() as u32, is_flush: all };
@@ -207,21 +210,22 @@ mod tests {
     #[test]
     fn a_key_has_a_writer_if_its_changes_in_an_entry_are_by_one() {
         let origin = |connection| Origin::from_numbers(1, 1, connection);
-        let (mut tracking, key) = (Tracking::default(), key::encode(0, b"k"));
+        let (mut tracking, key) = (ChangeTracker::default(), key::encode(0, b"k"));
         let op = WriteOp::Delete { key };
         tracking.set_change_reporting(true);
-        let mut note =
-            |connection, index| tracking.note(&op, LogIndex(index), &Some(Author::Client(origin(connection))));
+        let mut note = |connection, index| {
+            tracking.record_key_writer(&op, LogIndex(index), &Some(ChangeAuthor::Client(origin(connection))))
+        };
         [(1, 1), (1, 1), (2, 2), (1, 3), (2, 3)].into_iter().for_each(|(connection, index)| note(connection, index));
-        let writer = |tracking: &Tracking, index| {
+        let writer = |tracking: &ChangeTracker, index| {
             tracking
-                .of(Position { index: LogIndex(index), term: Term(1) }, std::slice::from_ref(&op), None)
+                .changes_of_entry(Position { index: LogIndex(index), term: Term(1) }, std::slice::from_ref(&op), None)
                 .touched
                 .keys[0]
                 .1
         };
         assert_eq!([1, 2, 3, 4].map(|index| writer(&tracking, index)), [Some(origin(1)), Some(origin(2)), None, None]);
-        tracking.applied(LogIndex(1));
+        tracking.forget_writers_up_to(LogIndex(1));
         assert_eq!([1, 2].map(|index| writer(&tracking, index)), [None, Some(origin(2))]);
 
         let heard = BTreeMap::from([(key::encode(0, b"k"), origin(3))]);

@@ -1,4 +1,4 @@
-//! [`Validator`]: validates entries from a leader, and the data of a snapshot, before Raft accepts them. So the code
+//! [`EntryValidator`]: validates entries from a leader, and the data of a snapshot, before Raft accepts them. So the code
 //! that applies them may assert that they are valid.
 
 use bytes::Bytes;
@@ -8,19 +8,19 @@ use dstore_storage::layout::head::Head;
 use dstore_storage::layout::{Stamp, key, local};
 use dstore_storage::snapshot::{Install, Spans};
 
-use super::applied::Applied;
-use super::log::position;
+use super::applied::AppliedState;
+use super::log::to_storage_position;
 use crate::format::entry::{EntryError, OpRef};
-use crate::format::shape::Shape;
+use crate::format::shape::LocalDescriptor;
 use crate::format::spans::{METADATA_RANGE, SYSTEM_RANGE, spans_of};
 use crate::format::{entry, transaction_record};
 
 /// The highest valid timestamp, in the year 2248. No sane clock reaches it, and it leaves room for further timestamps.
-pub const STAMP_MAX: u64 = u64::MAX / 2;
+pub const TIMESTAMP_MAX: u64 = u64::MAX / 2;
 
 /// Validates the entries for one range.
 #[derive(Debug)]
-pub(crate) struct Validator {
+pub(crate) struct EntryValidator {
     range: RangeId,
     /// All keys that the range may ever own: an entry can arrive before earlier splits and merges are applied.
     spans: Spans,
@@ -35,7 +35,7 @@ pub(crate) struct Validator {
 
 /// Why an entry is rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Rejection {
+pub(crate) enum EntryRejection {
     /// The payload cannot be decoded, or has a later format version.
     #[error(transparent)]
     Entry(#[from] EntryError),
@@ -48,24 +48,24 @@ pub(crate) enum Rejection {
     /// The entry's timestamp is not above that of the previous entry.
     #[error("the entry's stamp is not above its predecessor's")]
     StampOrder,
-    /// The entry's last timestamp exceeds `STAMP_MAX`.
+    /// The entry's last timestamp exceeds `TIMESTAMP_MAX`.
     #[error("the entry's time is too far in the future")]
     StampTooHigh,
 }
 
-impl Validator {
-    pub(crate) fn new(range: RangeId) -> Validator {
+impl EntryValidator {
+    pub(crate) fn new(range: RangeId) -> EntryValidator {
         let reserved = [local::applied_key(range), local::members_key(range), local::span_key(range)];
-        Validator { range, spans: spans_of(range, None), reserved, known: None, refused: None }
+        EntryValidator { range, spans: spans_of(range, None), reserved, known: None, refused: None }
     }
 
     /// Whether the entries of a message can be applied once they are committed, when the state is now at `applied`. To
     /// Raft, a rejected message looks lost. The reason is logged once per entry.
-    pub(crate) fn accepts(&mut self, applied: Applied, message: &Message) -> bool {
+    pub(crate) fn accepts(&mut self, applied: AppliedState, message: &Message) -> bool {
         let Body::Append { prev, entries, .. } = &message.body else { return true };
         let mut stamp = match self.known {
             Some((known, stamp)) if known == *prev => Some(stamp),
-            _ => (position(*prev) == applied.position).then_some(applied.stamp),
+            _ => (to_storage_position(*prev) == applied.position).then_some(applied.stamp),
         };
         for entry in entries.iter().filter(|entry| entry.kind == EntryKind::Normal) {
             match self.validate_entry(stamp, &entry.data) {
@@ -89,14 +89,14 @@ impl Validator {
     }
 
     /// Validates an entry whose predecessor has the last timestamp `before`. Returns its own last timestamp.
-    fn validate_entry(&self, before: Option<Stamp>, payload: &Bytes) -> Result<Stamp, Rejection> {
+    fn validate_entry(&self, before: Option<Stamp>, payload: &Bytes) -> Result<Stamp, EntryRejection> {
         let (mut wrong, mut has_shape) = (None, false);
-        let (stamp, last) = entry::walk(payload, |number, look| {
+        let (stamp, last) = entry::visit_ops(payload, |number, look| {
             let status = match look {
-                _ if has_shape => Err(Rejection::Key as fn(u32) -> Rejection),
+                _ if has_shape => Err(EntryRejection::Key as fn(u32) -> EntryRejection),
                 OpRef::Put { key, value } if self.reserved[2] == key && self.range != SYSTEM_RANGE => {
                     has_shape = true;
-                    Shape::decode(value).map(drop).ok_or(Rejection::Record as _)
+                    LocalDescriptor::decode(value).map(drop).ok_or(EntryRejection::Record as _)
                 }
                 look => self.validate_op(look),
             };
@@ -104,13 +104,13 @@ impl Validator {
         })?;
         match wrong {
             Some(refusal) => Err(refusal),
-            None if before.is_some_and(|before| stamp <= before) => Err(Rejection::StampOrder),
-            None if last.as_u64() > STAMP_MAX => Err(Rejection::StampTooHigh),
+            None if before.is_some_and(|before| stamp <= before) => Err(EntryRejection::StampOrder),
+            None if last.as_u64() > TIMESTAMP_MAX => Err(EntryRejection::StampTooHigh),
             None => Ok(last),
         }
     }
 
-    fn validate_op(&self, look: OpRef<'_>) -> Result<(), fn(u32) -> Rejection> {
+    fn validate_op(&self, look: OpRef<'_>) -> Result<(), fn(u32) -> EntryRejection> {
         let changed = match look {
             OpRef::Put { key, .. } | OpRef::Delete { key } => {
                 let is_of_annex = || self.range != SYSTEM_RANGE && local::annex_of(key) > Some(METADATA_RANGE);
@@ -123,7 +123,7 @@ impl Validator {
             }
         };
         if !changed {
-            return Err(Rejection::Key);
+            return Err(EntryRejection::Key);
         }
         let readable = match look {
             OpRef::Put { key, value } if key::is_users(key) => {
@@ -134,27 +134,27 @@ impl Validator {
             }
             _ => true,
         };
-        if readable { Ok(()) } else { Err(Rejection::Record) }
+        if readable { Ok(()) } else { Err(EntryRejection::Record) }
     }
 }
 
-/// Makes `install` capture the snapshot's applied state, membership and descriptor, so that `matches_announcement` can verify them.
-pub(crate) fn watch(install: &mut Install, range: RangeId) {
+/// Makes `install` capture the snapshot's applied state, membership and descriptor, so that `snapshot_is_as_announced` can verify them.
+pub(crate) fn capture_snapshot_metadata(install: &mut Install, range: RangeId) {
     install.watch(vec![local::applied_key(range), local::members_key(range), local::span_key(range)]);
 }
 
 /// Whether a snapshot's data has the position, members and descriptor that its sender announced.
-pub(crate) fn matches_announcement(
+pub(crate) fn snapshot_is_as_announced(
     install: &Install,
     range: RangeId,
     announced: &SnapshotMeta,
-    shape: Option<&Shape>,
+    shape: Option<&LocalDescriptor>,
 ) -> bool {
-    let applied = Applied::decode(install.watched(&local::applied_key(range)).map(|stored| &stored[..])).ok();
+    let applied = AppliedState::decode(install.watched(&local::applied_key(range)).map(|stored| &stored[..])).ok();
     let members = install.watched(&local::members_key(range)).and_then(|stored| Configuration::decode(stored).ok());
-    applied.is_some_and(|applied| applied.position == position(announced.last))
+    applied.is_some_and(|applied| applied.position == to_storage_position(announced.last))
         && members.as_ref() == Some(&announced.configuration)
-        && install.watched(&local::span_key(range)) == shape.map(Shape::encode).as_ref()
+        && install.watched(&local::span_key(range)) == shape.map(LocalDescriptor::encode).as_ref()
 }
 
 #[cfg(test)]
@@ -205,7 +205,7 @@ mod tests {
             delete(&db.start, &db.end),
         ];
         let accepts = |op: &WriteOp| {
-            Validator::new(range).accepts(Applied::default(), &append(5, &[(std::slice::from_ref(op), 9)]))
+            EntryValidator::new(range).accepts(AppliedState::default(), &append(5, &[(std::slice::from_ref(op), 9)]))
         };
         good.iter().for_each(|op| assert!(accepts(op), "{op:?}"));
         let bad = [
@@ -225,11 +225,11 @@ mod tests {
 
     #[test]
     fn stamps_grow_along_the_log_and_stay_below_the_year_2248() {
-        let mut validator = Validator::new(USER_RANGE);
-        let applied = Applied { position: Position::new(5, 2), stamp: Stamp::from_u64(100) };
+        let mut validator = EntryValidator::new(USER_RANGE);
+        let applied = AppliedState { position: Position::new(5, 2), stamp: Stamp::from_u64(100) };
         assert!(!validator.accepts(applied, &append(5, &[(&[], 100)])), "behind what is applied");
         assert!(!validator.accepts(applied, &append(5, &[(&[], 101), (&[], 101)])));
-        assert!(!validator.accepts(applied, &append(5, &[(&[], STAMP_MAX + 1)])));
+        assert!(!validator.accepts(applied, &append(5, &[(&[], TIMESTAMP_MAX + 1)])));
         assert!(validator.accepts(applied, &append(5, &[(&[], 101), (&[], 102)])));
         assert!(!validator.accepts(applied, &append(7, &[(&[], 102)])), "behind what came before");
         assert!(validator.accepts(applied, &append(7, &[(&[], 103)])));

@@ -12,12 +12,12 @@ pub struct CorpusStatistics {
     pub(crate) length: u64,
     /// The document frequencies of the query's terms.
     #[prost(message, repeated, tag = 3)]
-    pub(crate) terms: Vec<TermCount>,
+    pub(crate) terms: Vec<TermDocFrequency>,
 }
 
 /// How many documents have a term or a tag.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, prost::Message)]
-pub(crate) struct TermCount {
+pub(crate) struct TermDocFrequency {
     #[prost(uint32, optional, tag = 1)]
     pub(crate) tag_field: Option<u32>,
     #[prost(bytes = "bytes", tag = 2)]
@@ -48,12 +48,12 @@ pub struct PartialResult {
     pub needs_sums: bool,
     /// The vector search counters, for FT.PROFILE.
     #[prost(message, optional, tag = 9)]
-    pub vectors: Option<VectorWork>,
+    pub vectors: Option<VectorSearchStats>,
 }
 
 /// The kinds of search for vectors.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
-pub(crate) enum VectorSearch {
+pub(crate) enum VectorSearchKind {
     Range = 0,
     Knn = 1,
     FilteredKnn = 2,
@@ -61,8 +61,8 @@ pub(crate) enum VectorSearch {
 
 /// The counters of a vector search, for FT.PROFILE.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
-pub struct VectorWork {
-    /// A `VectorSearch`. If a query uses several kinds, the highest value wins.
+pub struct VectorSearchStats {
+    /// A `VectorSearchKind`. If a query uses several kinds, the highest value wins.
     #[prost(int32, tag = 1)]
     search: i32,
     #[prost(uint64, tag = 2)]
@@ -72,13 +72,13 @@ pub struct VectorWork {
     pub(crate) rows: u64,
 }
 
-impl VectorWork {
-    pub(crate) fn of(search: VectorSearch, rows: u64) -> VectorWork {
-        VectorWork { search: search as i32, lists: 0, rows }
+impl VectorSearchStats {
+    pub(crate) fn of(search: VectorSearchKind, rows: u64) -> VectorSearchStats {
+        VectorSearchStats { search: search as i32, lists: 0, rows }
     }
 
-    pub(crate) fn plus(self, other: VectorWork) -> VectorWork {
-        VectorWork {
+    pub(crate) fn plus(self, other: VectorSearchStats) -> VectorSearchStats {
+        VectorSearchStats {
             search: self.search.max(other.search),
             lists: self.lists.saturating_add(other.lists),
             rows: self.rows.saturating_add(other.rows),
@@ -86,12 +86,12 @@ impl VectorWork {
     }
 
     /// The vector search mode that FT.PROFILE reports, under Redis's name for it.
-    pub(crate) fn mode(self) -> &'static str {
-        match VectorSearch::try_from(self.search) {
-            Ok(VectorSearch::Range) | Err(_) => "RANGE_QUERY",
-            Ok(VectorSearch::Knn) => "STANDARD_KNN",
-            Ok(VectorSearch::FilteredKnn) if self.lists > 0 => "HYBRID_BATCHES",
-            Ok(VectorSearch::FilteredKnn) => "HYBRID_ADHOC_BF",
+    pub(crate) fn profile_mode_name(self) -> &'static str {
+        match VectorSearchKind::try_from(self.search) {
+            Ok(VectorSearchKind::Range) | Err(_) => "RANGE_QUERY",
+            Ok(VectorSearchKind::Knn) => "STANDARD_KNN",
+            Ok(VectorSearchKind::FilteredKnn) if self.lists > 0 => "HYBRID_BATCHES",
+            Ok(VectorSearchKind::FilteredKnn) => "HYBRID_ADHOC_BF",
         }
     }
 }
@@ -114,7 +114,7 @@ impl CorpusStatistics {
 }
 
 impl PartialResult {
-    pub(crate) fn of(items: impl IntoIterator<Item = Bytes>) -> PartialResult {
+    pub(crate) fn from_items(items: impl IntoIterator<Item = Bytes>) -> PartialResult {
         PartialResult { items: items.into_iter().collect(), ..PartialResult::default() }
     }
 
@@ -125,6 +125,6 @@ impl PartialResult {
         self.unlisted = self.unlisted.saturating_add(later.unlisted);
         self.segments = self.segments.saturating_add(later.segments);
         self.needs_sums |= later.needs_sums;
-        self.vectors = self.vectors.into_iter().chain(later.vectors).reduce(VectorWork::plus);
+        self.vectors = self.vectors.into_iter().chain(later.vectors).reduce(VectorSearchStats::plus);
     }
 }

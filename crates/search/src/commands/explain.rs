@@ -25,7 +25,7 @@ pub fn explain(
     _protocol: ProtocolVersion,
     documents: &dyn Documents,
 ) -> Result<Reply, Error> {
-    Ok(Reply::Bulk(lines(index, args, documents)?.join("\n").into()))
+    Ok(Reply::Bulk(explain_lines(index, args, documents)?.join("\n").into()))
 }
 
 /// FT.EXPLAINCLI: the lines of FT.EXPLAIN.
@@ -39,28 +39,30 @@ pub fn explain_cli(
     _protocol: ProtocolVersion,
     documents: &dyn Documents,
 ) -> Result<Reply, Error> {
-    Ok(Reply::Array(lines(index, args, documents)?.into_iter().map(|line| Reply::Status(line.into())).collect()))
+    Ok(Reply::Array(
+        explain_lines(index, args, documents)?.into_iter().map(|line| Reply::Status(line.into())).collect(),
+    ))
 }
 
-fn lines(index: &IndexDefinition, args: &[Bytes], budget: &dyn Budget) -> Result<Vec<String>, Error> {
+fn explain_lines(index: &IndexDefinition, args: &[Bytes], budget: &dyn Budget) -> Result<Vec<String>, Error> {
     let (_, query) = Request::parse(index, args, budget)?;
     let mut printer = Printer { index, query: &query, budget, lines: Vec::new() };
     match query
         .nearest
         .as_ref()
-        .map(|knn| format!("{{K={} nearest vectors to {}}}", knn.count, printer.vector(&knn.clause)))
+        .map(|knn| format!("{{K={} nearest vectors to {}}}", knn.count, printer.format_vector_clause(&knn.clause)))
     {
-        None => printer.node(&query.root, 0)?,
+        None => printer.print_node(&query.root, 0)?,
         Some(knn) if matches!(query.root.condition, Condition::Everything) => {
-            printer.line(0, &format!("VECTOR {knn}"))?
+            printer.print_line(0, &format!("VECTOR {knn}"))?
         }
         Some(knn) => {
-            printer.line(0, "VECTOR {")?;
-            printer.node(&query.root, 1)?;
-            printer.line(0, &format!("}} => {knn}"))?;
+            printer.print_line(0, "VECTOR {")?;
+            printer.print_node(&query.root, 1)?;
+            printer.print_line(0, &format!("}} => {knn}"))?;
         }
     }
-    printer.line(0, "")?;
+    printer.print_line(0, "")?;
     Ok(printer.lines)
 }
 
@@ -72,7 +74,7 @@ struct Printer<'a> {
 }
 
 impl Printer<'_> {
-    fn line(&mut self, depth: usize, text: &str) -> Result<(), Error> {
+    fn print_line(&mut self, depth: usize, text: &str) -> Result<(), Error> {
         let line = "  ".repeat(depth) + text;
         self.budget.spend(300 + line.len() + self.index.schema.fields.len())?;
         self.budget.hold(2 * (size_of::<Reply>() + line.len()))?;
@@ -80,10 +82,10 @@ impl Printer<'_> {
         Ok(())
     }
 
-    fn node(&mut self, node: &Node, depth: usize) -> Result<(), Error> {
-        self.line(depth, &self.heading(node))?;
+    fn print_node(&mut self, node: &Node, depth: usize) -> Result<(), Error> {
+        self.print_line(depth, &self.format_node_heading(node))?;
         for child in node.children() {
-            self.node(child, depth + 1)?;
+            self.print_node(child, depth + 1)?;
         }
         let mut is_block = !node.children().is_empty();
         if let Condition::TermSet(probe) = node.condition
@@ -93,20 +95,23 @@ impl Printer<'_> {
             is_block = true;
             for (at, pattern) in patterns.iter().enumerate() {
                 let note = if at > 0 && tag_field.is_none() { "(expanded)" } else { "" };
-                self.line(depth + 1, &format!("{}{}{note}", self.fields(node.fields), show_pattern(pattern)))?;
+                self.print_line(
+                    depth + 1,
+                    &format!("{}{}{note}", self.format_field_mask(node.fields), show_pattern(pattern)),
+                )?;
             }
         }
         if is_block {
-            self.line(depth, "}")?;
+            self.print_line(depth, "}")?;
         }
         if let Some(last) = self.lines.last_mut() {
-            last.push_str(&attributes(node));
+            last.push_str(&format_attributes(node));
         }
         Ok(())
     }
 
     /// Formats the first output line of a query node: its operator or its term.
-    fn heading(&self, node: &Node) -> String {
+    fn format_node_heading(&self, node: &Node) -> String {
         let name = |field: &usize| excerpt(&self.index.schema.fields[*field].name);
         let text = match &node.condition {
             Condition::Everything => "<WILDCARD>",
@@ -136,13 +141,13 @@ impl Printer<'_> {
             Condition::Near { clause, radius } => &format!(
                 "VECTOR {{Vectors that are within {} distance radius from {}}}",
                 format_significant(*radius, 6),
-                self.vector(clause)
+                self.format_vector_clause(clause)
             ),
         };
-        self.fields(node.fields) + text
+        self.format_field_mask(node.fields) + text
     }
 
-    fn fields(&self, mask: FieldMask) -> String {
+    fn format_field_mask(&self, mask: FieldMask) -> String {
         let fields = self.index.schema.fields.iter().filter(|field| field.mask & mask != 0);
         match mask {
             FieldMask::MAX => String::new(),
@@ -151,7 +156,7 @@ impl Printer<'_> {
         }
     }
 
-    fn vector(&self, clause: &VectorClause) -> String {
+    fn format_vector_clause(&self, clause: &VectorClause) -> String {
         let (parameter, field) = (excerpt(&clause.parameter), excerpt(&self.index.schema.fields[clause.field].name));
         let yields =
             clause.yields.map(|name| format!(", yields distance as `{}`", excerpt(&self.query.distance_names()[name])));
@@ -172,7 +177,7 @@ fn show_pattern(pattern: &Pattern) -> String {
     }
 }
 
-fn attributes(node: &Node) -> String {
+fn format_attributes(node: &Node) -> String {
     let Proximity { slop, in_order, .. } =
         if let Condition::And(_, proximity) = node.condition { proximity } else { Proximity::default() };
     let in_order = in_order == Some(true);

@@ -8,32 +8,32 @@ use bytes::Bytes;
 use dstore_resp::{ProtocolVersion, Reply};
 use prost::Message as _;
 
-use crate::budget::{Budget, Scope};
+use crate::budget::{Budget, ScopedBudget};
 use crate::builder::is_oversized;
-use crate::documents::{Backlog, Document, Documents, remote_listing};
-use crate::error::{Error, damaged, refuse};
+use crate::documents::{Document, Documents, IndexingBacklog, remote_listing};
+use crate::error::{Error, damaged_segment_error, refuse};
 use crate::index::IndexDefinition;
 use crate::index::field_values::{FieldValues, IndexingOutcome};
-use crate::schema::{Field, Kind, Source};
-use crate::segment::format::{ALL_FIELDS, KEYS, TermKind};
+use crate::schema::{DocumentType, Field, FieldKind};
+use crate::segment::format::{KEYS_TABLE, TermKind, WHOLE_DOCUMENT_PSEUDO_FIELD};
 use crate::tokenizer::{Language, StopWords};
 
-type Entry = (&'static str, Reply);
+type InfoEntry = (&'static str, Reply);
 
 /// FT.INFO reports `indexing` only above this many unscanned documents. Clients wait on that flag, but results are always complete, so waiting pays
 /// only for a large backlog.
 const REPORTED_BACKLOG_MIN: u64 = 1000;
 
-const SIZE_STATS: &str = "offset_vectors_sz_mb doc_table_size_mb sortable_values_size_mb key_table_size_mb tag_overhead_sz_mb \
+const SIZE_STAT_NAMES: &str = "offset_vectors_sz_mb doc_table_size_mb sortable_values_size_mb key_table_size_mb tag_overhead_sz_mb \
     text_overhead_sz_mb total_index_memory_sz_mb geoshapes_sz_mb records_per_doc_avg bytes_per_record_avg offsets_per_term_avg \
     offset_bits_per_record_avg";
-const GC_STATS: &str = "bytes_collected total_ms_run total_cycles average_cycle_time_ms last_run_time_ms gc_numeric_trees_missed gc_blocks_denied";
+const GC_STAT_NAMES: &str = "bytes_collected total_ms_run total_cycles average_cycle_time_ms last_run_time_ms gc_numeric_trees_missed gc_blocks_denied";
 
-const EXCEEDS_LIMITS: &str = "The indexed fields of the document need too much memory or work";
+const EXCEEDS_LIMITS_MESSAGE: &str = "The indexed fields of the document need too much memory or work";
 
 /// Documents that could not be indexed.
 #[derive(Clone, prost::Message)]
-struct Failures {
+struct IndexingFailures {
     #[prost(int64, tag = 1)]
     count: i64,
     /// The highest key of a failed document.
@@ -43,12 +43,12 @@ struct Failures {
     reason: Bytes,
 }
 
-impl Failures {
-    fn new(count: i64, key: &[u8], reason: impl Into<Bytes>) -> Failures {
-        Failures { count, key: Bytes::copy_from_slice(key), reason: reason.into() }
+impl IndexingFailures {
+    fn new(count: i64, key: &[u8], reason: impl Into<Bytes>) -> IndexingFailures {
+        IndexingFailures { count, key: Bytes::copy_from_slice(key), reason: reason.into() }
     }
 
-    fn add(&mut self, other: Failures) {
+    fn add(&mut self, other: IndexingFailures) {
         let count = self.count.saturating_add(other.count);
         if other.count > 0 && other.key >= self.key {
             *self = other;
@@ -56,14 +56,14 @@ impl Failures {
         self.count = count;
     }
 
-    fn entry(self) -> Entry {
+    fn into_info_entry(self) -> InfoEntry {
         let (key, reason) = if self.count > 0 { (self.key, self.reason) } else { ("N/A".into(), "N/A".into()) };
         let entries = [
             ("indexing failures", Reply::Integer(self.count)),
             ("last indexing error", Reply::Status(reason)),
             ("last indexing error key", Reply::Bulk(key)),
         ];
-        ("Index Errors", map(entries))
+        ("Index Errors", map_reply(entries))
     }
 }
 
@@ -73,51 +73,57 @@ pub(crate) struct IndexStats {
     #[prost(int64, tag = 1)]
     count: i64,
     #[prost(message, required, tag = 2)]
-    failures: Failures,
+    failures: IndexingFailures,
     #[prost(message, repeated, tag = 3)]
-    field_failures: Vec<Failures>,
+    field_failures: Vec<IndexingFailures>,
     /// The size of the segments, prorated by their share of live, indexed rows.
     #[prost(uint64, tag = 4)]
     bytes: u64,
-    /// `changed` and `unscanned` count the documents that wait to be indexed, as in [`Backlog`].
+    /// `changed` and `unscanned` count the documents that wait to be indexed, as in [`IndexingBacklog`].
     #[prost(uint64, tag = 5)]
     changed: u64,
     #[prost(uint64, tag = 6)]
     unscanned: u64,
     /// The documents that are too large for a segment. Searches still find them.
     #[prost(message, required, tag = 7)]
-    oversized: Failures,
+    oversized: IndexingFailures,
 }
 
 impl IndexStats {
     pub(crate) fn collect(index: &IndexDefinition, documents: &dyn Documents) -> Result<IndexStats, Error> {
         let mut stats = IndexStats {
-            field_failures: vec![Failures::default(); index.schema.fields.len()],
+            field_failures: vec![IndexingFailures::default(); index.schema.fields.len()],
             ..IndexStats::default()
         };
         for segment in documents.segments()? {
-            let (listed, stored) = (segment.searchable_rows(documents)?.len(), segment.stored());
+            let (listed, stored) = (segment.searchable_rows(documents)?.len(), segment.stored_metadata());
             stats.count += listed as i64;
             stats.bytes += stored.tables.bytes * listed / u64::from(stored.rows.max(1));
-            let exceeding = segment.marked(TermKind::Failed, ALL_FIELDS, documents)?;
+            let exceeding = segment.rows_with_marker_term(TermKind::Failed, WHOLE_DOCUMENT_PSEUDO_FIELD, documents)?;
             if let Some(last) = exceeding.max() {
-                let mut keys = segment.column(KEYS, documents)?;
-                stats.failures.add(Failures::new(exceeding.len() as i64, keys.get(last)?, EXCEEDS_LIMITS));
+                let mut keys = segment.column(KEYS_TABLE, documents)?;
+                stats.failures.add(IndexingFailures::new(
+                    exceeding.len() as i64,
+                    keys.get(last)?,
+                    EXCEEDS_LIMITS_MESSAGE,
+                ));
             }
             for field in 0..index.schema.fields.len() {
-                let failed = segment.marked(TermKind::Failed, field, documents)?;
+                let failed = segment.rows_with_marker_term(TermKind::Failed, field, documents)?;
                 if let Some(last) = failed.max() {
-                    let mut add = |document: Document<'_>| stats.add(index, document, failed.len() as i64, documents);
-                    documents.load(segment.column(KEYS, documents)?.get(last)?, &mut add)?;
+                    let mut add = |document: Document<'_>| {
+                        stats.record_document_outcome(index, document, failed.len() as i64, documents)
+                    };
+                    documents.load(segment.column(KEYS_TABLE, documents)?.get(last)?, &mut add)?;
                 }
             }
         }
-        documents.visit(&mut |document| stats.add(index, document, 1, documents))?;
-        let Backlog { changed, unscanned } = documents.backlog();
+        documents.visit(&mut |document| stats.record_document_outcome(index, document, 1, documents))?;
+        let IndexingBacklog { changed, unscanned } = documents.backlog();
         stats.changed = changed as u64;
         stats.unscanned = unscanned as u64;
         for other in remote_listing(documents)? {
-            stats.merge(IndexStats::decode(other).map_err(|_| damaged())?);
+            stats.merge(IndexStats::decode(other).map_err(|_| damaged_segment_error())?);
         }
         Ok(stats)
     }
@@ -137,24 +143,26 @@ impl IndexStats {
     }
 
     /// Classifies `document` as indexed, filtered out or failed, and counts that outcome `count` times.
-    fn add(
+    fn record_document_outcome(
         &mut self,
         index: &IndexDefinition,
         document: Document<'_>,
         count: i64,
         budget: &dyn Budget,
     ) -> Result<(), Error> {
-        match FieldValues::of(index, document, &Scope::new(budget))? {
+        match FieldValues::extract_within_limits(index, document, &ScopedBudget::new(budget))? {
             IndexingOutcome::Indexed(field_values) => {
                 self.count += count;
                 if is_oversized(index, &field_values) {
-                    self.oversized.add(Failures::new(count, document.key, ""));
+                    self.oversized.add(IndexingFailures::new(count, document.key, ""));
                 }
             }
-            IndexingOutcome::ExceedsLimits => self.failures.add(Failures::new(count, document.key, EXCEEDS_LIMITS)),
+            IndexingOutcome::ExceedsLimits => {
+                self.failures.add(IndexingFailures::new(count, document.key, EXCEEDS_LIMITS_MESSAGE))
+            }
             IndexingOutcome::Filtered => {}
             IndexingOutcome::Failed { field, reason } => {
-                let failures = Failures::new(count, document.key, reason);
+                let failures = IndexingFailures::new(count, document.key, reason);
                 self.failures.add(failures.clone());
                 self.field_failures[field].add(failures);
             }
@@ -182,7 +190,7 @@ pub fn info(
     let awaited = if unscanned > REPORTED_BACKLOG_MIN { unscanned as f64 } else { 0.0 };
     let integers = |names: &'static str| names.split(' ').map(|name| (name, Reply::Integer(0)));
     let doubles = |names: &'static str| names.split(' ').map(|name| (name, Reply::Double(0.0)));
-    let index_options = flags([
+    let index_options = enabled_flag_replies([
         ("NOFREQS", options.no_frequencies),
         ("NOFIELDS", options.no_fields),
         ("NOOFFSETS", options.no_offsets),
@@ -190,81 +198,85 @@ pub fn info(
         ("MAXTEXTFIELDS", options.max_text_fields),
     ]);
     let mut entries = vec![
-        ("index_name", name(index.name())),
+        ("index_name", name_reply(index.name())),
         ("index_options", Reply::Array(index_options)),
-        ("index_definition", definition(index)),
-        ("attributes", Reply::Array(schema.fields.iter().map(|field| attribute(field, protocol)).collect())),
+        ("index_definition", definition_reply(index)),
+        ("attributes", Reply::Array(schema.fields.iter().map(|field| attribute_reply(field, protocol)).collect())),
         ("num_docs", Reply::Integer(count)),
         ("max_doc_id", Reply::Integer(count)),
     ];
     let size = ("inverted_sz_mb", Reply::Double(bytes as f64 / f64::from(1 << 20)));
     entries.extend(integers("num_terms num_records").chain([size]).chain(doubles("vector_index_sz_mb")));
-    entries.extend(integers("total_inverted_index_blocks").chain(doubles(SIZE_STATS)));
+    entries.extend(integers("total_inverted_index_blocks").chain(doubles(SIZE_STAT_NAMES)));
     entries.push(("hash_indexing_failures", Reply::Integer(failures.count)));
     entries.extend(doubles("total_indexing_time").chain([("indexing", Reply::Integer((awaited > 0.0).into()))]));
     entries.push(("percent_indexed", Reply::Double(1.0 - awaited / awaited.max(count.max(1) as f64))));
     entries.extend(integers("number_of_uses cleaning"));
-    entries.push(("gc_stats", map(doubles(GC_STATS))));
-    entries.push(("cursor_stats", map(integers("global_idle global_total index_capacity index_total"))));
+    entries.push(("gc_stats", map_reply(doubles(GC_STAT_NAMES))));
+    entries.push(("cursor_stats", map_reply(integers("global_idle global_total index_capacity index_total"))));
     if let StopWords::Custom(words) = &options.stop_words {
         entries.push((
             "stopwords_list",
             Reply::Array(words.iter().map(|word| Reply::Bulk(word.clone().into())).collect()),
         ));
     }
-    entries.push(("dialect_stats", map(integers("dialect_1 dialect_2 dialect_3 dialect_4"))));
-    entries.push(failures.entry());
-    let statistics =
-        schema.fields.iter().zip(field_failures).map(|(field, failures)| map(names(field).chain([failures.entry()])));
+    entries.push(("dialect_stats", map_reply(integers("dialect_1 dialect_2 dialect_3 dialect_4"))));
+    entries.push(failures.into_info_entry());
+    let statistics = schema
+        .fields
+        .iter()
+        .zip(field_failures)
+        .map(|(field, failures)| map_reply(field_name_entries(field).chain([failures.into_info_entry()])));
     entries.push(("field statistics", Reply::Array(statistics.collect())));
     entries.push(("pending_keys", Reply::Integer((changed + unscanned) as i64)));
     if oversized.count > 0 {
         entries.push(("oversized_docs", Reply::Integer(oversized.count)));
         entries.push(("last_oversized_key", Reply::Bulk(oversized.key)));
     }
-    Ok(map(entries))
+    Ok(map_reply(entries))
 }
 
-fn map(entries: impl IntoIterator<Item = Entry>) -> Reply {
+fn map_reply(entries: impl IntoIterator<Item = InfoEntry>) -> Reply {
     Reply::Map(entries.into_iter().map(|(name, value)| (Reply::Simple(name), value)).collect())
 }
 
-fn flags(flags: impl IntoIterator<Item = (&'static str, bool)>) -> Vec<Reply> {
+fn enabled_flag_replies(flags: impl IntoIterator<Item = (&'static str, bool)>) -> Vec<Reply> {
     flags.into_iter().filter(|(_, is_set)| *is_set).map(|(name, _)| Reply::Simple(name)).collect()
 }
 
 /// A name as a simple string, as in Redis; as a bulk string if it contains CR or LF.
-fn name(text: &Bytes) -> Reply {
+fn name_reply(text: &Bytes) -> Reply {
     if text.contains(&b'\n') || text.contains(&b'\r') { Reply::Bulk(text.clone()) } else { Reply::Status(text.clone()) }
 }
 
-fn names(field: &Field) -> impl Iterator<Item = Entry> {
-    [("identifier", name(&field.locator.identifier)), ("attribute", name(&field.name))].into_iter()
+fn field_name_entries(field: &Field) -> impl Iterator<Item = InfoEntry> {
+    [("identifier", name_reply(&field.locator.identifier)), ("attribute", name_reply(&field.name))].into_iter()
 }
 
-fn definition(index: &IndexDefinition) -> Reply {
+fn definition_reply(index: &IndexDefinition) -> Reply {
     let options = &index.options;
     let entries = [
-        Some(("key_type", Reply::Simple(if index.source() == Source::Hash { "HASH" } else { "JSON" }))),
-        Some(("prefixes", Reply::Array(index.prefixes().iter().map(name).collect()))),
-        options.filter.as_ref().map(|(text, _)| ("filter", name(text))),
+        Some(("key_type", Reply::Simple(if index.document_type() == DocumentType::Hash { "HASH" } else { "JSON" }))),
+        Some(("prefixes", Reply::Array(index.prefixes().iter().map(name_reply).collect()))),
+        options.filter.as_ref().map(|(text, _)| ("filter", name_reply(text))),
         (options.language != Language::default()).then(|| ("default_language", Reply::Simple(options.language.name()))),
-        options.language_field.as_ref().map(|field| ("language_field", name(&field.identifier))),
+        options.language_field.as_ref().map(|field| ("language_field", name_reply(&field.identifier))),
         Some(("default_score", Reply::Double(options.score.into()))),
-        options.score_field.as_ref().map(|field| ("score_field", name(&field.identifier))),
-        options.payload_field.as_ref().map(|field| ("payload_field", name(&field.identifier))),
+        options.score_field.as_ref().map(|field| ("score_field", name_reply(&field.identifier))),
+        options.payload_field.as_ref().map(|field| ("payload_field", name_reply(&field.identifier))),
     ];
-    map(entries.into_iter().flatten())
+    map_reply(entries.into_iter().flatten())
 }
 
-fn attribute(field: &Field, protocol: ProtocolVersion) -> Reply {
-    let mut entries: Vec<Entry> = names(field).chain([("type", Reply::Simple(field.kind.name()))]).collect();
+fn attribute_reply(field: &Field, protocol: ProtocolVersion) -> Reply {
+    let mut entries: Vec<InfoEntry> =
+        field_name_entries(field).chain([("type", Reply::Simple(field.kind.name()))]).collect();
     match &field.kind {
-        Kind::Text(text) => entries.push(("WEIGHT", Reply::Double(text.weight))),
-        Kind::Tag(tag) => entries.push(("SEPARATOR", name(&Bytes::from_iter(tag.separator)))),
-        Kind::Numeric | Kind::Geo => {}
-        Kind::Shape(coordinates) => entries.push(("coord_system", Reply::Simple(coordinates.name()))),
-        Kind::Vector(vector) => {
+        FieldKind::Text(text) => entries.push(("WEIGHT", Reply::Double(text.weight))),
+        FieldKind::Tag(tag) => entries.push(("SEPARATOR", name_reply(&Bytes::from_iter(tag.separator)))),
+        FieldKind::Numeric | FieldKind::Geo => {}
+        FieldKind::Shape(coordinates) => entries.push(("coord_system", Reply::Simple(coordinates.name()))),
+        FieldKind::Vector(vector) => {
             entries.push(("algorithm", Reply::Simple(vector.algorithm.name())));
             entries.push(("data_type", Reply::Simple(vector.element.name())));
             entries.push(("dim", Reply::Integer(vector.dimensions as i64)));
@@ -272,11 +284,11 @@ fn attribute(field: &Field, protocol: ProtocolVersion) -> Reply {
             entries.extend_from_slice(&vector.tuning);
         }
     }
-    let flags = flags([
-        ("CASESENSITIVE", matches!(field.kind, Kind::Tag(tag) if tag.case_sensitive)),
+    let flags = enabled_flag_replies([
+        ("CASESENSITIVE", matches!(field.kind, FieldKind::Tag(tag) if tag.case_sensitive)),
         ("SORTABLE", field.sortable),
         ("UNF", field.unnormalized),
-        ("NOSTEM", matches!(field.kind, Kind::Text(text) if !text.stems)),
+        ("NOSTEM", matches!(field.kind, FieldKind::Text(text) if !text.stems)),
         ("NOINDEX", !field.indexed),
         ("WITHSUFFIXTRIE", field.has_suffix_trie),
         ("INDEXEMPTY", field.indexes_empty),
@@ -287,7 +299,7 @@ fn attribute(field: &Field, protocol: ProtocolVersion) -> Reply {
         ProtocolVersion::Resp2 => {
             Reply::Array(entries.flat_map(|(name, value)| [Reply::Simple(name), value]).chain(flags).collect())
         }
-        ProtocolVersion::Resp3 => map(entries.chain([("flags", Reply::Array(flags))])),
+        ProtocolVersion::Resp3 => map_reply(entries.chain([("flags", Reply::Array(flags))])),
     }
 }
 
@@ -302,17 +314,17 @@ pub fn tag_values(
     _protocol: ProtocolVersion,
     documents: &dyn Documents,
 ) -> Result<Reply, Error> {
-    Ok(Reply::Set(tags(index, args, documents)?.into_iter().map(Reply::Bulk).collect()))
+    Ok(Reply::Set(collect_distinct_tags(index, args, documents)?.into_iter().map(Reply::Bulk).collect()))
 }
 
 /// The tags of the field that FT.TAGVALS names.
-pub(crate) fn tags(
+pub(crate) fn collect_distinct_tags(
     index: &IndexDefinition,
     args: &[Bytes],
     documents: &dyn Documents,
 ) -> Result<BTreeSet<Bytes>, Error> {
     let Some(field) = args.first().and_then(|name| index.schema.position(name)) else { return refuse("No such field") };
-    if !matches!(index.schema.fields[field].kind, Kind::Tag(_)) {
+    if !matches!(index.schema.fields[field].kind, FieldKind::Tag(_)) {
         return refuse("Not a tag field");
     }
     let mut tags = BTreeSet::from_iter(remote_listing(documents)?);
@@ -328,8 +340,11 @@ pub(crate) fn tags(
         segment.visit_terms(TermKind::Tag, field, documents, |tag, _| add(tag).map(|()| true))?;
     }
     documents.visit(&mut |document| {
-        let scope = Scope::new(documents);
-        let IndexingOutcome::Indexed(field_values) = FieldValues::of(index, document, &scope)? else { return Ok(()) };
+        let scope = ScopedBudget::new(documents);
+        let IndexingOutcome::Indexed(field_values) = FieldValues::extract_within_limits(index, document, &scope)?
+        else {
+            return Ok(());
+        };
         field_values.for_each_tag(index, field, documents, &mut add)
     })?;
     Ok(tags)

@@ -7,13 +7,13 @@ use dstore_resp::{CommandId, ProtocolVersion, Reply};
 
 use crate::arguments::Arguments;
 use crate::budget::Budget;
-use crate::collector::partial_result::{CorpusStatistics, PartialResult, VectorWork};
+use crate::collector::partial_result::{CorpusStatistics, PartialResult, VectorSearchStats};
 use crate::commands::{aggregate, hybrid};
-use crate::documents::fields::Fields;
+use crate::documents::fields::FieldsToLoad;
 use crate::documents::{Documents, Visitor};
 use crate::error::{Error, refuse};
 use crate::index::IndexDefinition;
-use crate::segment::{Pages, Segment, SegmentCache};
+use crate::segment::{PageSource, Segment, SegmentCache};
 
 /// FT.PROFILE, with Redis 8's reply format.
 ///
@@ -39,12 +39,12 @@ pub fn profile(
     let step =
         |name, count| Reply::Map(vec![entry("Type", Reply::Simple(name)), entry("Counter", Reply::Integer(count))]);
     let scanned = step("SCAN", counted.visited.get());
-    let iterators = match counted.vectors() {
+    let iterators = match counted.vector_search_stats() {
         None => scanned,
         Some(work) => Reply::Map(vec![
             entry("Type", Reply::Simple("VECTOR")),
             entry("Counter", Reply::Integer(work.rows as i64)),
-            entry("Vector search mode", Reply::Simple(work.mode())),
+            entry("Vector search mode", Reply::Simple(work.profile_mode_name())),
             entry("Lists scanned", Reply::Integer(work.lists as i64)),
             entry("Child iterator", scanned),
         ]),
@@ -85,8 +85,8 @@ pub(crate) struct ProfiledDocuments<'a> {
     loaded: Cell<i64>,
     /// The number of segments that other nodes have read.
     other_segments: Cell<i64>,
-    vectors: Cell<Option<VectorWork>>,
-    other_vectors: Cell<Option<VectorWork>>,
+    vectors: Cell<Option<VectorSearchStats>>,
+    other_vectors: Cell<Option<VectorSearchStats>>,
 }
 
 impl<'a> ProfiledDocuments<'a> {
@@ -96,8 +96,8 @@ impl<'a> ProfiledDocuments<'a> {
     }
 
     /// The vector search counters, summed over all nodes.
-    pub(crate) fn vectors(&self) -> Option<VectorWork> {
-        self.vectors.get().into_iter().chain(self.other_vectors.get()).reduce(VectorWork::plus)
+    pub(crate) fn vector_search_stats(&self) -> Option<VectorSearchStats> {
+        self.vectors.get().into_iter().chain(self.other_vectors.get()).reduce(VectorSearchStats::plus)
     }
 }
 
@@ -115,7 +115,7 @@ impl Budget for ProfiledDocuments<'_> {
     }
 }
 
-impl Pages for ProfiledDocuments<'_> {
+impl PageSource for ProfiledDocuments<'_> {
     fn cache(&self) -> &SegmentCache {
         self.documents.cache()
     }
@@ -142,7 +142,7 @@ impl Documents for ProfiledDocuments<'_> {
         self.documents.load(key, each)
     }
 
-    fn load_fields(&self, key: &[u8], fields: &Fields, each: &mut Visitor<'_>) -> Result<(), Error> {
+    fn load_fields(&self, key: &[u8], fields: &FieldsToLoad, each: &mut Visitor<'_>) -> Result<(), Error> {
         self.loaded.update(|count| count + 1);
         self.documents.load_fields(key, fields, each)
     }
@@ -154,7 +154,7 @@ impl Documents for ProfiledDocuments<'_> {
         }))
     }
 
-    fn note(&self, work: VectorWork) {
+    fn note(&self, work: VectorSearchStats) {
         self.vectors.set(Some(self.vectors.get().unwrap_or_default().plus(work)));
     }
 }

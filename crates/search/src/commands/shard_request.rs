@@ -28,21 +28,23 @@ pub fn execute_shard_request(
     if command == CommandId::FtProfile {
         let ((command, args), counted) = (profile::profiled_command(args)?, profile::ProfiledDocuments::new(documents));
         let partial_result = execute_shard_request(command, index, args, has_global_stats, &counted)?;
-        return Ok(PartialResult { vectors: counted.vectors(), ..partial_result });
+        return Ok(PartialResult { vectors: counted.vector_search_stats(), ..partial_result });
     }
     let partial_result = match command {
         CommandId::FtSearch => search::shard_top_keys(index, args, has_global_stats, documents)?,
         CommandId::FtHybrid => hybrid::shard_top_keys(index, args, has_global_stats, documents)?,
         CommandId::FtAggregate => {
-            let (query, with_scores) = aggregate::query_of(index, args, documents)?;
+            let (query, with_scores) = aggregate::parse_aggregate_query(index, args, documents)?;
             list_matches(index, &query, with_scores, documents)?
         }
         CommandId::FtSpellCheck => {
-            spelling::count_similar(index, args, documents).map(|()| PartialResult::default())?
+            spelling::report_similar_term_counts(index, args, documents).map(|()| PartialResult::default())?
         }
-        CommandId::FtInfo => PartialResult::of([info::IndexStats::collect(index, documents)?.encode_to_vec().into()]),
-        CommandId::FtTagVals => PartialResult::of(info::tags(index, args, documents)?),
-        CommandId::FtDrop | CommandId::FtDropIndex => PartialResult::of(indexed_keys(index, documents)?),
+        CommandId::FtInfo => {
+            PartialResult::from_items([info::IndexStats::collect(index, documents)?.encode_to_vec().into()])
+        }
+        CommandId::FtTagVals => PartialResult::from_items(info::collect_distinct_tags(index, args, documents)?),
+        CommandId::FtDrop | CommandId::FtDropIndex => PartialResult::from_items(indexed_keys(index, documents)?),
         _ => return refuse("ERR the command reads no index"),
     };
     Ok(PartialResult { segments: documents.segments()?.len() as u32, ..partial_result })

@@ -10,10 +10,10 @@ use crate::arguments::Arguments;
 use crate::dictionary::{CustomTerms, Dictionaries};
 use crate::documents::Documents;
 use crate::error::{Error, excerpt, refuse};
-use crate::execute::count_terms;
+use crate::execute::query_doc_frequencies;
 use crate::index::IndexDefinition;
 use crate::query::{Query, QueryOptions};
-use crate::tokenizer::{PATTERN_BYTES_MAX, PHONETIC_MARK, PatternKind, STEM_MARK, SYNONYM_MARK};
+use crate::tokenizer::{PATTERN_BYTES_MAX, PHONETIC_MARK, PatternKind, STEM_TERM_PREFIX, SYNONYM_TERM_PREFIX};
 
 /// FT.SPELLCHECK. The score of a suggestion is the fraction of documents that contain it.
 ///
@@ -28,10 +28,10 @@ pub fn spell_check(
     dictionaries: &Dictionaries<'_>,
 ) -> Result<Reply, Error> {
     let mut custom = CustomTerms::new(dictionaries);
-    let (query, checked) = fuzzy_query(index, args, |args| custom.accept(args), documents)?;
-    let (terms, total) = count_terms(index, &query, documents)?;
+    let (query, checked) = fuzzy_query(index, args, |args| custom.parse_terms_clause(args), documents)?;
+    let (terms, total) = query_doc_frequencies(index, &query, documents)?;
     let mut similar = vec![Vec::new(); query.probes.len()];
-    let is_word = |text: &[u8]| !matches!(text, [] | [STEM_MARK | PHONETIC_MARK | SYNONYM_MARK, ..]);
+    let is_word = |text: &[u8]| !matches!(text, [] | [STEM_TERM_PREFIX | PHONETIC_MARK | SYNONYM_TERM_PREFIX, ..]);
     for term in terms.all().iter().filter(|term| term.documents > 0 && is_word(&term.text)) {
         documents.hold(term.probes.len() * (4 * size_of::<Reply>() + term.text.len()))?;
         for &probe in &term.probes {
@@ -65,13 +65,17 @@ pub fn spell_check(
 }
 
 /// FT.SPELLCHECK on a remote shard: passes the document frequencies of similar words to [`Documents::exchange`].
-pub(crate) fn count_similar(index: &IndexDefinition, args: &[Bytes], documents: &dyn Documents) -> Result<(), Error> {
+pub(crate) fn report_similar_term_counts(
+    index: &IndexDefinition,
+    args: &[Bytes],
+    documents: &dyn Documents,
+) -> Result<(), Error> {
     let skip_terms = |args: &mut Arguments<'_>| {
         let (_operation, _dictionary) = (args.next(), args.next());
         Ok(())
     };
     let (query, _) = fuzzy_query(index, args, skip_terms, documents)?;
-    count_terms(index, &query, documents).map(drop)
+    query_doc_frequencies(index, &query, documents).map(drop)
 }
 
 /// Parses the query and makes its exact terms fuzzy. Also returns these terms' indexes in the query. `take_terms` parses a TERMS clause.
@@ -87,13 +91,13 @@ fn fuzzy_query(
     let (mut options, mut edits_max) = (QueryOptions::default(), 1);
     while let Some(word) = args.peek() {
         if args.accept("DISTANCE") {
-            let Ok(edits @ 1..=4) = args.unsigned() else {
+            let Ok(edits @ 1..=4) = args.next_unsigned() else {
                 return refuse("bad distance given, distance must be a natural number between 1 to 4");
             };
             edits_max = edits;
         } else if args.accept("TERMS") {
             take_terms(&mut args)?;
-        } else if !options.accept(&mut args)? {
+        } else if !options.accept_common_option(&mut args)? {
             return refuse(format!("Unknown argument `{}`", excerpt(word)));
         }
     }

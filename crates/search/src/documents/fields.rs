@@ -1,4 +1,4 @@
-//! [`Fields`]: the projection of a document that a command reads. The command is not charged for the rest of the document.
+//! [`FieldsToLoad`]: the projection of a document that a command reads. The command is not charged for the rest of the document.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use dstore_json::Path;
 
 /// The set of hash fields or JSON paths to load from a document.
 #[derive(Clone, Debug, Default)]
-pub struct Fields {
+pub struct FieldsToLoad {
     /// The fields by identifier, each with its JSON path; `None` for a hash field.
     named: BTreeMap<Bytes, Option<FieldPath>>,
     is_whole_hash: bool,
@@ -23,7 +23,7 @@ pub struct FieldPath {
     pub is_only_shown: bool,
 }
 
-impl Fields {
+impl FieldsToLoad {
     /// Adds a field. If a path is added twice, its values are parsed if either use needs them parsed.
     pub(crate) fn add(&mut self, identifier: &Bytes, path: Option<FieldPath>) {
         let known = self.named.entry(identifier.clone()).or_default();
@@ -40,7 +40,7 @@ impl Fields {
         self.named.is_empty() && !self.is_whole_hash
     }
 
-    pub(crate) fn is_subset_of(&self, others: &Fields) -> bool {
+    pub(crate) fn is_subset_of(&self, others: &FieldsToLoad) -> bool {
         !self.is_whole_hash && self.names().all(|name| others.has(name))
     }
 

@@ -7,14 +7,14 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use dstore_json::Value;
 
-use crate::collector::partial_result::{CorpusStatistics, PartialResult, VectorWork};
-use crate::documents::fields::Fields;
+use crate::collector::partial_result::{CorpusStatistics, PartialResult, VectorSearchStats};
+use crate::documents::fields::FieldsToLoad;
 use crate::error::Error;
-use crate::segment::{Pages, Segment};
+use crate::segment::{PageSource, Segment};
 
 /// A value that a path selects in a JSON document.
 #[derive(Clone, Debug)]
-pub enum Selected {
+pub enum SelectedJson {
     /// A fully parsed JSON value.
     Parsed(Value),
     /// The serialized text of an array or object that is only copied into the reply. Parsed, it could take a hundred times the memory.
@@ -22,15 +22,15 @@ pub enum Selected {
 }
 
 /// The values loaded from a JSON document, keyed by the text of the path that selected them.
-pub type Selections = BTreeMap<Bytes, Vec<Selected>>;
+pub type JsonSelections = BTreeMap<Bytes, Vec<SelectedJson>>;
 
-/// The loaded part of a document: only the requested [`Fields`].
+/// The loaded part of a document: only the requested [`FieldsToLoad`].
 #[derive(Clone, Copy, Debug)]
 pub enum Content<'a> {
     /// The fields of a hash, with their values.
     Hash(&'a [(Bytes, Bytes)]),
     /// The values at the paths of a JSON document.
-    Json(&'a Selections),
+    Json(&'a JsonSelections),
 }
 
 /// A hash or JSON document, with its key and its loaded fields.
@@ -48,7 +48,7 @@ pub struct Document<'a> {
 
 impl<'a> Document<'a> {
     /// A placeholder without content, for callers that need only the key.
-    pub(crate) fn unread(key: &'a [u8]) -> Document<'a> {
+    pub(crate) fn key_only(key: &'a [u8]) -> Document<'a> {
         Document { key, version: 0, content: Content::Hash(&[]), exceeds_limits: false }
     }
 
@@ -67,7 +67,7 @@ pub type Visitor<'v> = dyn FnMut(Document<'_>) -> Result<(), Error> + 'v;
 ///
 /// Each document is in exactly one state: live in one local segment; not yet indexed, and matched directly; or on a
 /// remote shard, reached through [`Documents::exchange`]. A [`Visitor`] callback may call any method except `visit`.
-pub trait Documents: Pages {
+pub trait Documents: PageSource {
     /// The segments of the index.
     fn segments(&self) -> Result<&[Segment], Error>;
     /// Calls `each` once for every unindexed document, in key order, with the fields that the index uses.
@@ -75,7 +75,7 @@ pub trait Documents: Pages {
     /// Calls `each` with the document at `key`, if there is one, with the fields that the index uses.
     fn load(&self, key: &[u8], each: &mut Visitor<'_>) -> Result<(), Error>;
     /// Like `load`, but reads `fields`. Fails if they exceed the limits of the command.
-    fn load_fields(&self, key: &[u8], fields: &Fields, each: &mut Visitor<'_>) -> Result<(), Error>;
+    fn load_fields(&self, key: &[u8], fields: &FieldsToLoad, each: &mut Visitor<'_>) -> Result<(), Error>;
     /// Runs the distributed phase of a search. Takes the local scoring statistics, and returns the merged responses to
     /// the [shard requests](crate::execute_shard_request()), with the statistics of the whole index. The returned keys
     /// can then be loaded. `None` if the whole index is local. Shards are asked once per command: a second call gets
@@ -84,10 +84,10 @@ pub trait Documents: Pages {
         Ok(None)
     }
     /// Records vector search counters for FT.PROFILE.
-    fn note(&self, _work: VectorWork) {}
+    fn note(&self, _work: VectorSearchStats) {}
     /// The indexing backlog, as observed by the last `visit`.
-    fn backlog(&self) -> Backlog {
-        Backlog::default()
+    fn backlog(&self) -> IndexingBacklog {
+        IndexingBacklog::default()
     }
 }
 
@@ -98,7 +98,7 @@ pub(crate) fn remote_listing(documents: &dyn Documents) -> Result<Vec<Bytes>, Er
 
 /// Counts of the documents that are not yet in segments.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Backlog {
+pub struct IndexingBacklog {
     /// The number of recently written keys that await indexing.
     pub changed: usize,
     /// The number of existing documents that the backfill of a new index has not reached.

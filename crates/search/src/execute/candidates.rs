@@ -2,26 +2,28 @@
 
 use std::ops::Range;
 
-use dstore_vectors::Goal;
+use dstore_vectors::SearchGoal;
 use roaring::{MultiOps, RoaringBitmap};
 
 use super::lists::take_ivf_candidates;
-use crate::budget::{Budget, Scope};
-use crate::collector::partial_result::{VectorSearch, VectorWork};
+use crate::budget::{Budget, ScopedBudget};
+use crate::collector::partial_result::{VectorSearchKind, VectorSearchStats};
 use crate::documents::Documents;
 use crate::error::Error;
-use crate::execute::matcher::{SlopConstraint, TermId, Terms, slop_constraint_of};
+use crate::execute::matcher::{SlopConstraint, TermId, TermTable, slop_constraint_of};
 use crate::index::IndexDefinition;
 use crate::query::{Condition, Interval, Node, Query, VectorClause};
 use crate::schema::FieldMask;
-use crate::segment::format::{POSTINGS, PostingPayload, TERMS, TermKind, numbers, points, term_value, value_table};
-use crate::segment::postings::{Cursor, add_term_rows};
-use crate::segment::{Pages, Segment};
+use crate::segment::format::{
+    POSTINGS_TABLE, PostingPayload, TERMS_TABLE, TermKind, decode_numbers, decode_points, term_value, value_table,
+};
+use crate::segment::postings::{PostingsCursor, add_term_rows};
+use crate::segment::{PageSource, Segment};
 use crate::tokenizer::PatternKind;
 
 /// With at most this many candidate rows, a numeric or geo filter always checks their column values instead of reading
 /// postings.
-const COLUMN_SCAN_ROWS: u64 = 16;
+const COLUMN_SCAN_ROWS_MAX: u64 = 16;
 /// The cost of seeking to a posting and decoding it, in budget units. A long position list is charged extra.
 pub(super) const POSTING_COST: usize = 20;
 const LONG_POSTING_BYTES: usize = 32;
@@ -40,19 +42,19 @@ pub(super) struct StoredTerm {
 pub(super) fn find_terms(
     segment: &Segment,
     query: &Query,
-    terms: &mut Terms<'_>,
-    pages: &dyn Pages,
+    terms: &mut TermTable<'_>,
+    pages: &dyn PageSource,
     scope: &dyn Budget,
 ) -> Result<Vec<StoredTerm>, Error> {
     let (mut texts, mut entries, mut spans) =
-        (segment.column(TERMS, pages)?, segment.column(POSTINGS, pages)?, Vec::new());
+        (segment.column(TERMS_TABLE, pages)?, segment.column(POSTINGS_TABLE, pages)?, Vec::new());
     for probe in &query.probes {
         let (kind, field) = probe.tag_field.map_or((TermKind::Word, 0), |field| (TermKind::Tag, field));
         for pattern in &probe.patterns {
-            let term = kind.term(field, pattern.prefix());
+            let term = kind.encode_term(field, pattern.literal_prefix());
             let span = match pattern.kind {
                 PatternKind::Exact => texts.find(&term)?.map(|ordinal| ordinal..ordinal + 1),
-                _ => Some(texts.between(&term, &term)?),
+                _ => Some(texts.rows_between_prefixes(&term, &term)?),
             };
             spans.extend(span.map(|span| (span, probe.tag_field)));
         }
@@ -99,26 +101,29 @@ pub(super) struct CandidateFinder<'a> {
 
 impl CandidateFinder<'_> {
     /// Evaluates a query node on the rows in `among`, and returns those that may match.
-    pub(super) fn node(&self, node: &Node, among: &RoaringBitmap) -> Result<Candidates, Error> {
+    pub(super) fn evaluate_node(&self, node: &Node, among: &RoaringBitmap) -> Result<Candidates, Error> {
         self.pages.spend(100 + among.serialized_size() / 16)?;
         Ok(match &node.condition {
             _ if among.is_empty() => Candidates::exact(RoaringBitmap::new()),
             Condition::Nothing => Candidates::exact(RoaringBitmap::new()),
             Condition::Everything | Condition::Optional(_) => Candidates::exact(among.clone()),
             &Condition::TermSet(probe) => {
-                let has_all_fields = || self.index.schema.text_fields(|_, _| true) & !node.fields == 0;
+                let has_all_fields = || self.index.schema.text_field_mask(|_, _| true) & !node.fields == 0;
                 let terms = self.probes[probe].iter();
                 self.pages.spend(terms.clone().map(|term| 50 + term.rows.serialized_size() / 4).sum())?;
                 Candidates::exact(match self.query.probes[probe].tag_field.is_some() || has_all_fields() {
                     true => terms.map(|term| &term.rows).union() & among,
-                    false => terms.map(|term| self.in_fields(term, node.fields, among)).union()?,
+                    false => terms.map(|term| self.rows_with_term_in_fields(term, node.fields, among)).union()?,
                 })
             }
-            Condition::Numeric { field, interval } => Candidates::exact(self.in_interval(*field, interval, among)?),
+            Condition::Numeric { field, interval } => {
+                Candidates::exact(self.rows_in_interval(*field, interval, among)?)
+            }
             Condition::Geo { field, circle } => {
-                let [south, north] = circle.latitudes().map(|latitude| TermKind::Point.of_number(*field, latitude));
-                let terms = self.segment.column(TERMS, self.pages)?.between(&south, &north)?;
-                let test = |items: &[u8]| points(items).any(|point| circle.contains(point));
+                let [south, north] =
+                    circle.latitude_bounds().map(|latitude| TermKind::Point.encode_numeric_term(*field, latitude));
+                let terms = self.segment.column(TERMS_TABLE, self.pages)?.rows_between_prefixes(&south, &north)?;
+                let test = |items: &[u8]| decode_points(items).any(|point| circle.contains(point));
                 let in_term = |term: &[u8]| term.get(south.len()..).is_some_and(test);
                 Candidates::exact(self.filter_by_range(*field, terms, among, in_term, test)?)
             }
@@ -140,14 +145,14 @@ impl CandidateFinder<'_> {
             }
             Condition::Or(children) => {
                 children.iter().try_fold(Candidates::exact(RoaringBitmap::new()), |any, child| {
-                    let more = self.node(child, among)?;
+                    let more = self.evaluate_node(child, among)?;
                     Ok::<_, Error>(Candidates {
                         rows: any.rows | more.rows,
                         are_exact: any.are_exact && more.are_exact,
                     })
                 })?
             }
-            Condition::Not(child) => match self.node(child, among)? {
+            Condition::Not(child) => match self.evaluate_node(child, among)? {
                 Candidates { rows, are_exact: true } => Candidates::exact(among - rows),
                 _ => Candidates { rows: among.clone(), are_exact: false },
             },
@@ -164,24 +169,29 @@ impl CandidateFinder<'_> {
             _ => 3,
         });
         let Some((first, others)) = children.split_first() else { return Ok(Candidates::exact(RoaringBitmap::new())) };
-        others.iter().try_fold(self.node(first, among)?, |all, child| {
-            let left = self.node(child, &all.rows)?;
+        others.iter().try_fold(self.evaluate_node(first, among)?, |all, child| {
+            let left = self.evaluate_node(child, &all.rows)?;
             Ok(Candidates { are_exact: all.are_exact && left.are_exact, ..left })
         })
     }
 
-    fn cursor(&self, term: &StoredTerm) -> Result<Cursor<'_>, Error> {
-        let mut entries = self.segment.column(POSTINGS, self.pages)?;
-        let mut cursor = Cursor::new(&entries);
-        cursor.open(&mut entries, term.ordinal).map(|_| cursor)
+    fn postings_cursor(&self, term: &StoredTerm) -> Result<PostingsCursor<'_>, Error> {
+        let mut entries = self.segment.column(POSTINGS_TABLE, self.pages)?;
+        let mut cursor = PostingsCursor::new(&entries);
+        cursor.open_term(&mut entries, term.ordinal).map(|_| cursor)
     }
 
     /// The rows of `among` in which `term` occurs in one of the TEXT fields in `fields`.
-    fn in_fields(&self, term: &StoredTerm, fields: FieldMask, among: &RoaringBitmap) -> Result<RoaringBitmap, Error> {
-        let (rows, mut cursor) = (&term.rows & among, self.cursor(term)?);
+    fn rows_with_term_in_fields(
+        &self,
+        term: &StoredTerm,
+        fields: FieldMask,
+        among: &RoaringBitmap,
+    ) -> Result<RoaringBitmap, Error> {
+        let (rows, mut cursor) = (&term.rows & among, self.postings_cursor(term)?);
         self.pages.spend(200 + POSTING_COST * rows.len() as usize)?;
         filter_rows(&rows, |row| {
-            cursor.advance(row)?;
+            cursor.advance_to_row(row)?;
             Ok(PostingPayload::decode(cursor.payload())?.fields & fields != 0)
         })
     }
@@ -200,7 +210,7 @@ impl CandidateFinder<'_> {
                 && let ([term], None, ..=PHRASE_WORDS_MAX) =
                     (&self.probes[probe][..], self.query.probes[probe].tag_field, children.len())
             {
-                cursors.push(self.cursor(term)?);
+                cursors.push(self.postings_cursor(term)?);
             } else {
                 return Ok(Candidates { rows, are_exact: false });
             }
@@ -208,9 +218,9 @@ impl CandidateFinder<'_> {
         self.pages.spend(POSTING_COST * children.len() * rows.len() as usize)?;
         let mut lists = vec![Vec::new(); children.len()];
         let near = filter_rows(&rows, |row| {
-            let scope = Scope::new(self.pages);
+            let scope = ScopedBudget::new(self.pages);
             for (cursor, list) in cursors.iter_mut().zip(&mut lists) {
-                cursor.advance(row)?;
+                cursor.advance_to_row(row)?;
                 if let bytes @ LONG_POSTING_BYTES.. = cursor.payload().len() {
                     scope.spend(4 * bytes).and_then(|()| scope.hold(size_of::<i64>() * bytes))?;
                 }
@@ -229,24 +239,31 @@ impl CandidateFinder<'_> {
         radius: f64,
         among: &RoaringBitmap,
     ) -> Result<RoaringBitmap, Error> {
-        let (estimator, scope, mut rows) = (clause.origin.estimator(), Scope::new(self.pages), among.clone());
-        let goal = Goal::Within { radius, epsilon: clause.epsilon };
+        let (estimator, scope, mut rows) =
+            (clause.origin.distance_estimator(), ScopedBudget::new(self.pages), among.clone());
+        let goal = SearchGoal::Within { radius, epsilon: clause.epsilon };
         let listed =
             take_ivf_candidates(&mut [(self.segment, &mut rows)], (clause, &estimator), goal, self.pages, &scope)?;
         rows.extend(listed.iter().map(|candidate| candidate.id));
-        self.pages.note(VectorWork::of(VectorSearch::Range, rows.len()));
-        let may_be_near =
-            |codes: &[u8]| estimator.bounds(codes).is_some_and(|it| clause.origin.is_within(it.low, radius));
-        self.filter_by_column(clause.field, &rows, estimator.work(), may_be_near)
+        self.pages.note(VectorSearchStats::of(VectorSearchKind::Range, rows.len()));
+        let may_be_near = |codes: &[u8]| {
+            estimator.nearest_distance_bounds(codes).is_some_and(|it| clause.origin.is_within_radius(it.low, radius))
+        };
+        self.filter_by_column(clause.field, &rows, estimator.cost_per_code(), may_be_near)
     }
 
-    fn in_interval(&self, field: usize, interval: &Interval, among: &RoaringBitmap) -> Result<RoaringBitmap, Error> {
+    fn rows_in_interval(
+        &self,
+        field: usize,
+        interval: &Interval,
+        among: &RoaringBitmap,
+    ) -> Result<RoaringBitmap, Error> {
         let Interval { low, high } = interval;
-        let [first, last] = [low, high].map(|bound| TermKind::Number.of_number(field, bound.number));
-        let terms = self.segment.column(TERMS, self.pages)?.between(&first, &last)?;
+        let [first, last] = [low, high].map(|bound| TermKind::Number.encode_numeric_term(field, bound.number));
+        let terms = self.segment.column(TERMS_TABLE, self.pages)?.rows_between_prefixes(&first, &last)?;
         let in_term = |term: &[u8]| (low.inclusive || *term != *first) && (high.inclusive || *term != *last);
         self.filter_by_range(field, terms, among, in_term, |items| {
-            numbers(items).any(|number| interval.contains(number))
+            decode_numbers(items).any(|number| interval.contains(number))
         })
     }
 
@@ -260,12 +277,12 @@ impl CandidateFinder<'_> {
         in_term: impl Fn(&[u8]) -> bool,
         in_items: impl Fn(&[u8]) -> bool,
     ) -> Result<RoaringBitmap, Error> {
-        if among.len() <= COLUMN_SCAN_ROWS + 2 * terms.len() as u64 {
+        if among.len() <= COLUMN_SCAN_ROWS_MAX + 2 * terms.len() as u64 {
             return self.filter_by_column(field, among, 30, in_items);
         }
         self.pages.spend(30 * terms.len())?;
         let (mut texts, mut entries) =
-            (self.segment.column(TERMS, self.pages)?, self.segment.column(POSTINGS, self.pages)?);
+            (self.segment.column(TERMS_TABLE, self.pages)?, self.segment.column(POSTINGS_TABLE, self.pages)?);
         let mut rows = RoaringBitmap::new();
         for term in terms {
             if in_term(texts.get(term)?) {

@@ -3,17 +3,17 @@
 use std::collections::BTreeSet;
 
 use super::candidates::{StoredTerm, find_terms};
-use crate::budget::{Budget, Scope};
+use crate::budget::{Budget, ScopedBudget};
 use crate::collector::partial_result::{CorpusStatistics, PartialResult};
-use crate::documents::fields::Fields;
+use crate::documents::fields::FieldsToLoad;
 use crate::documents::{Document, Documents};
 use crate::error::Error;
-use crate::execute::matcher::{Distances, Hit, Matcher, TermDetail};
+use crate::execute::matcher::{Distances, HitTree, Matcher, TermDetail};
 use crate::execute::score::{self, CorpusTotals, Scoring, ScoringInputs};
 use crate::index::IndexDefinition;
 use crate::index::field_values::{FieldValues, IndexingOutcome, fields_to_read};
 use crate::query::{Condition, Query};
-use crate::schema::Kind;
+use crate::schema::FieldKind;
 use crate::segment::Segment;
 use crate::segment::format::Norms;
 
@@ -26,8 +26,13 @@ pub(super) struct UnscoredMatch {
 impl UnscoredMatch {
     /// A placeholder for a match whose score and terms are not needed.
     pub(super) fn placeholder() -> UnscoredMatch {
-        let scoring_inputs =
-            ScoringInputs { hit: Hit::Unscored, static_score: 0.0, length: 0, frequency_max: 0, proximity_penalty: 1 };
+        let scoring_inputs = ScoringInputs {
+            hit: HitTree::Unscored,
+            static_score: 0.0,
+            length: 0,
+            frequency_max: 0,
+            proximity_penalty: 1,
+        };
         UnscoredMatch { scoring_inputs, distances: Distances::new() }
     }
 
@@ -44,7 +49,7 @@ pub(super) struct DocumentMatcher<'a> {
     pub(super) matcher: Matcher<'a>,
     pub(super) totals: CorpusTotals,
     /// The result of [`fields_for_matching`], computed on first use.
-    fields: Option<Fields>,
+    fields: Option<FieldsToLoad>,
 }
 
 impl<'a> DocumentMatcher<'a> {
@@ -70,9 +75,9 @@ impl<'a> DocumentMatcher<'a> {
         if self.detail > TermDetail::Verdict {
             let listed = segment.searchable_rows(self.documents)?;
             self.totals.documents += listed.len();
-            self.totals.length = self.totals.length.saturating_add(segment.length());
+            self.totals.length = self.totals.length.saturating_add(segment.total_document_length());
             for term in &found {
-                self.matcher.terms.count(term.id, term.rows.intersection_len(&listed));
+                self.matcher.terms.add_doc_frequency(term.id, term.rows.intersection_len(&listed));
             }
         }
         Ok(found)
@@ -80,11 +85,11 @@ impl<'a> DocumentMatcher<'a> {
 
     /// Replaces the local scoring statistics with those of the whole index, and returns the partial results of remote ranges. All local documents
     /// must have been counted.
-    pub(super) fn exchange(&mut self) -> Result<PartialResult, Error> {
+    pub(super) fn exchange_corpus_stats(&mut self) -> Result<PartialResult, Error> {
         let CorpusTotals { documents, length } = self.totals;
         let own = || match self.detail {
             TermDetail::Verdict => CorpusStatistics::default(),
-            _ => CorpusStatistics { documents, length, terms: self.matcher.terms.counts() },
+            _ => CorpusStatistics { documents, length, terms: self.matcher.terms.doc_frequencies() },
         };
         let Some(partial_result) = self.documents.exchange(&own)? else { return Ok(PartialResult::default()) };
         if self.detail > TermDetail::Verdict {
@@ -97,7 +102,7 @@ impl<'a> DocumentMatcher<'a> {
 
     /// Whether matching or scoring a document requires tokenizing its TEXT fields.
     pub(super) fn needs_tokenizing(&self) -> bool {
-        self.index.schema.text_fields(|_, _| true) != 0
+        self.index.schema.text_field_mask(|_, _| true) != 0
             && (self.detail > TermDetail::Verdict || self.query.probes.iter().any(|probe| probe.tag_field.is_none()))
     }
 
@@ -106,23 +111,28 @@ impl<'a> DocumentMatcher<'a> {
     }
 
     /// Matches a document against the query. If `is_new`, also adds it to the scoring statistics.
-    pub(super) fn test(&mut self, document: Document<'_>, is_new: bool) -> Result<Option<UnscoredMatch>, Error> {
-        let scope = Scope::new(self.documents);
-        let IndexingOutcome::Indexed(field_values) = FieldValues::of(self.index, document, &scope)? else {
+    pub(super) fn match_document(
+        &mut self,
+        document: Document<'_>,
+        is_new: bool,
+    ) -> Result<Option<UnscoredMatch>, Error> {
+        let scope = ScopedBudget::new(self.documents);
+        let IndexingOutcome::Indexed(field_values) = FieldValues::extract_within_limits(self.index, document, &scope)?
+        else {
             return Ok(None);
         };
-        let length = self.matcher.read(&field_values)?;
+        let length = self.matcher.analyze_document(&field_values)?;
         if is_new {
             self.totals.documents += 1;
             self.totals.length = self.totals.length.saturating_add(length.into());
-            self.matcher.terms.add_to_doc_frequencies();
+            self.matcher.terms.increment_doc_frequencies();
         }
         if self.query.options.in_keys.as_ref().is_some_and(|keys| !keys.contains(document.key)) {
             return Ok(None);
         }
         let norms = Norms { length, frequency_max: self.matcher.terms.frequency_max(), score: field_values.score };
         self.matcher
-            .test(&field_values, &scope)?
+            .match_current_document(&field_values, &scope)?
             .map(|matched| self.unscored_match(matched, norms, field_values.payload))
             .transpose()
     }
@@ -132,7 +142,9 @@ impl<'a> DocumentMatcher<'a> {
         let (documents, mut found) = (self.documents, None);
         let fields =
             self.fields.take().unwrap_or_else(|| fields_for_matching(self.index, self.query, self.needs_tokenizing()));
-        documents.load_fields(key, &fields, &mut |document| self.test(document, false).map(|tested| found = tested))?;
+        documents.load_fields(key, &fields, &mut |document| {
+            self.match_document(document, false).map(|tested| found = tested)
+        })?;
         self.fields = Some(fields);
         Ok(found)
     }
@@ -141,7 +153,7 @@ impl<'a> DocumentMatcher<'a> {
     #[inline]
     pub(super) fn unscored_match(
         &self,
-        (hit, distances): (Hit, Distances),
+        (hit, distances): (HitTree, Distances),
         norms: Norms,
         payload: Option<&[u8]>,
     ) -> Result<UnscoredMatch, Error> {
@@ -157,7 +169,7 @@ impl<'a> DocumentMatcher<'a> {
 }
 
 /// The fields that decide whether a document matches, and its score.
-fn fields_for_matching(index: &IndexDefinition, query: &Query, needs_tokenizing: bool) -> Fields {
+fn fields_for_matching(index: &IndexDefinition, query: &Query, needs_tokenizing: bool) -> FieldsToLoad {
     let mut named = BTreeSet::from_iter(query.probes.iter().filter_map(|probe| probe.tag_field));
     named.extend(query.nearest.as_ref().map(|nearest| nearest.clause.field));
     query.root.walk(&mut |node| {
@@ -178,6 +190,6 @@ fn fields_for_matching(index: &IndexDefinition, query: &Query, needs_tokenizing:
     });
 
     fields_to_read(index, |at| {
-        named.contains(&at) || (needs_tokenizing && matches!(index.schema.fields[at].kind, Kind::Text(_)))
+        named.contains(&at) || (needs_tokenizing && matches!(index.schema.fields[at].kind, FieldKind::Text(_)))
     })
 }

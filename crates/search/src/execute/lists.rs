@@ -5,20 +5,21 @@
 //! against the bitmap.
 
 use dstore_vectors::{
-    Candidate, CoarseQuantizer, Estimator, Goal, ListId, Scan, block_bytes, code_bytes, refinement_bytes,
+    Candidate, CoarseQuantizer, DistanceEstimator, IvfScan, ListId, SearchGoal, block_bytes, code_bytes,
+    refinement_bytes,
 };
 use roaring::RoaringBitmap;
 
-use crate::budget::{Budget, Scope};
-use crate::collector::partial_result::VectorWork;
+use crate::budget::{Budget, ScopedBudget};
+use crate::collector::partial_result::VectorSearchStats;
 use crate::documents::Documents;
 use crate::error::Error;
-use crate::query::{Plan, VectorClause};
+use crate::query::{VectorClause, VectorFilterPolicy};
 use crate::segment::{IvfGroup, Segment};
 
-/// Brute force is used if the filter matches at most `BRUTE_FORCE_ROWS + BRUTE_FORCE_ROWS_PER_NEIGHBOUR * max(K, EF_RUNTIME)` rows. An
+/// Brute force is used if the filter matches at most `BRUTE_FORCE_BASE_ROWS + BRUTE_FORCE_ROWS_PER_NEIGHBOUR * max(K, EF_RUNTIME)` rows. An
 /// IVF scan would be no faster.
-const BRUTE_FORCE_ROWS: u64 = 2_000;
+const BRUTE_FORCE_BASE_ROWS: u64 = 2_000;
 const BRUTE_FORCE_ROWS_PER_NEIGHBOUR: u64 = 8;
 /// The number of blocks in a typical IVF list.
 const TYPICAL_LIST_BLOCKS: usize = 7;
@@ -28,32 +29,33 @@ const PROCESSOR_CACHE_BYTES: usize = 16 << 20;
 const CACHE_MISS_FACTOR: usize = 3;
 /// Widens the candidate margin by this many standard deviations if 2-bit estimates are available. Extra candidates are
 /// cheap then: a 2-bit estimate rules out most without loading the document.
-const REFINED_DEVIATIONS: f32 = 0.8;
+const REFINEMENT_MARGIN_STDDEVS: f32 = 0.8;
 /// The cost per byte of computing a 2-bit distance estimate, which uses no SIMD, in budget units.
-const REFINEMENT_BYTE_WORK: usize = 2;
+const REFINEMENT_BYTE_COST: usize = 2;
 
 /// If an IVF scan is the better plan, runs it and returns its candidates. Rows covered by IVF lists are then removed from the bitmaps, which keep
 /// only the rows to compare directly. A candidate's `source` is an index into `segments`. The result's memory is charged to `scope`.
 pub(super) fn take_ivf_candidates(
     segments: &mut [(&Segment, &mut RoaringBitmap)],
-    (clause, estimator): (&VectorClause, &Estimator),
-    goal: Goal,
+    (clause, estimator): (&VectorClause, &DistanceEstimator),
+    goal: SearchGoal,
     documents: &dyn Documents,
     scope: &dyn Budget,
 ) -> Result<Vec<Candidate>, Error> {
     let (mut groups, mut matches) = (Vec::new(), 0);
     for (at, (segment, rows)) in segments.iter().enumerate() {
         let before = groups.len();
-        groups.extend(segment.groups(clause.field, documents).map(|group| (at, group)));
+        groups.extend(segment.ivf_groups(clause.field, documents).map(|group| (at, group)));
         matches += if groups.len() > before { rows.len() } else { 0 };
     }
     let wanted = match goal {
-        Goal::Nearest { count, effort } => count.max(effort) as u64,
-        Goal::Within { .. } => 0,
+        SearchGoal::Nearest { count, effort } => count.max(effort) as u64,
+        SearchGoal::Within { .. } => 0,
     };
-    let are_few = matches.saturating_sub(BRUTE_FORCE_ROWS) / BRUTE_FORCE_ROWS_PER_NEIGHBOUR <= wanted;
-    let plan = clause.plan.unwrap_or(if are_few { Plan::BruteForce } else { Plan::IvfScan });
-    if plan == Plan::BruteForce || groups.is_empty() || !estimator.is_useful() {
+    let are_few = matches.saturating_sub(BRUTE_FORCE_BASE_ROWS) / BRUTE_FORCE_ROWS_PER_NEIGHBOUR <= wanted;
+    let plan =
+        clause.plan.unwrap_or(if are_few { VectorFilterPolicy::BruteForce } else { VectorFilterPolicy::IvfScan });
+    if plan == VectorFilterPolicy::BruteForce || groups.is_empty() || !estimator.can_bound_distances() {
         return Ok(Vec::new());
     }
     let mut unquantized_rows = vec![None; segments.len()];
@@ -62,7 +64,7 @@ pub(super) fn take_ivf_candidates(
         *segments[*at].1 -= &found;
         *unquantized_rows[*at].get_or_insert_with(RoaringBitmap::new) |= found;
     }
-    let mut candidates = scan(&groups, segments, clause, goal, documents)?;
+    let mut candidates = scan_ivf_indexes(&groups, segments, clause, goal, documents)?;
     scope.hold(size_of_val(&candidates[..]))?;
     for candidate in &mut candidates {
         candidate.source = groups[candidate.source as usize].0 as u32;
@@ -76,18 +78,19 @@ pub(super) fn take_ivf_candidates(
 }
 
 /// Runs one scan over several IVF indexes (`groups`). Each is paired with the position of its segment in `segments`.
-fn scan(
+fn scan_ivf_indexes(
     groups: &[(usize, IvfGroup<'_>)],
     segments: &[(&Segment, &mut RoaringBitmap)],
     clause: &VectorClause,
-    mut goal: Goal,
+    mut goal: SearchGoal,
     documents: &dyn Documents,
 ) -> Result<Vec<Candidate>, Error> {
-    let numbers = clause.origin.numbers();
-    let sizes = groups.chunk_by(|a, b| a.0 == b.0).map(|own| own.iter().map(|(_, group)| group.lists()).sum::<usize>());
+    let numbers = clause.origin.to_f64s();
+    let sizes =
+        groups.chunk_by(|a, b| a.0 == b.0).map(|own| own.iter().map(|(_, group)| group.list_count()).sum::<usize>());
     let lists: usize = sizes.clone().sum();
     let mut blocks = 0;
-    if let Goal::Nearest { count, effort } = &mut goal {
+    if let SearchGoal::Nearest { count, effort } = &mut goal {
         // Segments overlap in vector space, so their clusters are wider than those of one merged segment. Probing more
         // lists restores the recall.
         let overlap = lists as f64 / sizes.fold(1, usize::max) as f64;
@@ -98,22 +101,24 @@ fn scan(
     let block_bytes = block_bytes(numbers.len());
     let slowness =
         if lists * TYPICAL_LIST_BLOCKS * block_bytes > PROCESSOR_CACHE_BYTES { CACHE_MISS_FACTOR } else { 1 };
-    let mut prepaid = slowness * Scan::work(blocks * block_bytes);
-    documents.spend(prepaid + slowness * Scan::work(lists * code_bytes(numbers.len()) / 3) + 10 * numbers.len())?;
+    let mut prepaid = slowness * IvfScan::cost_of_scanning(blocks * block_bytes);
+    documents.spend(
+        prepaid + slowness * IvfScan::cost_of_scanning(lists * code_bytes(numbers.len()) / 3) + 10 * numbers.len(),
+    )?;
     let (mut scan, scope, mut held_bytes) =
-        (Scan::new(&numbers, clause.origin.metric(), goal), Scope::new(documents), 0);
-    let refines = matches!(goal, Goal::Nearest { .. }) && groups.iter().all(|(_, group)| group.has_refinements());
+        (IvfScan::new(&numbers, clause.origin.metric(), goal), ScopedBudget::new(documents), 0);
+    let refines = matches!(goal, SearchGoal::Nearest { .. }) && groups.iter().all(|(_, group)| group.has_refinements());
     if refines {
-        scan.widen(REFINED_DEVIATIONS);
+        scan.widen_confidence_margin(REFINEMENT_MARGIN_STDDEVS);
     }
-    let centroids = groups.iter().map(|(_, group)| group.centroids()).collect::<Result<Vec<_>, _>>()?;
+    let centroids = groups.iter().map(|(_, group)| group.read_centroids_and_index()).collect::<Result<Vec<_>, _>>()?;
     let mut quantizer = CoarseQuantizer::default();
     for (centroids, centroid_index) in &centroids {
         scope.hold(centroids.len() + centroid_index.len())?;
-        quantizer.add(&mut scan, centroids, centroid_index);
+        quantizer.add_centroids(&mut scan, centroids, centroid_index);
     }
     let opened = groups.iter().map(|(_, group)| group.open_lists()).collect::<Result<Vec<_>, _>>()?;
-    let (mut work, mut following) = (VectorWork::default(), None);
+    let (mut work, mut following) = (VectorSearchStats::default(), None);
     let read = |list: ListId| opened[list.source as usize].get(list.number).map(|chunk| (list, chunk));
     while let Some(next) = quantizer.next_list(&mut scan) {
         let (_, list) = following.filter(|(id, _)| *id == next).map_or_else(|| read(next), Ok)?;
@@ -122,7 +127,7 @@ fn scan(
         scan.read_and_prefetch(&list, following.as_ref().map_or(&[], |(_, chunk)| chunk), &mut |row| {
             rows.contains(row)
         });
-        let (cost, grown) = (slowness * Scan::work(list.len()), scan.bytes_len() - held_bytes);
+        let (cost, grown) = (slowness * IvfScan::cost_of_scanning(list.len()), scan.heap_bytes() - held_bytes);
         documents.spend(cost.saturating_sub(prepaid) + grown)?;
         scope.hold(grown)?;
         prepaid = prepaid.saturating_sub(cost);
@@ -133,8 +138,8 @@ fn scan(
     if !refines {
         return Ok(scan.into_candidates());
     }
-    scan.into_refined(|list| {
-        documents.spend(REFINEMENT_BYTE_WORK * refinement_bytes(numbers.len()))?;
-        groups[list.source as usize].1.refinements(list.number)
+    scan.into_refined_candidates(|list| {
+        documents.spend(REFINEMENT_BYTE_COST * refinement_bytes(numbers.len()))?;
+        groups[list.source as usize].1.read_refinements(list.number)
     })
 }

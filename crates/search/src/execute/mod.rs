@@ -27,22 +27,22 @@ use std::collections::binary_heap::PeekMut;
 use bytes::Bytes;
 
 use self::document_matcher::{DocumentMatcher, UnscoredMatch};
-use self::matcher::{Hit, TermDetail, Terms};
+use self::matcher::{HitTree, TermDetail, TermTable};
 use self::nearest::KnnCollector;
 use self::rows::{RowMatcher, SegmentCandidates};
-use crate::budget::{Budget, Scope};
+use crate::budget::{Budget, ScopedBudget};
 use crate::collector::partial_result::PartialResult;
-use crate::documents::fields::Fields;
+use crate::documents::fields::FieldsToLoad;
 use crate::documents::{Document, Documents, Visitor, remote_listing};
 use crate::error::Error;
 use crate::index::IndexDefinition;
-use crate::index::field_values::{FieldValues, IndexingOutcome, covered_fields};
+use crate::index::field_values::{FieldValues, IndexingOutcome, fields_for_indexing};
 use crate::query::{Query, Scorer};
 use crate::segment::Column;
-use crate::segment::format::{KEYS, SortValue, sort_table};
+use crate::segment::format::{KEYS_TABLE, SortValue, sort_table};
 
 /// The memory limit for matches that are buffered until the corpus statistics are complete: about 15,000 matches.
-const BUFFERED_BYTES_MAX: usize = 4 << 20;
+const MATCH_BUFFER_BYTES_MAX: usize = 4 << 20;
 
 /// A document that matches.
 #[derive(Clone, Copy)]
@@ -51,8 +51,8 @@ pub(crate) struct Match<'a> {
     pub(crate) score: f64,
     /// The vector distances, in the order of `Query::distance_names`.
     pub(crate) distances: &'a [Option<f64>],
-    hit: &'a Hit,
-    terms: &'a Terms<'a>,
+    hit: &'a HitTree,
+    terms: &'a TermTable<'a>,
 }
 
 impl<'a> Match<'a> {
@@ -73,15 +73,15 @@ pub(crate) struct MatchedKey<'a> {
     pub(crate) sort_value: SortValue<'a>,
     /// The document with its indexed fields, if it is already loaded.
     document: Option<Document<'a>>,
-    hit: &'a Hit,
-    terms: &'a Terms<'a>,
+    hit: &'a HitTree,
+    terms: &'a TermTable<'a>,
 }
 
 impl MatchedKey<'_> {
     /// Calls `each` with the document, loading it if needed. `fields` must be among the fields that the index uses.
     pub(crate) fn with_document(
         &self,
-        fields: &Fields,
+        fields: &FieldsToLoad,
         documents: &dyn Documents,
         each: &mut Visitor<'_>,
     ) -> Result<(), Error> {
@@ -98,13 +98,13 @@ pub(crate) fn for_each_match(
     index: &IndexDefinition,
     query: &Query,
     with_scores: bool,
-    fields: &Fields,
+    fields: &FieldsToLoad,
     documents: &dyn Documents,
     each: &mut dyn FnMut(Match<'_>) -> Result<(), Error>,
 ) -> Result<(), Error> {
     let wanted = CollectOptions { scores: with_scores, in_order: true, ..CollectOptions::default() };
-    let are_covered = fields.is_subset_of(&covered_fields(index));
-    for_each_key(index, query, wanted, documents, &mut |matched| {
+    let are_covered = fields.is_subset_of(&fields_for_indexing(index));
+    for_each_matched_key(index, query, wanted, documents, &mut |matched| {
         let MatchedKey { key, score, distances, hit, terms, .. } = matched;
         let emit = &mut |document: Document<'_>| each(Match { document, score, distances, hit, terms });
         if are_covered {
@@ -130,15 +130,15 @@ pub(crate) struct CollectOptions {
 type MatchCallback<'r> = dyn FnMut(MatchedKey<'_>) -> Result<(), Error> + 'r;
 
 /// Like [`for_each_match`], but leaves loading the documents to the caller. Returns the number of matches that were not passed to `each`.
-pub(crate) fn for_each_key(
+pub(crate) fn for_each_matched_key(
     index: &IndexDefinition,
     query: &Query,
     wanted: CollectOptions,
     documents: &dyn Documents,
     each: &mut MatchCallback<'_>,
 ) -> Result<u64, Error> {
-    let scope = Scope::new(documents);
-    let detail = if wanted.scores { score::detail(query) } else { TermDetail::Verdict };
+    let scope = ScopedBudget::new(documents);
+    let detail = if wanted.scores { score::required_term_detail(query) } else { TermDetail::Verdict };
     let mut searcher = Searcher::new(DocumentMatcher::new(index, query, detail, documents, &scope)?, &scope)?;
     let mut skipped = searcher.remote.unlisted;
     if let Some(count) = wanted.best {
@@ -168,19 +168,19 @@ pub(crate) fn list_matches(
     with_scores: bool,
     documents: &dyn Documents,
 ) -> Result<PartialResult, Error> {
-    let (scope, mut keys) = (Scope::new(documents), Vec::new());
-    let detail = if with_scores { score::detail(query) } else { TermDetail::Verdict };
+    let (scope, mut keys) = (ScopedBudget::new(documents), Vec::new());
+    let detail = if with_scores { score::required_term_detail(query) } else { TermDetail::Verdict };
     let mut searcher = Searcher::new(DocumentMatcher::new(index, query, detail, documents, &scope)?, &scope)?;
     searcher.emit_matches(CollectOptions::default(), &mut |MatchedKey { key, .. }| {
         documents.hold(key.len() + size_of::<Bytes>()).map(|()| keys.push(Bytes::copy_from_slice(key)))
     })?;
     keys.sort();
-    Ok(PartialResult::of(keys))
+    Ok(PartialResult::from_items(keys))
 }
 
 /// The number of matches.
 pub(crate) fn count_matches(index: &IndexDefinition, query: &Query, documents: &dyn Documents) -> Result<u64, Error> {
-    let (scope, mut count) = (Scope::new(documents), 0);
+    let (scope, mut count) = (ScopedBudget::new(documents), 0);
     let mut searcher =
         Searcher::new(DocumentMatcher::new(index, query, TermDetail::Verdict, documents, &scope)?, &scope)?;
     for mut selection in searcher.selections.drain(..) {
@@ -195,17 +195,17 @@ pub(crate) fn count_matches(index: &IndexDefinition, query: &Query, documents: &
 }
 
 /// Returns the query's terms with their document frequencies, and the total number of documents in the index.
-pub(crate) fn count_terms<'a>(
+pub(crate) fn query_doc_frequencies<'a>(
     index: &'a IndexDefinition,
     query: &'a Query,
     documents: &'a dyn Documents,
-) -> Result<(Terms<'a>, u64), Error> {
+) -> Result<(TermTable<'a>, u64), Error> {
     let mut document_matcher = DocumentMatcher::new(index, query, TermDetail::Frequencies, documents, documents)?;
     for segment in documents.segments()? {
-        document_matcher.add_segment_statistics(segment, &Scope::new(documents))?;
+        document_matcher.add_segment_statistics(segment, &ScopedBudget::new(documents))?;
     }
     for_each_unindexed_match(&mut document_matcher, true, |_, _, _| Ok(()))?;
-    document_matcher.exchange()?;
+    document_matcher.exchange_corpus_stats()?;
     Ok((document_matcher.matcher.terms, document_matcher.totals.documents))
 }
 
@@ -220,11 +220,13 @@ pub fn indexed_keys(index: &IndexDefinition, documents: &dyn Documents) -> Resul
         documents.hold(key.len() + 2 * size_of::<Bytes>()).map(|()| keys.push(Bytes::copy_from_slice(key)))
     };
     for segment in documents.segments()? {
-        let mut column = segment.column(KEYS, documents)?;
+        let mut column = segment.column(KEYS_TABLE, documents)?;
         segment.searchable_rows(documents)?.iter().try_for_each(|row| keep(column.get(row)?))?;
     }
     documents.visit(&mut |document| {
-        if let IndexingOutcome::Indexed(_) = FieldValues::of(index, document, &Scope::new(documents))? {
+        if let IndexingOutcome::Indexed(_) =
+            FieldValues::extract_within_limits(index, document, &ScopedBudget::new(documents))?
+        {
             keep(document.key)?;
         }
         Ok(())
@@ -252,7 +254,7 @@ impl<'a> Searcher<'a> {
         for segment in
             if direct_lookup_keys(&document_matcher).is_some() { &[] } else { document_matcher.documents.segments()? }
         {
-            selections.extend(SegmentCandidates::of(segment, &mut document_matcher, scope)?);
+            selections.extend(SegmentCandidates::find_and_record_stats(segment, &mut document_matcher, scope)?);
         }
         let (kept, remote) = match &document_matcher.query.nearest {
             Some(nearest) => {
@@ -262,15 +264,15 @@ impl<'a> Searcher<'a> {
                 for_each_unindexed_match(&mut document_matcher, true, |_, document, found| {
                     neighbours.offer(document.key, found)
                 })?;
-                for key in exchange(&mut document_matcher)?.items {
+                for key in fetch_remote_results(&mut document_matcher)?.items {
                     document_matcher.match_key(&key)?.map_or(Ok(()), |found| neighbours.offer(&key, found))?;
                 }
                 (Some(neighbours.into_sorted()), PartialResult::default())
             }
             None if document_matcher.detail > TermDetail::Verdict => {
-                (buffer_unindexed_matches(&mut document_matcher, scope)?, exchange(&mut document_matcher)?)
+                (buffer_unindexed_matches(&mut document_matcher, scope)?, fetch_remote_results(&mut document_matcher)?)
             }
-            None => (None, exchange(&mut document_matcher)?),
+            None => (None, fetch_remote_results(&mut document_matcher)?),
         };
         Ok(Searcher { document_matcher, selections, kept, remote })
     }
@@ -286,7 +288,7 @@ impl<'a> Searcher<'a> {
                 .documents
                 .spend(selections.iter().map(|it| 40 * it.candidates.rows.len() as usize).sum())?;
         }
-        selections.iter().try_for_each(|selection| delivery.add(selection, document_matcher))?;
+        selections.iter().try_for_each(|selection| delivery.add_segment(selection, document_matcher))?;
         match kept {
             Some(kept) => kept.iter().try_for_each(|(key, found)| delivery.emit(key, None, found, document_matcher))?,
             None => for_each_unindexed_match(document_matcher, false, |document_matcher, document, found| {
@@ -304,13 +306,13 @@ fn direct_lookup_keys<'a>(document_matcher: &DocumentMatcher<'a>) -> Option<&'a 
     document_matcher.query.options.in_keys.as_ref().filter(|_| document_matcher.detail == TermDetail::Verdict)
 }
 
-/// Fetches the remote shards' results with [`DocumentMatcher::exchange`]. Skips that if the keys of INKEYS are loaded
+/// Fetches the remote shards' results with [`DocumentMatcher::exchange_corpus_stats`]. Skips that if the keys of INKEYS are loaded
 /// directly instead.
-fn exchange(document_matcher: &mut DocumentMatcher<'_>) -> Result<PartialResult, Error> {
+fn fetch_remote_results(document_matcher: &mut DocumentMatcher<'_>) -> Result<PartialResult, Error> {
     if direct_lookup_keys(document_matcher).is_some() {
         Ok(PartialResult::default())
     } else {
-        document_matcher.exchange()
+        document_matcher.exchange_corpus_stats()
     }
 }
 
@@ -323,7 +325,9 @@ fn for_each_unindexed_match<'a>(
 ) -> Result<(), Error> {
     let (documents, named) = (document_matcher.documents, direct_lookup_keys(document_matcher));
     let mut visit = |document: Document<'_>| {
-        document_matcher.test(document, is_first)?.map_or(Ok(()), |found| each(document_matcher, document, found))
+        document_matcher
+            .match_document(document, is_first)?
+            .map_or(Ok(()), |found| each(document_matcher, document, found))
     };
     match named {
         Some(keys) => keys.iter().try_for_each(|key| documents.load(key, &mut visit)),
@@ -331,7 +335,7 @@ fn for_each_unindexed_match<'a>(
     }
 }
 
-/// Runs the first pass over the unindexed documents, and buffers its matches. `None` if they exceed `BUFFERED_BYTES_MAX`.
+/// Runs the first pass over the unindexed documents, and buffers its matches. `None` if they exceed `MATCH_BUFFER_BYTES_MAX`.
 fn buffer_unindexed_matches(
     document_matcher: &mut DocumentMatcher<'_>,
     budget: &dyn Budget,
@@ -340,7 +344,7 @@ fn buffer_unindexed_matches(
     for_each_unindexed_match(document_matcher, true, |_, document, found| {
         let Some(matches) = &mut kept else { return Ok(()) };
         let bytes = 2 * size_of::<BufferedMatch>() + document.key.len() + found.bytes_len();
-        if held_bytes + bytes > BUFFERED_BYTES_MAX {
+        if held_bytes + bytes > MATCH_BUFFER_BYTES_MAX {
             kept = None;
             budget.release(held_bytes);
         } else {
@@ -366,14 +370,14 @@ struct MatchEmitter<'a, 'r> {
 }
 
 impl<'a> MatchEmitter<'a, '_> {
-    fn add(
+    fn add_segment(
         &mut self,
         selection: &'a SegmentCandidates<'a>,
         document_matcher: &mut DocumentMatcher<'_>,
     ) -> Result<(), Error> {
         let CollectOptions { scores, in_order, sort_field, .. } = self.wanted;
         let column = |table| selection.segment.column(table, selection.documents);
-        let (mut keys, mut sort_values) = (column(KEYS)?, sort_field.map(sort_table).map(column).transpose()?);
+        let (mut keys, mut sort_values) = (column(KEYS_TABLE)?, sort_field.map(sort_table).map(column).transpose()?);
         let (mut reader, mut rows) =
             (RowMatcher::new(selection, scores || in_order, document_matcher)?, selection.candidates.rows.iter());
         if in_order && let Some(row) = rows.next() {
@@ -382,7 +386,7 @@ impl<'a> MatchEmitter<'a, '_> {
             return Ok(());
         }
         for row in rows {
-            let Some(found) = reader.test(row, document_matcher)? else { continue };
+            let Some(found) = reader.match_row(row, document_matcher)? else { continue };
             let mut matched = matched_key(keys.get(row)?, &found, scores, document_matcher);
             if let Some(values) = &mut sort_values {
                 matched.sort_value = SortValue::decode(values.get(row)?);
@@ -414,7 +418,7 @@ impl<'a> MatchEmitter<'a, '_> {
             self.listed = rest;
             documents.load(key, &mut |document| {
                 document_matcher
-                    .test(document, false)?
+                    .match_document(document, false)?
                     .map_or(Ok(()), |found| self.emit_next(key, Some(document), &found, document_matcher))
             })?;
         }
@@ -441,7 +445,7 @@ impl<'a> MatchEmitter<'a, '_> {
         while let Some(mut lowest) = self.heap.peek_mut().filter(|lowest| end.is_none_or(|end| lowest.0.0[..] < *end)) {
             let Reverse((key, row, at)) = &mut *lowest;
             let (reader, keys, rows) = &mut self.streams[*at];
-            if let Some(found) = reader.test(*row, document_matcher)? {
+            if let Some(found) = reader.match_row(*row, document_matcher)? {
                 (self.each)(matched_key(key, &found, self.wanted.scores, document_matcher))?;
             }
             match rows.next() {

@@ -1,18 +1,18 @@
 //! KNN. Each match in a segment gets a lower bound on its distance: a guaranteed one from its 8-bit code, or a probabilistic one from an IVF list.
 //! Documents are then read in the order of these bounds, until no other can be nearer.
 
-use dstore_vectors::{Bounds, Estimator, Goal};
+use dstore_vectors::{DistanceBounds, DistanceEstimator, SearchGoal};
 
 use super::document_matcher::{DocumentMatcher, UnscoredMatch};
 use super::lists::take_ivf_candidates;
 use super::rows::SegmentCandidates;
-use crate::budget::{Budget, Scope};
-use crate::collector::partial_result::{VectorSearch, VectorWork};
+use crate::budget::{Budget, ScopedBudget};
+use crate::collector::partial_result::{VectorSearchKind, VectorSearchStats};
 use crate::collector::top_k::{TopK, sortable_bits};
 use crate::error::Error;
 use crate::query::{Condition, KnnClause};
-use crate::schema::Source;
-use crate::segment::format::{KEYS, value_table};
+use crate::schema::DocumentType;
+use crate::segment::format::{KEYS_TABLE, value_table};
 
 /// The nearest matches so far.
 pub(super) struct KnnCollector<'a> {
@@ -46,11 +46,12 @@ impl<'a> KnnCollector<'a> {
             return Ok(());
         }
         selections.iter_mut().try_for_each(|selection| selection.verify_candidates(document_matcher))?;
-        let (scope, documents) = (Scope::new(self.budget), document_matcher.documents);
-        let (clause, estimator) = (&self.nearest.clause, self.nearest.clause.origin.estimator());
+        let (scope, documents) = (ScopedBudget::new(self.budget), document_matcher.documents);
+        let (clause, estimator) = (&self.nearest.clause, self.nearest.clause.origin.distance_estimator());
         // Pruning by the 8-bit code before loading a document pays off only if the document needs JSON parsing or
         // tokenizing. A hash field is as cheap to load as a code, and does not evict IVF lists from the segment cache.
-        let tries_codes = document_matcher.index.source() == Source::Json || document_matcher.needs_tokenizing();
+        let tries_codes =
+            document_matcher.index.document_type() == DocumentType::Json || document_matcher.needs_tokenizing();
         for KnnCandidate { low, at, row, is_from_list } in
             find_knn_candidates((self.nearest, &estimator), &mut selections, document_matcher, &scope)?
         {
@@ -59,13 +60,14 @@ impl<'a> KnnCollector<'a> {
                 if bar < low {
                     break;
                 }
-                let is_beyond =
-                    |items: &[u8]| bounds_of(items, &estimator).is_none_or(|bounds| bar < sortable_bits(bounds.low));
+                let is_beyond = |items: &[u8]| {
+                    distance_bounds(items, &estimator).is_none_or(|bounds| bar < sortable_bits(bounds.low))
+                };
                 if is_from_list && tries_codes && is_beyond(column(value_table(clause.field))?.get(row)?) {
                     continue;
                 }
             }
-            let mut keys = column(KEYS)?;
+            let mut keys = column(KEYS_TABLE)?;
             let key = keys.get(row)?;
             document_matcher.match_key(key)?.map_or(Ok(()), |found| self.offer(key, found))?;
         }
@@ -89,19 +91,19 @@ struct KnnCandidate {
     is_from_list: bool,
 }
 
-fn bounds_of(items: &[u8], estimator: &Estimator) -> Option<Bounds> {
-    estimator.bounds(items.get(1..)?)
+fn distance_bounds(items: &[u8], estimator: &DistanceEstimator) -> Option<DistanceBounds> {
+    estimator.nearest_distance_bounds(items.get(1..)?)
 }
 
 /// The rows that neither IVF lists nor 8-bit codes rule out, by ascending lower bound. Their memory is charged to `scope`.
 fn find_knn_candidates(
-    (nearest, estimator): (&KnnClause, &Estimator),
+    (nearest, estimator): (&KnnClause, &DistanceEstimator),
     selections: &mut [SegmentCandidates<'_>],
     document_matcher: &DocumentMatcher<'_>,
     scope: &dyn Budget,
 ) -> Result<Vec<KnnCandidate>, Error> {
     let (&KnnClause { count, ref clause }, documents) = (nearest, document_matcher.documents);
-    let goal = Goal::Nearest { count, effort: clause.effort };
+    let goal = SearchGoal::Nearest { count, effort: clause.effort };
     let mut segments = Vec::from_iter(selections.iter_mut().map(|it| (it.segment, &mut it.candidates.rows)));
     let listed = take_ivf_candidates(&mut segments, (clause, estimator), goal, documents, scope)?;
     scope.hold(2 * size_of::<KnnCandidate>() * listed.len())?;
@@ -113,11 +115,11 @@ fn find_knn_candidates(
     }));
 
     let (compared, mut highs): (u64, _) = (segments.iter().map(|(_, rows)| rows.len()).sum(), TopK::new(count));
-    scope.spend(estimator.work() * compared as usize)?;
+    scope.spend(estimator.cost_per_code() * compared as usize)?;
     for (at, (segment, rows)) in segments.iter().enumerate() {
         let mut items = segment.column(value_table(clause.field), documents)?;
         for row in &**rows {
-            let Some(bounds) = bounds_of(items.get(row)?, estimator) else { continue };
+            let Some(bounds) = distance_bounds(items.get(row)?, estimator) else { continue };
             let low = sortable_bits(bounds.low);
             if highs.threshold().is_none_or(|high| low <= *high) {
                 highs.offer(sortable_bits(bounds.high), (), 0, scope)?;
@@ -127,8 +129,8 @@ fn find_knn_candidates(
         }
     }
     let is_filtered = !matches!(document_matcher.query.root.condition, Condition::Everything);
-    documents.note(VectorWork::of(
-        if is_filtered { VectorSearch::FilteredKnn } else { VectorSearch::Knn },
+    documents.note(VectorSearchStats::of(
+        if is_filtered { VectorSearchKind::FilteredKnn } else { VectorSearchKind::Knn },
         compared + listed.len() as u64,
     ));
     knn_candidates.sort_unstable();

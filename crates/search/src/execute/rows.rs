@@ -7,15 +7,17 @@ use std::collections::binary_heap::PeekMut;
 
 use super::candidates::{CandidateFinder, Candidates, filter_rows};
 use super::document_matcher::{DocumentMatcher, UnscoredMatch};
-use crate::budget::{Budget, Scope};
+use crate::budget::{Budget, ScopedBudget};
 use crate::documents::Documents;
 use crate::error::Error;
 use crate::execute::matcher::TermId;
-use crate::index::field_values::{FieldValues, Item};
+use crate::index::field_values::{FieldValue, FieldValues};
 use crate::query::{Condition, Scorer};
-use crate::schema::Kind;
-use crate::segment::format::{KEYS, NORMS, Norms, POSTINGS, PostingPayload, numbers, points, value_table};
-use crate::segment::postings::Cursor;
+use crate::schema::FieldKind;
+use crate::segment::format::{
+    KEYS_TABLE, NORMS_TABLE, Norms, POSTINGS_TABLE, PostingPayload, decode_numbers, decode_points, value_table,
+};
+use crate::segment::postings::PostingsCursor;
 use crate::segment::{Column, Segment};
 
 /// The candidates of a query in a segment.
@@ -29,13 +31,13 @@ pub(super) struct SegmentCandidates<'a> {
 
 impl<'a> SegmentCandidates<'a> {
     /// Adds a segment to the scoring statistics, and returns its candidates if it has any. Their memory is charged to `kept`.
-    pub(super) fn of(
+    pub(super) fn find_and_record_stats(
         segment: &'a Segment,
         document_matcher: &mut DocumentMatcher<'a>,
         kept: &dyn Budget,
     ) -> Result<Option<SegmentCandidates<'a>>, Error> {
         let DocumentMatcher { index, query, documents, .. } = *document_matcher;
-        let scope = Scope::new(documents);
+        let scope = ScopedBudget::new(documents);
         let found = document_matcher.add_segment_statistics(segment, &scope)?;
         let mut probes = vec![Vec::new(); query.probes.len()];
         for term in &found {
@@ -45,10 +47,10 @@ impl<'a> SegmentCandidates<'a> {
         }
         let mut among = segment.searchable_rows(documents)?;
         if let Some(keys) = &query.options.in_keys {
-            *among.to_mut() &= segment.rows_of(keys.iter().map(|key| &key[..]), documents)?;
+            *among.to_mut() &= segment.rows_of_keys(keys.iter().map(|key| &key[..]), documents)?;
         }
         let candidates =
-            CandidateFinder { index, query, segment, pages: documents, probes }.node(&query.root, &among)?;
+            CandidateFinder { index, query, segment, pages: documents, probes }.evaluate_node(&query.root, &among)?;
         if candidates.rows.is_empty() {
             return Ok(None);
         }
@@ -61,7 +63,8 @@ impl<'a> SegmentCandidates<'a> {
     pub(super) fn verify_candidates(&mut self, document_matcher: &mut DocumentMatcher<'a>) -> Result<(), Error> {
         if !self.candidates.are_exact {
             let mut reader = RowMatcher::new(self, false, document_matcher)?;
-            let rows = filter_rows(&self.candidates.rows, |row| Ok(reader.test(row, document_matcher)?.is_some()))?;
+            let rows =
+                filter_rows(&self.candidates.rows, |row| Ok(reader.match_row(row, document_matcher)?.is_some()))?;
             self.candidates = Candidates { rows, are_exact: true };
         }
         Ok(())
@@ -95,42 +98,42 @@ impl<'a> RowMatcher<'a> {
         });
         let column = |table| selection.segment.column(table, selection.documents);
         if needs_documents {
-            return Ok(RowMatcher::Documents(column(KEYS)?));
+            return Ok(RowMatcher::Documents(column(KEYS_TABLE)?));
         } else if selection.candidates.are_exact && !needs_scoring_inputs {
             return Ok(RowMatcher::AllMatch);
         }
         fields.sort_unstable();
         fields.dedup();
         let mut reader = Box::new(PostingReader {
-            scope: Scope::new(selection.documents),
+            scope: ScopedBudget::new(selection.documents),
             cursors: Vec::with_capacity(selection.terms.len()),
             heap: BinaryHeap::new(),
             items: fields
                 .into_iter()
                 .map(|field| Ok((field, column(value_table(field))?)))
                 .collect::<Result<_, Error>>()?,
-            norms: column(NORMS)?,
+            norms: column(NORMS_TABLE)?,
             field_values: FieldValues::empty(document_matcher.index),
         });
-        let (mut entries, first) = (column(POSTINGS)?, selection.candidates.rows.min().unwrap_or(0));
+        let (mut entries, first) = (column(POSTINGS_TABLE)?, selection.candidates.rows.min().unwrap_or(0));
         for (at, &(id, ordinal)) in selection.terms.iter().enumerate() {
-            let mut cursor = Cursor::new(&entries);
-            reader.scope.hold(cursor.open(&mut entries, ordinal)?)?;
-            reader.heap.extend(cursor.advance(first)?.map(|row| Reverse((row, at))));
+            let mut cursor = PostingsCursor::new(&entries);
+            reader.scope.hold(cursor.open_term(&mut entries, ordinal)?)?;
+            reader.heap.extend(cursor.advance_to_row(first)?.map(|row| Reverse((row, at))));
             reader.cursors.push((id, cursor));
         }
         Ok(RowMatcher::Postings(reader))
     }
 
     #[inline]
-    pub(super) fn test(
+    pub(super) fn match_row(
         &mut self,
         row: u32,
         document_matcher: &mut DocumentMatcher<'_>,
     ) -> Result<Option<UnscoredMatch>, Error> {
         match self {
             RowMatcher::AllMatch => Ok(Some(UnscoredMatch::placeholder())),
-            RowMatcher::Postings(reader) => reader.test(row, document_matcher),
+            RowMatcher::Postings(reader) => reader.match_row(row, document_matcher),
             RowMatcher::Documents(keys) => document_matcher.match_key(keys.get(row)?),
         }
     }
@@ -139,8 +142,8 @@ impl<'a> RowMatcher<'a> {
 /// Feeds the matcher from a row's postings and columns, so that the document need not be loaded.
 pub(super) struct PostingReader<'a> {
     /// Accounts for the memory of the cursors.
-    scope: Scope<'a>,
-    cursors: Vec<(TermId, Cursor<'a>)>,
+    scope: ScopedBudget<'a>,
+    cursors: Vec<(TermId, PostingsCursor<'a>)>,
     /// A min-heap of `(current row, cursor index)` for the cursors that are not exhausted.
     heap: BinaryHeap<Reverse<(u32, usize)>>,
     /// The value column of each field in a numeric, geo or `ismissing` condition, with the field's position in the
@@ -151,7 +154,11 @@ pub(super) struct PostingReader<'a> {
 }
 
 impl PostingReader<'_> {
-    fn test(&mut self, row: u32, document_matcher: &mut DocumentMatcher<'_>) -> Result<Option<UnscoredMatch>, Error> {
+    fn match_row(
+        &mut self,
+        row: u32,
+        document_matcher: &mut DocumentMatcher<'_>,
+    ) -> Result<Option<UnscoredMatch>, Error> {
         document_matcher.matcher.terms.clear_postings();
         while let Some(mut lowest) = self.heap.peek_mut().filter(|lowest| lowest.0.0 <= row) {
             let Reverse((current, at)) = *lowest;
@@ -159,7 +166,7 @@ impl PostingReader<'_> {
             if current == row {
                 document_matcher.matcher.terms.set_stored_posting(*id, PostingPayload::decode(cursor.payload())?)?;
             }
-            match cursor.advance(row)? {
+            match cursor.advance_to_row(row)? {
                 Some(next) => *lowest = Reverse((next, at)),
                 None => _ = PeekMut::pop(lowest),
             }
@@ -167,14 +174,15 @@ impl PostingReader<'_> {
         for (field, column) in &mut self.items {
             let items =
                 column.get(row)?.get(1..).map(|items| match document_matcher.index.schema.fields[*field].kind {
-                    Kind::Numeric => numbers(items).map(Item::Number).collect(),
-                    Kind::Geo => points(items).map(Item::Point).collect(),
+                    FieldKind::Numeric => decode_numbers(items).map(FieldValue::Number).collect(),
+                    FieldKind::Geo => decode_points(items).map(FieldValue::Point).collect(),
                     _ => Default::default(),
                 });
-            self.field_values.set_items(*field, items);
+            self.field_values.set_values(*field, items);
         }
-        let Some(matched) =
-            document_matcher.matcher.match_without_knn(&self.field_values, &Scope::new(document_matcher.documents))?
+        let Some(matched) = document_matcher
+            .matcher
+            .match_without_knn(&self.field_values, &ScopedBudget::new(document_matcher.documents))?
         else {
             return Ok(None);
         };

@@ -1,12 +1,12 @@
 //! The scorers. Their formulas are those that Redis prints for EXPLAINSCORE.
 
-use crate::execute::matcher::{GroupKind, Hit, TermDetail, TermId, Terms};
+use crate::execute::matcher::{HitGroupKind, HitTree, TermDetail, TermId, TermTable};
 use crate::query::{Condition, Node, Query, QueryOptions, Scorer};
 
 /// BM25's term frequency saturation, k1. It is an `f32` as in Redis, since the rounding shows in the scores.
-const K1: f32 = 1.2;
+const BM25_K1: f32 = 1.2;
 /// BM25's length normalization parameter, b.
-const B: f64 = 0.5;
+const BM25_B: f64 = 0.5;
 
 /// The number of documents in an index, and their total length.
 #[derive(Clone, Copy, Debug, Default)]
@@ -18,7 +18,7 @@ pub(crate) struct CorpusTotals {
 /// The per-document inputs of scoring.
 #[derive(Debug)]
 pub(crate) struct ScoringInputs {
-    pub(crate) hit: Hit,
+    pub(crate) hit: HitTree,
     /// The document's static score, from SCORE or SCORE_FIELD. For the HAMMING scorer, the payload similarity.
     pub(crate) static_score: f64,
     pub(crate) length: u32,
@@ -27,7 +27,7 @@ pub(crate) struct ScoringInputs {
 }
 
 /// The level of term detail that the matcher must collect for the query's scorer.
-pub(crate) fn detail(query: &Query) -> TermDetail {
+pub(crate) fn required_term_detail(query: &Query) -> TermDetail {
     fn has_terms(node: &Node) -> bool {
         match node.condition {
             Condition::TermSet(_) | Condition::Everything => true,
@@ -59,7 +59,7 @@ pub(crate) fn static_score(options: &QueryOptions, score: f32, payload: Option<&
 
 pub(crate) struct Scoring<'a> {
     pub(crate) options: &'a QueryOptions,
-    pub(crate) terms: &'a Terms<'a>,
+    pub(crate) terms: &'a TermTable<'a>,
     pub(crate) totals: CorpusTotals,
 }
 
@@ -67,7 +67,7 @@ impl Scoring<'_> {
     /// Computes a document's score. For BM25STD.NORM, the caller still has to divide by the highest score.
     pub(crate) fn score(&self, scoring_inputs: &ScoringInputs) -> f64 {
         let &ScoringInputs { ref hit, static_score, length, frequency_max, proximity_penalty } = scoring_inputs;
-        let sum = self.sum(hit, length);
+        let sum = self.score_hit_tree(hit, length);
         let normalized = |norm: u32| {
             if norm == 0 { 0.0 } else { static_score * sum / f64::from(norm) / f64::from(proximity_penalty) }
         };
@@ -104,20 +104,21 @@ impl Scoring<'_> {
         length_norm_of(if average > 0.0 { f64::from(length) / average } else { 1.0 })
     }
 
-    fn sum(&self, hit: &Hit, length: u32) -> f64 {
+    fn score_hit_tree(&self, hit: &HitTree, length: u32) -> f64 {
         let scorer = self.options.scorer;
         let is_standard = matches!(scorer, Scorer::Bm25Std | Scorer::Bm25StdNorm | Scorer::Bm25StdTanh);
         let all = self.totals.documents as f64;
         let (frequency, idf) = match hit {
-            Hit::Group { kind, weight, hits } => {
-                let parts = hits.iter().map(|hit| self.sum(hit, length));
-                let takes_best = matches!((kind, scorer), (GroupKind::Pattern, _) | (GroupKind::Union, Scorer::DisMax));
+            HitTree::Group { kind, weight, hits } => {
+                let parts = hits.iter().map(|hit| self.score_hit_tree(hit, length));
+                let takes_best =
+                    matches!((kind, scorer), (HitGroupKind::Pattern, _) | (HitGroupKind::Union, Scorer::DisMax));
                 return weight * if takes_best { parts.fold(0.0, f64::max) } else { parts.sum() };
             }
-            Hit::Unscored => return 0.0,
-            Hit::Value if is_standard => return 0.0,
-            Hit::Value | Hit::Everything => (1.0, 1.0),
-            Hit::Term { term, frequency } => {
+            HitTree::Unscored => return 0.0,
+            HitTree::Value if is_standard => return 0.0,
+            HitTree::Value | HitTree::Everything => (1.0, 1.0),
+            HitTree::Term { term, frequency } => {
                 let idf = if is_standard {
                     self.idf(*term)
                 } else {
@@ -139,11 +140,11 @@ impl Scoring<'_> {
 
 #[inline]
 fn length_norm_of(size: f64) -> f64 {
-    f64::from(K1) * (1.0 - B + B * size)
+    f64::from(BM25_K1) * (1.0 - BM25_B + BM25_B * size)
 }
 
 /// One term's contribution to a BM25STD score. `idf` is the IDF, and `length_norm` the length normalization.
 #[inline]
 pub(crate) fn bm25(idf: f64, frequency: f64, length_norm: f64) -> f64 {
-    idf * frequency * f64::from(K1 + 1.0) / (frequency + length_norm)
+    idf * frequency * f64::from(BM25_K1 + 1.0) / (frequency + length_norm)
 }

@@ -7,20 +7,20 @@
 use super::candidates::POSTING_COST;
 use super::document_matcher::DocumentMatcher;
 use super::rows::{RowMatcher, SegmentCandidates};
-use crate::budget::{Budget, Scope};
+use crate::budget::{Budget, ScopedBudget};
 use crate::collector::top_k::{TopK, sortable_bits};
 use crate::error::Error;
 use crate::execute::score::bm25;
 use crate::query::{Condition, Node, Scorer};
-use crate::segment::format::{KEYS, NORMS, Norms, POSTINGS, PostingPayload};
-use crate::segment::postings::Cursor;
+use crate::segment::format::{KEYS_TABLE, NORMS_TABLE, Norms, POSTINGS_TABLE, PostingPayload};
+use crate::segment::postings::PostingsCursor;
 
 /// A safety factor for upper bounds. A bound is summed in a different order than the score, so rounding may leave it slightly too low.
-const ROUNDING_MARGIN: f64 = 1.0 + 1e-9;
+const SCORE_BOUND_SAFETY_FACTOR: f64 = 1.0 + 1e-9;
 
 /// The effective weights of a query's leaves: each multiplied by the weights of its ancestors.
 #[derive(Default)]
-struct Weights {
+struct LeafWeights {
     probes: Vec<f64>,
     /// The total weight of `*` leaves.
     everything: f64,
@@ -28,15 +28,15 @@ struct Weights {
     are_uneven: bool,
 }
 
-impl Weights {
-    fn add(&mut self, node: &Node, above: f64) {
+impl LeafWeights {
+    fn add_subtree(&mut self, node: &Node, above: f64) {
         let weight = above * node.weight.abs();
         self.are_uneven |= node.weight != 1.0;
         match node.condition {
             Condition::TermSet(probe) => self.probes[probe] += weight,
             Condition::Everything => self.everything += above,
             Condition::Not(_) => {}
-            _ => node.children().iter().for_each(|child| self.add(child, weight)),
+            _ => node.children().iter().for_each(|child| self.add_subtree(child, weight)),
         }
     }
 }
@@ -62,14 +62,14 @@ pub(super) fn prune_to_top_k(
     {
         return Ok(0);
     }
-    let scope = Scope::new(selection.documents);
+    let scope = ScopedBudget::new(selection.documents);
     let (score_bounds, margin) = score_bounds(selection, document_matcher, &scope)?;
     let (mut best, mut reader) = (TopK::new(count), RowMatcher::new(selection, true, document_matcher)?);
     let mut keys = document_matcher
         .query
         .options
         .prefers_short_keys
-        .then(|| selection.segment.column(KEYS, selection.documents))
+        .then(|| selection.segment.column(KEYS_TABLE, selection.documents))
         .transpose()?;
     // Ties in score and key length go to the lowest key, which is the lowest row.
     for ScoreBound { row, static_score, sum, .. } in score_bounds {
@@ -80,7 +80,7 @@ pub(super) fn prune_to_top_k(
         }
         let length = keys.as_mut().map_or(Ok(0), |keys| keys.get(row).map(<[u8]>::len))?;
         if best.threshold().is_none_or(|(bar, _)| (highest, length) < *bar)
-            && let Some(found) = reader.test(row, document_matcher)?
+            && let Some(found) = reader.match_row(row, document_matcher)?
         {
             best.offer(
                 ((sortable_bits(-document_matcher.scoring().score(&found.scoring_inputs)), length), row),
@@ -98,14 +98,17 @@ pub(super) fn prune_to_top_k(
 fn score_bounds(
     selection: &SegmentCandidates<'_>,
     document_matcher: &DocumentMatcher<'_>,
-    scope: &Scope<'_>,
+    scope: &ScopedBudget<'_>,
 ) -> Result<(Vec<ScoreBound>, f64), Error> {
     let (SegmentCandidates { segment, documents, candidates, terms }, scoring) =
         (selection, document_matcher.scoring());
-    let mut weights = Weights { probes: vec![0.0; document_matcher.query.probes.len()], ..Weights::default() };
-    weights.add(&document_matcher.query.root, 1.0);
-    let (mut norms, mut entries, count) =
-        (segment.column(NORMS, *documents)?, segment.column(POSTINGS, *documents)?, candidates.rows.len() as usize);
+    let mut weights = LeafWeights { probes: vec![0.0; document_matcher.query.probes.len()], ..LeafWeights::default() };
+    weights.add_subtree(&document_matcher.query.root, 1.0);
+    let (mut norms, mut entries, count) = (
+        segment.column(NORMS_TABLE, *documents)?,
+        segment.column(POSTINGS_TABLE, *documents)?,
+        candidates.rows.len() as usize,
+    );
     scope.spend(POSTING_COST * count)?;
     scope.hold(size_of::<ScoreBound>() * count)?;
     let mut score_bounds = Vec::with_capacity(count);
@@ -115,15 +118,15 @@ fn score_bounds(
         let sum = if weights.everything == 0.0 { 0.0 } else { weights.everything * bm25(1.0, 1.0, length_norm) };
         score_bounds.push(ScoreBound { row, static_score, length_norm, sum });
     }
-    let (mut cursor, mut parts) = (Cursor::new(&entries), weights.everything);
+    let (mut cursor, mut parts) = (PostingsCursor::new(&entries), weights.everything);
     for &(term, ordinal) in terms {
         let weight: f64 =
             document_matcher.matcher.terms.get(term).probes.iter().map(|probe| weights.probes[*probe]).sum();
         let (idf, mut rest, mut steps) = (scoring.idf(term).abs(), &mut score_bounds[..], 10);
         parts += weight;
-        cursor.open(&mut entries, ordinal)?;
+        cursor.open_term(&mut entries, ordinal)?;
         while let Some(next) = rest.first().filter(|_| weight != 0.0)
-            && let Some(row) = cursor.advance(next.row)?
+            && let Some(row) = cursor.advance_to_row(next.row)?
         {
             // Rows ascend strictly, so `row` is at most `row - next.row` entries ahead. That limits the binary search.
             let near = rest.len().min((row - next.row) as usize);
@@ -139,5 +142,5 @@ fn score_bounds(
         scope.spend(POSTING_COST * steps)?;
     }
     // A sum of at most two unweighted terms is the same in any order, so it needs no safety factor.
-    Ok((score_bounds, if parts <= 2.0 && !weights.are_uneven { 1.0 } else { ROUNDING_MARGIN }))
+    Ok((score_bounds, if parts <= 2.0 && !weights.are_uneven { 1.0 } else { SCORE_BOUND_SAFETY_FACTOR }))
 }

@@ -2,25 +2,25 @@
 
 use std::cmp::Ordering;
 
-use super::functions::{Call, Function, Implementation, quoted};
+use super::functions::{Call, Function, Implementation, quote_for_error};
 use super::{Expression, Node, Operator, Value, time};
-use crate::budget::{Budget, Scope};
+use crate::budget::{Budget, ScopedBudget};
 use crate::error::{Error, excerpt, refuse};
 
 /// A callback that returns a property's value, given its index in [`Expression::properties`]. `None` if the value is
 /// missing.
-type Properties<'p, 'v> = &'p dyn Fn(usize) -> Option<&'v Value>;
+type PropertyLookup<'p, 'v> = &'p dyn Fn(usize) -> Option<&'v Value>;
 
 impl Expression {
     /// Evaluates the expression. The caller must charge the result's memory to its budget.
-    pub(crate) fn evaluate(&self, properties: Properties<'_, '_>, budget: &dyn Budget) -> Result<Value, Error> {
+    pub(crate) fn evaluate(&self, properties: PropertyLookup<'_, '_>, budget: &dyn Budget) -> Result<Value, Error> {
         Evaluator { expression: self, properties, budget }.value_of(&self.root)
     }
 }
 
 struct Evaluator<'a, 'v> {
     expression: &'a Expression,
-    properties: Properties<'a, 'v>,
+    properties: PropertyLookup<'a, 'v>,
     budget: &'a dyn Budget,
 }
 
@@ -28,44 +28,50 @@ impl Evaluator<'_, '_> {
     fn value_of(&self, node: &Node) -> Result<Value, Error> {
         let value = match node {
             Node::Literal(value) => value.clone(),
-            Node::Property(position) => (self.properties)(*position).ok_or_else(|| self.missing(*position))?.clone(),
+            Node::Property(position) => {
+                (self.properties)(*position).ok_or_else(|| self.missing_property_error(*position))?.clone()
+            }
             Node::Not(operand) => Value::from(!self.value_of(operand)?.is_true()),
-            Node::Chain(first, rest) => self.chain(first, rest)?,
-            Node::Call(function, arguments) => self.call(function, arguments)?,
+            Node::Chain(first, rest) => self.evaluate_operator_chain(first, rest)?,
+            Node::Call(function, arguments) => self.evaluate_call(function, arguments)?,
         };
         // The charge also covers one pass over the value by the operator or function that consumes it.
         self.budget.spend(value.bytes_len())?;
         Ok(value)
     }
 
-    fn missing(&self, position: usize) -> Error {
+    fn missing_property_error(&self, position: usize) -> Error {
         let name = excerpt(&self.expression.properties[position]);
         Error::Refused(format!("{name}: has no value, consider using EXISTS if applicable"))
     }
 
-    fn chain(&self, first: &Node, rest: &[(Operator, Node)]) -> Result<Value, Error> {
-        let scope = Scope::new(self.budget);
+    fn evaluate_operator_chain(&self, first: &Node, rest: &[(Operator, Node)]) -> Result<Value, Error> {
+        let scope = ScopedBudget::new(self.budget);
         scope.spend(5 * rest.len())?;
-        let mut left = self.value_of(first)?.held(&scope)?;
+        let mut left = self.value_of(first)?.charged_to(&scope)?;
         for (operator, right) in rest {
             left = match (operator, left.is_true()) {
                 (Operator::And, decided @ false) | (Operator::Or, decided @ true) => decided.into(),
-                _ => apply_operator(*operator, left.plain(), self.value_of(right)?.plain())?,
+                _ => apply_operator(
+                    *operator,
+                    left.without_printed_form(),
+                    self.value_of(right)?.without_printed_form(),
+                )?,
             };
         }
         Ok(left)
     }
 
-    fn call(&self, function: &Function, arguments: &[Node]) -> Result<Value, Error> {
+    fn evaluate_call(&self, function: &Function, arguments: &[Node]) -> Result<Value, Error> {
         let number = |at: usize| self.value_of(&arguments[at]).map(|value| value.to_number());
         Ok(match function.body {
             Implementation::Math(compute) => Value::Number(number(0)?.map_or(f64::NAN, compute)),
-            Implementation::Calendar(part) => time::calendar(number(0)?, part),
+            Implementation::Calendar(part) => time::apply_calendar_fn(number(0)?, part),
             Implementation::General(compute) => {
-                let scope = Scope::new(self.budget);
+                let scope = ScopedBudget::new(self.budget);
                 let mut values = Vec::new();
                 for argument in arguments {
-                    values.push(self.value_of(argument)?.held(&scope)?);
+                    values.push(self.value_of(argument)?.charged_to(&scope)?);
                 }
                 compute(&Call { name: function.name, values: &values, budget: &scope })?
             }
@@ -98,7 +104,7 @@ fn apply_operator(operator: Operator, left: &Value, right: &Value) -> Result<Val
     };
     let order = |test: fn(Ordering) -> bool| match compare(left, right) {
         Ok(ordering) => Ok(test(ordering).into()),
-        Err(value) => refuse(format!("Error converting string {} to number", quoted(value))),
+        Err(value) => refuse(format!("Error converting string {} to number", quote_for_error(value))),
     };
     match operator {
         Operator::And | Operator::Or => Ok(right.is_true().into()),

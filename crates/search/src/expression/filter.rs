@@ -1,11 +1,11 @@
 //! [`Filter`]: the FILTER expression of FT.CREATE, which decides whether a document is indexed.
 
-use super::{Expression, KEY, Value};
-use crate::budget::{Budget, Scope};
+use super::{Expression, KEY_PROPERTY, Value};
+use crate::budget::{Budget, ScopedBudget};
 use crate::documents::Document;
-use crate::documents::fields::Fields;
+use crate::documents::fields::FieldsToLoad;
 use crate::error::Error;
-use crate::schema::{Locator, Schema, Source};
+use crate::schema::{DocumentType, FieldLocator, Schema};
 
 #[derive(Clone, Debug)]
 pub(crate) struct Filter(Expression);
@@ -16,27 +16,27 @@ impl Filter {
     }
 
     /// Adds the fields that [`Filter::accepts`] reads.
-    pub(crate) fn add_fields(&self, schema: &Schema, fields: &mut Fields) {
-        for name in self.0.properties.iter().filter(|name| *name != KEY) {
+    pub(crate) fn add_required_fields(&self, schema: &Schema, fields: &mut FieldsToLoad) {
+        for name in self.0.properties.iter().filter(|name| *name != KEY_PROPERTY) {
             match schema.field(name) {
                 Some(field) => field.locator.add_to(fields),
-                None => Locator::new(Source::Hash, name).add_unparsed_to(fields),
+                None => FieldLocator::new(DocumentType::Hash, name).add_unparsed_to(fields),
             }
         }
     }
 
     /// Whether the expression is true for a document. An error, such as a missing field, keeps the document out of the index.
     pub(crate) fn accepts(&self, schema: &Schema, document: Document<'_>, budget: &dyn Budget) -> Result<bool, Error> {
-        let scope = Scope::new(budget);
+        let scope = ScopedBudget::new(budget);
         let mut values = Vec::new();
         for name in &self.0.properties {
             scope.spend(50 + name.len())?;
             let value = match schema.field(name) {
-                _ if name == KEY => Some(Value::from_text(document.key)),
+                _ if name == KEY_PROPERTY => Some(Value::from_text(document.key)),
                 Some(field) => Value::load(&field.locator, document, 1, budget)?,
-                None => Value::load(&Locator::new(Source::Hash, name), document, 1, budget)?,
+                None => Value::load(&FieldLocator::new(DocumentType::Hash, name), document, 1, budget)?,
             };
-            values.push(value.map(|value| value.held(&scope)).transpose()?);
+            values.push(value.map(|value| value.charged_to(&scope)).transpose()?);
         }
         match self.0.evaluate(&|position| values[position].as_ref(), budget) {
             Ok(value) => Ok(value.is_true()),

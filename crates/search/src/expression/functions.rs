@@ -27,43 +27,59 @@ pub(super) enum Implementation {
     MatchedTerms,
 }
 
-const fn row(name: &'static str, arity: RangeInclusive<usize>, body: Implementation) -> Function {
+const fn define_function(name: &'static str, arity: RangeInclusive<usize>, body: Implementation) -> Function {
     Function { name, arity, body }
 }
 
 static FUNCTIONS: &[Function] = &[
-    row("case", 3..=3, Implementation::Case),
-    row("exists", 1..=1, Implementation::Exists),
-    row("matched_terms", 0..=1, Implementation::MatchedTerms),
-    row("to_number", 1..=1, Implementation::General(to_number)),
-    row("to_str", 1..=1, Implementation::General(|call| Ok(Value::Text(call.values[0].to_text())))),
-    row("abs", 1..=1, Implementation::Math(f64::abs)),
-    row("ceil", 1..=1, Implementation::Math(f64::ceil)),
-    row("exp", 1..=1, Implementation::Math(f64::exp)),
-    row("floor", 1..=1, Implementation::Math(f64::floor)),
-    row("log", 1..=1, Implementation::Math(f64::ln)),
-    row("log2", 1..=1, Implementation::Math(f64::log2)),
-    row("sqrt", 1..=1, Implementation::Math(f64::sqrt)),
-    row("contains", 2..=2, Implementation::General(strings::contains)),
-    row("format", 1..=usize::MAX, Implementation::General(strings::format)),
-    row("lower", 1..=1, Implementation::General(|call| Ok(strings::map(call, <[u8]>::to_ascii_lowercase)))),
-    row("split", 1..=3, Implementation::General(strings::split)),
-    row("startswith", 2..=2, Implementation::General(|call| Ok(call.text(0)?.starts_with(call.text(1)?).into()))),
-    row("strlen", 1..=1, Implementation::General(|call| Ok(call.text(0)?.len().into()))),
-    row("substr", 3..=3, Implementation::General(strings::substring)),
-    row("upper", 1..=1, Implementation::General(|call| Ok(strings::map(call, <[u8]>::to_ascii_uppercase)))),
-    row("parsetime", 1..=2, Implementation::General(time::parse)),
-    row("timefmt", 1..=2, Implementation::General(time::format)),
-    row("minute", 1..=1, Implementation::Calendar(|seconds, _| seconds - seconds % 60)),
-    row("hour", 1..=1, Implementation::Calendar(|seconds, _| seconds - seconds % 3600)),
-    row("day", 1..=1, Implementation::Calendar(|_, date| time::midnight(date))),
-    row("month", 1..=1, Implementation::Calendar(|_, date| time::midnight(date.first_of_month()))),
-    row("dayofweek", 1..=1, Implementation::Calendar(|_, date| date.weekday().to_sunday_zero_offset().into())),
-    row("dayofmonth", 1..=1, Implementation::Calendar(|_, date| date.day().into())),
-    row("dayofyear", 1..=1, Implementation::Calendar(|_, date| (date.day_of_year() - 1).into())),
-    row("monthofyear", 1..=1, Implementation::Calendar(|_, date| (date.month() - 1).into())),
-    row("year", 1..=1, Implementation::Calendar(|_, date| date.year().into())),
-    row("geodistance", 2..=4, Implementation::General(geodistance)),
+    define_function("case", 3..=3, Implementation::Case),
+    define_function("exists", 1..=1, Implementation::Exists),
+    define_function("matched_terms", 0..=1, Implementation::MatchedTerms),
+    define_function("to_number", 1..=1, Implementation::General(to_number)),
+    define_function("to_str", 1..=1, Implementation::General(|call| Ok(Value::Text(call.values[0].to_text())))),
+    define_function("abs", 1..=1, Implementation::Math(f64::abs)),
+    define_function("ceil", 1..=1, Implementation::Math(f64::ceil)),
+    define_function("exp", 1..=1, Implementation::Math(f64::exp)),
+    define_function("floor", 1..=1, Implementation::Math(f64::floor)),
+    define_function("log", 1..=1, Implementation::Math(f64::ln)),
+    define_function("log2", 1..=1, Implementation::Math(f64::log2)),
+    define_function("sqrt", 1..=1, Implementation::Math(f64::sqrt)),
+    define_function("contains", 2..=2, Implementation::General(strings::count_occurrences)),
+    define_function("format", 1..=usize::MAX, Implementation::General(strings::format)),
+    define_function(
+        "lower",
+        1..=1,
+        Implementation::General(|call| Ok(strings::map_text_argument(call, <[u8]>::to_ascii_lowercase))),
+    ),
+    define_function("split", 1..=3, Implementation::General(strings::split)),
+    define_function(
+        "startswith",
+        2..=2,
+        Implementation::General(|call| Ok(call.text_argument(0)?.starts_with(call.text_argument(1)?).into())),
+    ),
+    define_function("strlen", 1..=1, Implementation::General(|call| Ok(call.text_argument(0)?.len().into()))),
+    define_function("substr", 3..=3, Implementation::General(strings::substring)),
+    define_function(
+        "upper",
+        1..=1,
+        Implementation::General(|call| Ok(strings::map_text_argument(call, <[u8]>::to_ascii_uppercase))),
+    ),
+    define_function("parsetime", 1..=2, Implementation::General(time::parse)),
+    define_function("timefmt", 1..=2, Implementation::General(time::format)),
+    define_function("minute", 1..=1, Implementation::Calendar(|seconds, _| seconds - seconds % 60)),
+    define_function("hour", 1..=1, Implementation::Calendar(|seconds, _| seconds - seconds % 3600)),
+    define_function("day", 1..=1, Implementation::Calendar(|_, date| time::day_start_unix_s(date))),
+    define_function("month", 1..=1, Implementation::Calendar(|_, date| time::day_start_unix_s(date.first_of_month()))),
+    define_function(
+        "dayofweek",
+        1..=1,
+        Implementation::Calendar(|_, date| date.weekday().to_sunday_zero_offset().into()),
+    ),
+    define_function("dayofmonth", 1..=1, Implementation::Calendar(|_, date| date.day().into())),
+    define_function("dayofyear", 1..=1, Implementation::Calendar(|_, date| (date.day_of_year() - 1).into())),
+    define_function("monthofyear", 1..=1, Implementation::Calendar(|_, date| (date.month() - 1).into())),
+    define_function("year", 1..=1, Implementation::Calendar(|_, date| date.year().into())),
+    define_function("geodistance", 2..=4, Implementation::General(geodistance)),
 ];
 
 impl Function {
@@ -86,16 +102,16 @@ pub(super) struct Call<'a> {
 }
 
 impl Call<'_> {
-    pub(super) fn text(&self, at: usize) -> Result<&[u8], Error> {
+    pub(super) fn text_argument(&self, at: usize) -> Result<&[u8], Error> {
         self.values[at].as_text().map(|text| &text[..]).ok_or_else(|| self.wrong_type(at, "string"))
     }
 
-    pub(super) fn text_or(&self, at: usize, default: &'static str) -> Result<&[u8], Error> {
-        if at < self.values.len() { self.text(at) } else { Ok(default.as_bytes()) }
+    pub(super) fn text_argument_or(&self, at: usize, default: &'static str) -> Result<&[u8], Error> {
+        if at < self.values.len() { self.text_argument(at) } else { Ok(default.as_bytes()) }
     }
 
-    pub(super) fn integer(&self, at: usize) -> Result<i64, Error> {
-        if let Value::Number(number) = self.values[at].plain() {
+    pub(super) fn integer_argument(&self, at: usize) -> Result<i64, Error> {
+        if let Value::Number(number) = self.values[at].without_printed_form() {
             Ok(*number as i64)
         } else {
             Err(self.wrong_type(at, "number"))
@@ -108,14 +124,14 @@ impl Call<'_> {
 }
 
 /// Quotes a non-numeric value for an error message.
-pub(super) fn quoted(value: &Value) -> String {
+pub(super) fn quote_for_error(value: &Value) -> String {
     format!("'{}'", excerpt(value.as_text().map_or(b"(null)", |text| text)))
 }
 
 fn to_number(call: &Call<'_>) -> Result<Value, Error> {
     match call.values[0].to_number() {
         Some(number) => Ok(Value::Number(number)),
-        None => refuse(format!("to_number: cannot convert string {}", quoted(&call.values[0]))),
+        None => refuse(format!("to_number: cannot convert string {}", quote_for_error(&call.values[0]))),
     }
 }
 

@@ -58,7 +58,7 @@ impl<'a> Lexer<'a> {
             self.token = Token::End;
             return;
         };
-        let (token, len) = scan(rest).unwrap_or((Token::Punct(first), 1));
+        let (token, len) = scan_token(rest).unwrap_or((Token::Punct(first), 1));
         self.token = token;
         self.start = self.text.len() - rest.len();
         self.end = self.start + len;
@@ -88,7 +88,7 @@ impl<'a> Lexer<'a> {
 }
 
 /// The token at the start of a text, and its length.
-fn scan(text: &[u8]) -> Option<(Token<'_>, usize)> {
+fn scan_token(text: &[u8]) -> Option<(Token<'_>, usize)> {
     let is_in_name = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_' || !byte.is_ascii();
     match text {
         [b'0'..=b'9' | b'.', ..] => {
@@ -96,15 +96,15 @@ fn scan(text: &[u8]) -> Option<(Token<'_>, usize)> {
             Some((Token::Number(str::from_utf8(&text[..len]).ok()?.parse().ok()?), len))
         }
         [quote @ (b'"' | b'\''), rest @ ..] => {
-            let inside = escaped_prefix(rest, |byte| byte != *quote);
+            let inside = allowed_or_escaped_prefix(rest, |byte| byte != *quote);
             (inside.len() < rest.len()).then_some((Token::Quoted(inside), inside.len() + 2))
         }
         [b'@', rest @ ..] => {
-            let name = escaped_prefix(rest, is_in_name);
+            let name = allowed_or_escaped_prefix(rest, is_in_name);
             (!name.is_empty()).then_some((Token::Property(name), name.len() + 1))
         }
         [b'a'..=b'z' | b'A'..=b'Z', ..] => {
-            let name = escaped_prefix(text, is_in_name);
+            let name = allowed_or_escaped_prefix(text, is_in_name);
             Some((Token::Symbol(name), name.len()))
         }
         _ => {
@@ -131,7 +131,7 @@ fn starts_with_escape(text: &[u8]) -> bool {
 }
 
 /// The longest prefix whose bytes are allowed or escaped.
-fn escaped_prefix(text: &[u8], is_allowed: impl Fn(u8) -> bool) -> &[u8] {
+fn allowed_or_escaped_prefix(text: &[u8], is_allowed: impl Fn(u8) -> bool) -> &[u8] {
     let mut len = 0;
     loop {
         match &text[len..] {

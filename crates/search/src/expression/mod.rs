@@ -25,9 +25,9 @@ pub const EXPRESSION_BYTES_MAX: usize = 128 << 10;
 pub const EXPRESSION_DEPTH_MAX: usize = 128;
 
 /// The property that holds a document's key.
-pub(crate) const KEY: &[u8] = b"__key";
+pub(crate) const KEY_PROPERTY: &[u8] = b"__key";
 /// The property that `matched_terms` reads. No expression can name it.
-pub(crate) const MATCHED_TERMS: &[u8] = b"(matched terms)";
+pub(crate) const MATCHED_TERMS_PROPERTY: &[u8] = b"(matched terms)";
 
 #[derive(Clone, Debug)]
 pub(crate) struct Expression {

@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::functions::{Function, Implementation};
 use super::lexer::{Lexer, Token, unescaped};
-use super::{EXPRESSION_BYTES_MAX, EXPRESSION_DEPTH_MAX, Expression, MATCHED_TERMS, Node, Operator, Value};
+use super::{EXPRESSION_BYTES_MAX, EXPRESSION_DEPTH_MAX, Expression, MATCHED_TERMS_PROPERTY, Node, Operator, Value};
 use crate::error::{Error, excerpt, refuse};
 
 /// How tightly operators bind. As in Redis, `&&` binds no tighter than `||`, and `!` negates a whole comparison.
@@ -43,7 +43,7 @@ impl Expression {
         }
         let mut parser =
             Parser { lexer: Lexer::new(text), depth: 0, properties: Vec::new(), positions: BTreeMap::new() };
-        let root = parser.operations(Precedence::Logic)?;
+        let root = parser.parse_with_precedence(Precedence::Logic)?;
         parser.lexer.require(Token::End)?;
         Ok(Expression { root, properties: parser.properties })
     }
@@ -60,12 +60,12 @@ struct Parser<'a> {
 impl Parser<'_> {
     /// Parses an operand and all following operators of precedence `lowest` or higher. All recursion goes through this
     /// function, so it enforces the depth limit.
-    fn operations(&mut self, lowest: Precedence) -> Result<Node, Error> {
+    fn parse_with_precedence(&mut self, lowest: Precedence) -> Result<Node, Error> {
         if self.depth > EXPRESSION_DEPTH_MAX {
             return refuse(format!("An expression is limited to a depth of {EXPRESSION_DEPTH_MAX}"));
         }
         self.depth += 1;
-        let first = self.operand()?;
+        let first = self.parse_operand()?;
         let mut rest = Vec::new();
         while let Token::Operator(operator) = self.lexer.token {
             let (own, right) = operator.precedences();
@@ -73,32 +73,32 @@ impl Parser<'_> {
                 break;
             }
             self.lexer.advance();
-            rest.push((operator, self.operations(right)?));
+            rest.push((operator, self.parse_with_precedence(right)?));
         }
         self.depth -= 1;
         Ok(if rest.is_empty() { first } else { Node::Chain(Box::new(first), rest) })
     }
 
-    fn operand(&mut self) -> Result<Node, Error> {
+    fn parse_operand(&mut self) -> Result<Node, Error> {
         let leaf = match self.lexer.token {
             Token::Number(number) => Node::Literal(Value::Number(number)),
             Token::Quoted(text) => Node::Literal(Value::Text(unescaped(text).into())),
-            Token::Property(name) => self.property(unescaped(name).into()),
+            Token::Property(name) => self.intern_property(unescaped(name).into()),
             Token::Symbol(b"NULL") => Node::Literal(Value::Null),
             Token::Symbol(b"inf") => Node::Literal(Value::Number(f64::INFINITY)),
-            Token::Symbol(name) => return self.call(name),
+            Token::Symbol(name) => return self.parse_call(name),
             Token::Operator(sign @ (Operator::Add | Operator::Subtract)) => {
                 self.lexer.advance();
                 let zero = Box::new(Node::Literal(Value::Number(0.0)));
-                return Ok(Node::Chain(zero, vec![(sign, self.operations(Precedence::Sign)?)]));
+                return Ok(Node::Chain(zero, vec![(sign, self.parse_with_precedence(Precedence::Sign)?)]));
             }
             Token::Punct(b'!') => {
                 self.lexer.advance();
-                return Ok(Node::Not(Box::new(self.operations(Precedence::Comparison)?)));
+                return Ok(Node::Not(Box::new(self.parse_with_precedence(Precedence::Comparison)?)));
             }
             Token::Punct(b'(') => {
                 self.lexer.advance();
-                let inside = self.operations(Precedence::Logic)?;
+                let inside = self.parse_with_precedence(Precedence::Logic)?;
                 return self.lexer.require(Token::Punct(b')')).map(|()| inside);
             }
             Token::Operator(_) | Token::Punct(_) | Token::End => return Err(self.lexer.syntax_error()),
@@ -107,14 +107,14 @@ impl Parser<'_> {
         Ok(leaf)
     }
 
-    fn property(&mut self, name: Bytes) -> Node {
+    fn intern_property(&mut self, name: Bytes) -> Node {
         Node::Property(*self.positions.entry(name).or_insert_with_key(|name| {
             self.properties.push(name.clone());
             self.properties.len() - 1
         }))
     }
 
-    fn call(&mut self, name: &[u8]) -> Result<Node, Error> {
+    fn parse_call(&mut self, name: &[u8]) -> Result<Node, Error> {
         self.lexer.advance();
         if !self.lexer.accept(Token::Punct(b'(')) {
             return refuse(format!("Unknown symbol '{}'", excerpt(name)));
@@ -124,11 +124,11 @@ impl Parser<'_> {
             if !arguments.is_empty() {
                 self.lexer.require(Token::Punct(b','))?;
             }
-            arguments.push(self.operations(Precedence::Logic)?);
+            arguments.push(self.parse_with_precedence(Precedence::Logic)?);
         }
         let function = Function::find(name, arguments.len())?;
         if matches!(function.body, Implementation::MatchedTerms) {
-            arguments.insert(0, self.property(Bytes::from_static(MATCHED_TERMS)));
+            arguments.insert(0, self.intern_property(Bytes::from_static(MATCHED_TERMS_PROPERTY)));
         }
         Ok(Node::Call(function, arguments))
     }

@@ -8,13 +8,13 @@ use super::functions::Call;
 use crate::error::{Error, refuse};
 
 /// Applies `convert` to the call's first argument. Returns null if that is not a string.
-pub(super) fn map(call: &Call<'_>, convert: fn(&[u8]) -> Vec<u8>) -> Value {
+pub(super) fn map_text_argument(call: &Call<'_>, convert: fn(&[u8]) -> Vec<u8>) -> Value {
     call.values[0].as_text().map_or(Value::Null, |text| Value::Text(convert(text).into()))
 }
 
 /// `contains(text, part)`: the number of occurrences of `part` in `text`, including overlapping ones.
-pub(super) fn contains(call: &Call<'_>) -> Result<Value, Error> {
-    let (mut text, part) = (call.text(0)?, call.text(1)?);
+pub(super) fn count_occurrences(call: &Call<'_>) -> Result<Value, Error> {
+    let (mut text, part) = (call.text_argument(0)?, call.text_argument(1)?);
     if part.is_empty() {
         return Ok((text.len() + 1).into());
     }
@@ -31,18 +31,18 @@ pub(super) fn contains(call: &Call<'_>) -> Result<Value, Error> {
 /// `substr(text, offset, length)`. A negative offset counts from the end. A negative length leaves out that many bytes
 /// at the end.
 pub(super) fn substring(call: &Call<'_>) -> Result<Value, Error> {
-    fn split(text: &[u8], at: i64) -> Option<(&[u8], &[u8])> {
+    fn split_at_signed_offset(text: &[u8], at: i64) -> Option<(&[u8], &[u8])> {
         let at = usize::try_from(if at < 0 { at + text.len() as i64 } else { at }).ok()?;
         Some(text.split_at(at.min(text.len())))
     }
-    let (text, offset, len) = (call.text(0)?, call.integer(1)?, call.integer(2)?);
-    let (_, rest) = split(text, offset).unwrap_or_default();
-    let (part, _) = split(rest, len).unwrap_or_default();
+    let (text, offset, len) = (call.text_argument(0)?, call.integer_argument(1)?, call.integer_argument(2)?);
+    let (_, rest) = split_at_signed_offset(text, offset).unwrap_or_default();
+    let (part, _) = split_at_signed_offset(rest, len).unwrap_or_default();
     Ok(Value::from_text(part))
 }
 
 pub(super) fn format(call: &Call<'_>) -> Result<Value, Error> {
-    let mut pattern = call.text(0)?.iter();
+    let mut pattern = call.text_argument(0)?.iter();
     let mut values = call.values[1..].iter();
     call.budget.hold(call.values.iter().map(Value::bytes_len).sum())?;
     call.budget.spend(100 * call.values.len())?;
@@ -55,7 +55,7 @@ pub(super) fn format(call: &Call<'_>) -> Result<Value, Error> {
         match pattern.next() {
             None => return refuse("Bad format string!"),
             Some(b'%') => text.push(b'%'),
-            Some(specifier) => match values.next().map(Value::plain) {
+            Some(specifier) => match values.next().map(Value::without_printed_form) {
                 None => return refuse("Not enough arguments for format"),
                 Some(_) if *specifier != b's' => return refuse("Unknown format specifier passed"),
                 Some(Value::Null) => text.extend_from_slice(b"(null)"),
@@ -68,20 +68,21 @@ pub(super) fn format(call: &Call<'_>) -> Result<Value, Error> {
 
 /// `split(text, separators, strip)`: splits at any separator byte, trims the `strip` bytes from each piece, and drops empty pieces.
 pub(super) fn split(call: &Call<'_>) -> Result<Value, Error> {
-    let text = call.text(0)?;
-    let (is_separator, is_stripped) = (any_of(call.text_or(1, ",")?), any_of(call.text_or(2, " ")?));
+    let text = call.text_argument(0)?;
+    let (is_separator, is_stripped) =
+        (byte_set_predicate(call.text_argument_or(1, ",")?), byte_set_predicate(call.text_argument_or(2, " ")?));
     let mut pieces = Vec::new();
     for piece in text.split(is_separator) {
         let is_kept = |byte| !is_stripped(byte);
         if let Some((first, last)) = piece.iter().position(is_kept).zip(piece.iter().rposition(is_kept)) {
-            pieces.push(Value::from_text(&piece[first..=last]).held(call.budget)?);
+            pieces.push(Value::from_text(&piece[first..=last]).charged_to(call.budget)?);
         }
     }
     Ok(Value::List(pieces))
 }
 
 /// A constant-time membership test for a set of bytes.
-fn any_of(bytes: &[u8]) -> impl Fn(&u8) -> bool {
+fn byte_set_predicate(bytes: &[u8]) -> impl Fn(&u8) -> bool {
     let mut table = [false; 256];
     for &byte in bytes {
         table[usize::from(byte)] = true;

@@ -22,17 +22,17 @@ fn timestamp(seconds: f64) -> Option<Timestamp> {
 }
 
 /// The Unix time at which a day begins.
-pub(super) fn midnight(date: Date) -> i64 {
+pub(super) fn day_start_unix_s(date: Date) -> i64 {
     date.duration_since(jiff::civil::date(1970, 1, 1)).as_secs()
 }
 
-pub(super) fn calendar(seconds: Option<f64>, part: CalendarFn) -> Value {
+pub(super) fn apply_calendar_fn(seconds: Option<f64>, part: CalendarFn) -> Value {
     let Some(time) = seconds.filter(|&seconds| seconds >= 0.0).and_then(timestamp) else { return Value::Null };
     Value::Number(part(time.as_second(), TimeZone::UTC.to_datetime(time).date()) as f64)
 }
 
-fn format_of<'c>(call: &'c Call<'_>) -> Result<&'c [u8], Error> {
-    let format = call.text_or(1, DEFAULT_FORMAT)?;
+fn time_format_argument<'c>(call: &'c Call<'_>) -> Result<&'c [u8], Error> {
+    let format = call.text_argument_or(1, DEFAULT_FORMAT)?;
     if format.len() > FORMAT_BYTES_MAX {
         return refuse(format!("A format of times is limited to {FORMAT_BYTES_MAX} bytes"));
     }
@@ -41,7 +41,7 @@ fn format_of<'c>(call: &'c Call<'_>) -> Result<&'c [u8], Error> {
 }
 
 pub(super) fn format(call: &Call<'_>) -> Result<Value, Error> {
-    let format = format_of(call)?;
+    let format = time_format_argument(call)?;
     let Some(time) = call.values[0].to_number().and_then(timestamp) else { return Ok(Value::Null) };
     let config = Config::new().custom(PosixCustom::new()).lenient(true);
     let text = BrokenDownTime::from(&time.to_zoned_datetime(TimeZone::UTC)).to_string_with_config(&config, format);
@@ -49,22 +49,24 @@ pub(super) fn format(call: &Call<'_>) -> Result<Value, Error> {
 }
 
 pub(super) fn parse(call: &Call<'_>) -> Result<Value, Error> {
-    let text = call.text(0)?;
-    let seconds = BrokenDownTime::parse_prefix(format_of(call)?, text).ok().and_then(|(time, _)| seconds_of(&time));
+    let text = call.text_argument(0)?;
+    let seconds = BrokenDownTime::parse_prefix(time_format_argument(call)?, text)
+        .ok()
+        .and_then(|(time, _)| to_unix_seconds(&time));
     Ok(seconds.map_or(Value::Null, |seconds| Value::Number(seconds as f64)))
 }
 
 /// Converts a parsed time to Unix seconds. Like C's `timegm`, it ignores a UTC offset, and takes missing parts from day 0 of January 1900.
-fn seconds_of(time: &BrokenDownTime) -> Option<i64> {
+fn to_unix_seconds(time: &BrokenDownTime) -> Option<i64> {
     if let Some(timestamp) = time.timestamp() {
         return Some(timestamp.as_second());
     }
     let part = |part: Option<i8>| i64::from(part.unwrap_or(0));
     let day_start = match time.to_date() {
-        Ok(date) => midnight(date),
+        Ok(date) => day_start_unix_s(date),
         Err(_) => {
             let month = Date::new(time.year().unwrap_or(1900), time.month().unwrap_or(1), 1).ok()?;
-            midnight(month) + (part(time.day()) - 1) * DAY_S
+            day_start_unix_s(month) + (part(time.day()) - 1) * DAY_S
         }
     };
     Some(day_start + part(time.hour()) * 3600 + part(time.minute()) * 60 + part(time.second()))

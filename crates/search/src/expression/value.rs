@@ -7,11 +7,11 @@ use dstore_json::Value as Json;
 
 use crate::budget::Budget;
 use crate::collector::top_k::sortable_bits;
-use crate::documents::{Content, Document, Selected};
+use crate::documents::{Content, Document, SelectedJson};
 use crate::error::Error;
 use crate::numbers::{format_number, parse_float};
-use crate::schema::Locator;
-use crate::schema::values::{first_element, load, show_json};
+use crate::schema::FieldLocator;
+use crate::schema::values::{first_element, format_json_for_reply, load_return_value};
 
 /// A dynamically typed value. `Ord` is the total order for sorting and grouping: null, numbers, texts, lists, maps. The comparison operators of
 /// expressions follow different rules.
@@ -30,28 +30,28 @@ pub(crate) enum Value {
 impl Value {
     /// Reads the field of a hash, or the first value at a path.
     pub(crate) fn load(
-        locator: &Locator,
+        locator: &FieldLocator,
         document: Document<'_>,
         dialect: u8,
         budget: &dyn Budget,
     ) -> Result<Option<Value>, Error> {
         let selected = match document.content {
-            Content::Json(json) if locator.identifier.starts_with(b"$") => locator.selected(json),
+            Content::Json(json) if locator.identifier.starts_with(b"$") => locator.selected_json(json),
             Content::Json(_) | Content::Hash(_) => {
-                return Ok(load(locator, document, dialect, budget)?.map(Value::Text));
+                return Ok(load_return_value(locator, document, dialect, budget)?.map(Value::Text));
             }
         };
         let Some(first) = selected.first() else { return Ok(None) };
         let element = if dialect >= 3 { first_element(first, budget)? } else { None };
         let value = match element.as_ref().unwrap_or(first) {
-            Selected::Parsed(Json::Bool(truth)) => Value::from(*truth),
-            Selected::Parsed(Json::Number(number)) => Value::Number(number.as_f64()),
-            other => show_json(std::slice::from_ref(other), 1, budget)?.map_or(Value::Null, Value::Text),
+            SelectedJson::Parsed(Json::Bool(truth)) => Value::from(*truth),
+            SelectedJson::Parsed(Json::Number(number)) => Value::Number(number.as_f64()),
+            other => format_json_for_reply(std::slice::from_ref(other), 1, budget)?.map_or(Value::Null, Value::Text),
         };
         if dialect < 3 {
             return Ok(Some(value));
         }
-        Ok(show_json(selected, dialect, budget)?.map(|all| Value::Printed(Box::new(value), all)))
+        Ok(format_json_for_reply(selected, dialect, budget)?.map(|all| Value::Printed(Box::new(value), all)))
     }
 
     /// Creates a string value by copying `text`. A shared slice would keep more memory alive than [`Value::bytes_len`]
@@ -61,12 +61,12 @@ impl Value {
     }
 
     /// The value that expressions compute with: the inner value of `Printed`, or else `self`.
-    pub(crate) fn plain(&self) -> &Value {
+    pub(crate) fn without_printed_form(&self) -> &Value {
         if let Value::Printed(value, _) = self { value } else { self }
     }
 
     pub(crate) fn as_text(&self) -> Option<&Bytes> {
-        if let Value::Text(text) = self.plain() { Some(text) } else { None }
+        if let Value::Text(text) = self.without_printed_form() { Some(text) } else { None }
     }
 
     /// Converts a number or a numeric string to `f64`. The empty string is 0, as in Redis.
@@ -117,7 +117,7 @@ impl Value {
     }
 
     /// Charges a budget for making and keeping the value.
-    pub(crate) fn held(self, budget: &dyn Budget) -> Result<Value, Error> {
+    pub(crate) fn charged_to(self, budget: &dyn Budget) -> Result<Value, Error> {
         let bytes = self.bytes_len();
         budget.spend(bytes)?;
         budget.hold(bytes)?;
@@ -150,7 +150,7 @@ impl From<usize> for Value {
 
 impl Ord for Value {
     fn cmp(&self, other: &Value) -> Ordering {
-        match (self.plain(), other.plain()) {
+        match (self.without_printed_form(), other.without_printed_form()) {
             (Value::Number(one), Value::Number(other)) => sortable_bits(*one).cmp(&sortable_bits(*other)),
             (Value::Text(one), Value::Text(other)) => one.cmp(other),
             (Value::List(one), Value::List(other)) => one.cmp(other),

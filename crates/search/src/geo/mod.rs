@@ -2,14 +2,14 @@
 
 pub(crate) mod shape;
 
-use crate::arguments::keyword;
+use crate::arguments::uppercase_keyword;
 use crate::error::{Error, refuse};
 use crate::numbers::parse_float;
 
 const EARTH_RADIUS_M: f64 = 6_372_797.560856;
 /// The largest absolute latitude that can be indexed, as in Redis: the limit of the Web Mercator projection.
 const LATITUDE_MAX: f64 = 85.05112878;
-const POINT_BYTES_MAX: usize = 128;
+const POINT_TEXT_BYTES_MAX: usize = 128;
 
 /// Longitude and latitude in degrees.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -21,7 +21,7 @@ pub(crate) struct Point {
 impl Point {
     /// Parses two numbers with a comma or a space between them.
     pub(crate) fn parse(text: &[u8]) -> Option<Point> {
-        if text.len() > POINT_BYTES_MAX {
+        if text.len() > POINT_TEXT_BYTES_MAX {
             return None;
         }
         let at = text.iter().position(|byte| b", ".contains(byte))?;
@@ -52,7 +52,7 @@ pub(crate) struct Circle {
 
 impl Circle {
     pub(crate) fn new(centre: Point, radius: f64, unit: &[u8]) -> Result<Circle, Error> {
-        let (unit, unit_m) = match keyword(unit).as_str() {
+        let (unit, unit_m) = match uppercase_keyword(unit).as_str() {
             "M" => ("m", 1.0),
             "KM" => ("km", 1000.0),
             "MI" => ("mi", 1609.34),
@@ -69,7 +69,7 @@ impl Circle {
     }
 
     /// The minimum and maximum latitude of the circle, with a margin for rounding errors.
-    pub(crate) fn latitudes(&self) -> [f64; 2] {
+    pub(crate) fn latitude_bounds(&self) -> [f64; 2] {
         let reach = (self.radius_m / EARTH_RADIUS_M).to_degrees() + 1e-6;
         [self.centre.latitude - reach, self.centre.latitude + reach]
     }

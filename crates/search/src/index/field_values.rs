@@ -7,24 +7,24 @@ use dstore_json::Value;
 use smallvec::SmallVec;
 
 use crate::budget::{Budget, CappedBudget};
-use crate::documents::fields::Fields;
+use crate::documents::fields::FieldsToLoad;
 use crate::documents::{Content, Document};
 use crate::error::{Error, excerpt};
 use crate::geo::Point;
 use crate::index::IndexDefinition;
 use crate::numbers::parse_float;
 use crate::schema::distance::Vector;
-use crate::schema::{Field, Kind, TagOptions};
-use crate::tokenizer::{Language, fold};
+use crate::schema::{Field, FieldKind, TagOptions};
+use crate::tokenizer::{Language, lowercase_in_place};
 
 /// The memory limit for reading one document's indexed fields, and separately for its `FieldValues`. A search's default budget is larger.
-pub const COVERED_BYTES_MAX: usize = 128 << 20;
+pub const FIELD_VALUES_BYTES_MAX: usize = 128 << 20;
 /// The work limit for filtering one document and extracting its field values: about a second.
-const WORK_MAX: usize = 1 << 30;
+const EXTRACTION_WORK_MAX: usize = 1 << 30;
 
 /// One value of a field. Its variant follows from the field's type.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Item<'a> {
+pub(crate) enum FieldValue<'a> {
     /// A value of a TEXT, TAG or GEOSHAPE field.
     Text(&'a [u8]),
     Number(f64),
@@ -32,14 +32,14 @@ pub(crate) enum Item<'a> {
     Vector(Vector<'a>),
 }
 
-type Items<'a> = SmallVec<[Item<'a>; 1]>;
+type FieldValueList<'a> = SmallVec<[FieldValue<'a>; 1]>;
 
 #[derive(Debug)]
 pub(crate) struct FieldValues<'a> {
     /// Each field's values in schema order; `None` if the field is missing. A null or an empty array is not missing, but has no items.
-    fields: Vec<Option<Items<'a>>>,
+    fields: Vec<Option<FieldValueList<'a>>>,
     /// Selects the synonyms that apply to the document, since those added with SKIPINITIALSCAN ignore older documents.
-    /// See `ScanSkips::epoch`.
+    /// See `InitialScanSkips::latest_cutoff_at`.
     pub(crate) epoch: u64,
     pub(crate) language: Language,
     pub(crate) score: f32,
@@ -62,20 +62,20 @@ pub(crate) enum IndexingOutcome<'a> {
 
 /// All fields that must be loaded to index a document: those of the schema and the FILTER, and the language, score and
 /// payload fields.
-pub fn covered_fields(index: &IndexDefinition) -> Fields {
+pub fn fields_for_indexing(index: &IndexDefinition) -> FieldsToLoad {
     fields_to_read(index, |_| true)
 }
 
-/// Like [`covered_fields`], but includes only the schema fields whose positions `wanted` accepts.
-pub(crate) fn fields_to_read(index: &IndexDefinition, wanted: impl Fn(usize) -> bool) -> Fields {
-    let (IndexDefinition { schema, options, .. }, mut fields) = (index, Fields::default());
+/// Like [`fields_for_indexing`], but includes only the schema fields whose positions `wanted` accepts.
+pub(crate) fn fields_to_read(index: &IndexDefinition, wanted: impl Fn(usize) -> bool) -> FieldsToLoad {
+    let (IndexDefinition { schema, options, .. }, mut fields) = (index, FieldsToLoad::default());
     let own = schema.fields.iter().enumerate().filter(|(at, _)| wanted(*at)).map(|(_, field)| &field.locator);
     let special = [&options.language_field, &options.score_field, &options.payload_field];
     for locator in own.chain(special.into_iter().flatten()) {
         locator.add_to(&mut fields);
     }
     if let Some((_, filter)) = &options.filter {
-        filter.add_fields(schema, &mut fields);
+        filter.add_required_fields(schema, &mut fields);
     }
     fields
 }
@@ -83,7 +83,7 @@ pub(crate) fn fields_to_read(index: &IndexDefinition, wanted: impl Fn(usize) -> 
 impl<'a> FieldValues<'a> {
     /// Decides whether a document belongs in the index, and extracts its field values. Their memory is charged to `budget`, which should be a `Scope`
     /// that is dropped with the result.
-    pub(crate) fn of(
+    pub(crate) fn extract_within_limits(
         index: &IndexDefinition,
         document: Document<'a>,
         budget: &dyn Budget,
@@ -94,12 +94,12 @@ impl<'a> FieldValues<'a> {
         } else if document.exceeds_limits {
             return Ok(IndexingOutcome::ExceedsLimits);
         }
-        let capped = CappedBudget::new(budget, WORK_MAX, COVERED_BYTES_MAX);
-        let admission = FieldValues::read(index, document, &capped);
+        let capped = CappedBudget::new(budget, EXTRACTION_WORK_MAX, FIELD_VALUES_BYTES_MAX);
+        let admission = FieldValues::filter_and_extract(index, document, &capped);
         if capped.is_exceeded() { Ok(IndexingOutcome::ExceedsLimits) } else { admission }
     }
 
-    fn read(
+    fn filter_and_extract(
         index: &IndexDefinition,
         document: Document<'a>,
         budget: &dyn Budget,
@@ -113,14 +113,14 @@ impl<'a> FieldValues<'a> {
         let mut fields = Vec::with_capacity(schema.fields.len());
         for field in &schema.fields {
             let items = match document.content {
-                _ if index.skips.skips_field(&field.name, document.version) => Some(Ok(Items::new())),
+                _ if index.skips.skips_field(&field.name, document.version) => Some(Ok(FieldValueList::new())),
                 Content::Hash(_) => field
                     .locator
-                    .in_hash(document, budget)?
-                    .map(|text| from_text(field, text).map(|item| [item].into())),
-                Content::Json(json) => match &field.locator.select(json, budget)?[..] {
+                    .hash_field_value(document, budget)?
+                    .map(|text| value_from_text(field, text).map(|item| [item].into())),
+                Content::Json(json) => match &field.locator.parsed_json_values(json, budget)?[..] {
                     [] => None,
-                    selected => Some(from_selection(field, selected, budget)?),
+                    selected => Some(values_from_selection(field, selected, budget)?),
                 },
             };
             match items.transpose() {
@@ -128,16 +128,17 @@ impl<'a> FieldValues<'a> {
                 Err(reason) => return Ok(IndexingOutcome::Failed { field: fields.len(), reason }),
             }
         }
-        let epoch = index.skips.epoch(document.version);
+        let epoch = index.skips.latest_cutoff_at(document.version);
         let mut field_values =
             FieldValues { fields, epoch, language: options.language, score: options.score, payload: None };
         if let Some(field) = &options.language_field {
-            field_values.language = field.text(document, budget)?.and_then(Language::named).unwrap_or(options.language);
+            field_values.language =
+                field.text(document, budget)?.and_then(Language::from_name).unwrap_or(options.language);
         }
         if let Some(field) = &options.score_field {
             let score = match document.content {
                 Content::Hash(_) => field.text(document, budget)?.and_then(parse_float),
-                Content::Json(json) => field.select(json, budget)?.first().and_then(|value| value.as_f64()),
+                Content::Json(json) => field.parsed_json_values(json, budget)?.first().and_then(|value| value.as_f64()),
             };
             field_values.score = score.map_or(options.score, |score| score as f32);
         }
@@ -158,7 +159,7 @@ impl<'a> FieldValues<'a> {
         }
     }
 
-    pub(crate) fn set_items(&mut self, field: usize, items: Option<Items<'a>>) {
+    pub(crate) fn set_values(&mut self, field: usize, items: Option<FieldValueList<'a>>) {
         self.fields[field] = items;
     }
 
@@ -166,12 +167,12 @@ impl<'a> FieldValues<'a> {
         self.fields[field].is_none()
     }
 
-    pub(crate) fn items(&self, field: usize) -> &[Item<'a>] {
+    pub(crate) fn values(&self, field: usize) -> &[FieldValue<'a>] {
         self.fields[field].as_deref().unwrap_or_default()
     }
 
     pub(crate) fn texts(&self, field: usize) -> impl Iterator<Item = &'a [u8]> {
-        self.items(field).iter().filter_map(|item| if let Item::Text(text) = item { Some(*text) } else { None })
+        self.values(field).iter().filter_map(|item| if let FieldValue::Text(text) = item { Some(*text) } else { None })
     }
 
     /// Calls `each` for every tag of a TAG field, in lower case unless the field is case-sensitive.
@@ -183,7 +184,7 @@ impl<'a> FieldValues<'a> {
         mut each: impl FnMut(&[u8]) -> Result<(), Error>,
     ) -> Result<(), Error> {
         let field = &index.schema.fields[position];
-        let Kind::Tag(TagOptions { separator, case_sensitive }) = field.kind else { return Ok(()) };
+        let FieldKind::Tag(TagOptions { separator, case_sensitive }) = field.kind else { return Ok(()) };
         let mut lower = Vec::new();
         for part in self.texts(position).flat_map(|text| text.split(move |&byte| Some(byte) == separator)) {
             budget.spend(30 + 2 * part.len())?;
@@ -195,7 +196,7 @@ impl<'a> FieldValues<'a> {
                 each(tag)?;
             } else {
                 tag.clone_into(&mut lower);
-                fold(&mut lower);
+                lowercase_in_place(&mut lower);
                 each(&lower)?;
             }
         }
@@ -203,17 +204,18 @@ impl<'a> FieldValues<'a> {
     }
 }
 
-fn from_text<'a>(field: &Field, text: &'a [u8]) -> Result<Item<'a>, String> {
+fn value_from_text<'a>(field: &Field, text: &'a [u8]) -> Result<FieldValue<'a>, String> {
     match &field.kind {
-        Kind::Text(_) | Kind::Tag(_) | Kind::Shape(_) => Ok(Item::Text(text)),
-        Kind::Numeric => {
-            parse_float(text).map(Item::Number).ok_or_else(|| format!("Invalid numeric value: '{}'", excerpt(text)))
-        }
-        Kind::Geo => {
-            Point::parse(text).filter(Point::is_indexable).map(Item::Point).ok_or_else(|| "Invalid geo string".into())
-        }
-        Kind::Vector(options) if text.len() == options.blob_bytes() => Ok(Item::Vector(Vector::Blob(text))),
-        Kind::Vector(options) => {
+        FieldKind::Text(_) | FieldKind::Tag(_) | FieldKind::Shape(_) => Ok(FieldValue::Text(text)),
+        FieldKind::Numeric => parse_float(text)
+            .map(FieldValue::Number)
+            .ok_or_else(|| format!("Invalid numeric value: '{}'", excerpt(text))),
+        FieldKind::Geo => Point::parse(text)
+            .filter(Point::is_indexable)
+            .map(FieldValue::Point)
+            .ok_or_else(|| "Invalid geo string".into()),
+        FieldKind::Vector(options) if text.len() == options.blob_bytes() => Ok(FieldValue::Vector(Vector::Blob(text))),
+        FieldKind::Vector(options) => {
             Err(format!("Could not add vector with blob size {} (expected size {})", text.len(), options.blob_bytes()))
         }
     }
@@ -221,38 +223,40 @@ fn from_text<'a>(field: &Field, text: &'a [u8]) -> Result<Item<'a>, String> {
 
 /// Converts the JSON values at a field's path to the field's type. A single array is flattened, unless it is a vector.
 /// The inner error describes a value of the wrong type.
-fn from_selection<'a>(
+fn values_from_selection<'a>(
     field: &Field,
     selected: &[&'a Value],
     budget: &dyn Budget,
-) -> Result<Result<Items<'a>, String>, Error> {
-    let dimensions = if let Kind::Vector(options) = &field.kind { options.dimensions } else { 0 };
+) -> Result<Result<FieldValueList<'a>, String>, Error> {
+    let dimensions = if let FieldKind::Vector(options) = &field.kind { options.dimensions } else { 0 };
     let values: &mut dyn ExactSizeIterator<Item = &'a Value> = match selected {
-        [Value::Bool(truth)] if matches!(field.kind, Kind::Tag(_)) => {
-            return Ok(Ok([Item::Text(if *truth { b"true" } else { b"false" })].into()));
+        [Value::Bool(truth)] if matches!(field.kind, FieldKind::Tag(_)) => {
+            return Ok(Ok([FieldValue::Text(if *truth { b"true" } else { b"false" })].into()));
         }
         [Value::Array(elements)] if dimensions == 0 => &mut elements.iter(),
         _ => &mut selected.iter().copied(),
     };
     budget.spend(values.len() * (20 + dimensions))?;
-    budget.hold(values.len() * size_of::<Item<'_>>())?;
-    Ok(values.filter(|value| !matches!(value, Value::Null)).map(|value| from_json(field, value)).collect())
+    budget.hold(values.len() * size_of::<FieldValue<'_>>())?;
+    Ok(values.filter(|value| !matches!(value, Value::Null)).map(|value| value_from_json(field, value)).collect())
 }
 
-fn from_json<'a>(field: &Field, value: &'a Value) -> Result<Item<'a>, String> {
+fn value_from_json<'a>(field: &Field, value: &'a Value) -> Result<FieldValue<'a>, String> {
     match (&field.kind, value) {
-        (Kind::Text(_) | Kind::Tag(_) | Kind::Geo | Kind::Shape(_), Value::String(text)) => {
-            from_text(field, text.as_bytes())
+        (FieldKind::Text(_) | FieldKind::Tag(_) | FieldKind::Geo | FieldKind::Shape(_), Value::String(text)) => {
+            value_from_text(field, text.as_bytes())
         }
-        (Kind::Numeric, Value::Number(number)) => Ok(Item::Number(number.as_f64())),
-        (Kind::Vector(options), Value::Array(numbers)) if numbers.len() != options.dimensions => {
+        (FieldKind::Numeric, Value::Number(number)) => Ok(FieldValue::Number(number.as_f64())),
+        (FieldKind::Vector(options), Value::Array(numbers)) if numbers.len() != options.dimensions => {
             Err(format!("Invalid vector length. Expected {}, got {}", options.dimensions, numbers.len()))
         }
-        (Kind::Vector(options), Value::Array(numbers)) => {
-            match numbers.iter().position(|value| !value.as_f64().is_some_and(|number| options.element.admits(number)))
+        (FieldKind::Vector(options), Value::Array(numbers)) => {
+            match numbers
+                .iter()
+                .position(|value| !value.as_f64().is_some_and(|number| options.element.can_represent(number)))
             {
                 Some(at) => Err(format!("Invalid vector element at index {at}")),
-                None => Ok(Item::Vector(Vector::Numbers(numbers))),
+                None => Ok(FieldValue::Vector(Vector::Numbers(numbers))),
             }
         }
         (kind, _) => Err(format!("Invalid JSON type for a {} field", kind.name())),

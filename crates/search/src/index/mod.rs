@@ -20,21 +20,21 @@ use bytes::{Buf, BufMut, Bytes};
 use dstore_resp::Reply;
 use sha2::{Digest as _, Sha256};
 
-use crate::arguments::{Arguments, OptionError, keyword};
+use crate::arguments::{Arguments, OptionError, uppercase_keyword};
 use crate::error::{Error, excerpt, refuse};
 use crate::expression::Filter;
-use crate::index::skips::{DefinitionPart, ScanSkips};
+use crate::index::skips::{DefinitionPart, InitialScanSkips};
 use crate::numbers::parse_float;
-use crate::schema::{Kind, Locator, Schema, Source};
+use crate::schema::{DocumentType, FieldKind, FieldLocator, Schema};
 use crate::segment::digest_of;
 use crate::segment::format::SEGMENT_FORMAT;
-use crate::tokenizer::{Language, StopWords, folded};
+use crate::tokenizer::{Language, StopWords, into_lowercase};
 
 /// The maximum size of a serialized index definition, including synonyms. It bounds parsing, which no budget meters.
 pub const DEFINITION_BYTES_MAX: usize = 256 << 10;
 /// The maximum length of the name of an index or a synonym group. Names are repeated in stored commands and terms.
 const NAME_BYTES_MAX: usize = 1024;
-const FORMAT: u8 = 1;
+const DEFINITION_FORMAT_VERSION: u8 = 1;
 
 /// The definition of an index.
 #[derive(Clone, Debug)]
@@ -46,23 +46,23 @@ pub struct IndexDefinition {
     pub(crate) options: IndexOptions,
     /// The synonym groups of each word.
     pub(crate) synonyms: BTreeMap<Bytes, BTreeSet<Bytes>>,
-    pub(crate) skips: ScanSkips,
-    /// The parts of the definition that the last command added, if it had SKIPINITIALSCAN. `skip_older` moves them to `skips`.
+    pub(crate) skips: InitialScanSkips,
+    /// The parts of the definition that the last command added, if it had SKIPINITIALSCAN. `set_initial_scan_cutoff` moves them to `skips`.
     pending_skips: Option<Vec<DefinitionPart>>,
 }
 
 /// The options of FT.CREATE before SCHEMA.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct IndexOptions {
-    source: Source,
+    source: DocumentType,
     prefixes: Vec<Bytes>,
     /// The FILTER expression: its source text and its parsed form.
     pub(crate) filter: Option<(Bytes, Filter)>,
     pub(crate) language: Language,
-    pub(crate) language_field: Option<Locator>,
+    pub(crate) language_field: Option<FieldLocator>,
     pub(crate) score: f32,
-    pub(crate) score_field: Option<Locator>,
-    pub(crate) payload_field: Option<Locator>,
+    pub(crate) score_field: Option<FieldLocator>,
+    pub(crate) payload_field: Option<FieldLocator>,
     pub(crate) stop_words: StopWords,
     pub(crate) no_frequencies: bool,
     pub(crate) no_fields: bool,
@@ -79,16 +79,16 @@ impl IndexOptions {
         let (mut language_field, mut score_field, mut payload_field) = (None, None, None);
         while !args.accept("SCHEMA") {
             let Some(word) = args.next() else { return refuse("No schema found") };
-            let option = keyword(word);
-            let invalid = |bad: OptionError| bad.of(&option);
-            let mut value = || args.value().map_err(invalid);
+            let option = uppercase_keyword(word);
+            let invalid = |bad: OptionError| bad.for_option(&option);
+            let mut value = || args.next_value().map_err(invalid);
             match option.as_str() {
                 "ON" => match value()? {
-                    source if keyword(source) == "HASH" => options.source = Source::Hash,
-                    source if keyword(source) == "JSON" => options.source = Source::Json,
+                    source if uppercase_keyword(source) == "HASH" => options.source = DocumentType::Hash,
+                    source if uppercase_keyword(source) == "JSON" => options.source = DocumentType::Json,
                     source => return refuse(format!("Invalid rule type: {}", excerpt(source))),
                 },
-                "PREFIX" => options.prefixes = args.counted().map_err(invalid)?.to_vec(),
+                "PREFIX" => options.prefixes = args.next_counted_list().map_err(invalid)?.to_vec(),
                 "FILTER" => {
                     let text = value()?;
                     options.filter = Some((text.clone(), Filter::parse(text)?));
@@ -102,8 +102,8 @@ impl IndexOptions {
                 "SCORE_FIELD" => score_field = Some(value()?),
                 "PAYLOAD_FIELD" => payload_field = Some(value()?),
                 "STOPWORDS" => {
-                    let words = args.counted().map_err(invalid)?;
-                    options.stop_words = StopWords::Custom(words.iter().cloned().map(folded).collect());
+                    let words = args.next_counted_list().map_err(invalid)?;
+                    options.stop_words = StopWords::Custom(words.iter().cloned().map(into_lowercase).collect());
                 }
                 "NOFREQS" => options.no_frequencies = true,
                 "NOFIELDS" => options.no_fields = true,
@@ -113,14 +113,14 @@ impl IndexOptions {
                 "SKIPINITIALSCAN" => _ = skips_at.insert(args.rest().len()),
                 // ASYNC and INDEXALL only control how Redis builds its index, so they are ignored.
                 "ASYNC" => {}
-                "INDEXALL" => _ = args.choice(&["ENABLE", "DISABLE"], |name| name).map_err(invalid)?,
+                "INDEXALL" => _ = args.next_choice(&["ENABLE", "DISABLE"], |name| name).map_err(invalid)?,
                 "TEMPORARY" => {
                     return refuse("TEMPORARY is not supported: let the documents expire, and drop the index");
                 }
                 _ => return refuse(format!("Unknown argument `{}`", excerpt(word))),
             }
         }
-        let locate = |identifier| Locator::new(options.source, identifier);
+        let locate = |identifier| FieldLocator::new(options.source, identifier);
         options.language_field = language_field.map(locate);
         options.score_field = score_field.map(locate);
         options.payload_field = payload_field.map(locate);
@@ -132,7 +132,7 @@ impl IndexOptions {
     }
 
     /// Whether `name` is the index's LANGUAGE_FIELD, SCORE_FIELD or PAYLOAD_FIELD. Replies omit these hash fields.
-    pub(crate) fn hides(&self, name: &[u8]) -> bool {
+    pub(crate) fn is_hidden_field(&self, name: &[u8]) -> bool {
         [&self.language_field, &self.score_field, &self.payload_field]
             .into_iter()
             .flatten()
@@ -147,7 +147,7 @@ impl IndexDefinition {
     ///
     /// If the definition is invalid, or beyond a limit.
     pub fn create(name: &[u8], args: &[Bytes]) -> Result<IndexDefinition, Error> {
-        check_name(name)?;
+        check_name_length(name)?;
         let command = copy_command("FT.CREATE", name, args)?;
         let mut args = Arguments::new(&command[2..]);
         let mut skips_at = BTreeSet::new();
@@ -165,7 +165,7 @@ impl IndexDefinition {
             schema,
             options,
             synonyms: BTreeMap::new(),
-            skips: ScanSkips::default(),
+            skips: InitialScanSkips::default(),
             pending_skips: (!skips_at.is_empty()).then(|| vec![DefinitionPart::new()]),
         })
     }
@@ -175,20 +175,20 @@ impl IndexDefinition {
     /// # Errors
     ///
     /// If the definition becomes too large. It must not be stored then.
-    pub fn skip_older(&mut self, version: impl FnOnce() -> u64) -> Result<(), Error> {
+    pub fn set_initial_scan_cutoff(&mut self, version: impl FnOnce() -> u64) -> Result<(), Error> {
         let Some(subjects) = self.pending_skips.take() else { return Ok(()) };
-        check_size(subjects.iter().flatten().map(Bytes::len).sum())?;
+        check_definition_size(subjects.iter().flatten().map(Bytes::len).sum())?;
         let version = version();
         for subject in subjects {
             self.skips.add(subject, version);
         }
-        check_size(self.encode().len())
+        check_definition_size(self.encode().len())
     }
 
     /// Whether the index has a GEOSHAPE field or its language is Chinese. The first release with search cannot read such a definition.
     pub fn has_shapes_or_chinese(&self) -> bool {
         self.options.language == Language::Chinese
-            || self.schema.fields.iter().any(|field| matches!(field.kind, Kind::Shape(_)))
+            || self.schema.fields.iter().any(|field| matches!(field.kind, FieldKind::Shape(_)))
     }
 
     /// Applies FT.ALTER, which adds fields to the schema.
@@ -197,7 +197,7 @@ impl IndexDefinition {
     ///
     /// As [`IndexDefinition::create`]. The index is then unchanged.
     pub fn alter(&mut self, args: &[Bytes]) -> Result<(), Error> {
-        self.change(IndexDefinition::add_fields, args)
+        self.apply_change(IndexDefinition::add_fields, args)
     }
 
     /// Applies FT.SYNUPDATE, which adds words to a synonym group.
@@ -206,10 +206,10 @@ impl IndexDefinition {
     ///
     /// As [`IndexDefinition::alter`].
     pub fn update_synonyms(&mut self, args: &[Bytes]) -> Result<(), Error> {
-        self.change(IndexDefinition::add_synonyms, args)
+        self.apply_change(IndexDefinition::add_synonyms, args)
     }
 
-    fn change(
+    fn apply_change(
         &mut self,
         apply: fn(&mut IndexDefinition, &[Bytes]) -> Result<(), Error>,
         args: &[Bytes],
@@ -218,9 +218,9 @@ impl IndexDefinition {
         apply(&mut changed, args)?;
         if changed.pending_skips.is_none() {
             // As in Redis, a change without SKIPINITIALSCAN also indexes the documents that earlier commands skipped.
-            changed.skips = ScanSkips::default();
+            changed.skips = InitialScanSkips::default();
         }
-        check_size(changed.encode().len())?;
+        check_definition_size(changed.encode().len())?;
         *self = changed;
         Ok(())
     }
@@ -250,10 +250,10 @@ impl IndexDefinition {
     fn add_synonyms(&mut self, args: &[Bytes]) -> Result<(), Error> {
         let command = copy_command("FT.SYNUPDATE", &self.name, args)?;
         let mut args = Arguments::new(&command[2..]);
-        let group = args.value().map_err(|bad| bad.of("FT.SYNUPDATE"))?;
-        check_name(group)?;
+        let group = args.next_value().map_err(|bad| bad.for_option("FT.SYNUPDATE"))?;
+        check_name_length(group)?;
         self.pending_skips = args.accept("SKIPINITIALSCAN").then(Vec::new);
-        for word in args.map(|word| Bytes::from(folded(&word[..]))) {
+        for word in args.map(|word| Bytes::from(into_lowercase(&word[..]))) {
             if self.synonyms.entry(word.clone()).or_default().insert(group.clone())
                 && let Some(pending_skips) = &mut self.pending_skips
             {
@@ -285,12 +285,12 @@ impl IndexDefinition {
     }
 
     /// The type of the indexed keys: hash or JSON.
-    pub fn source(&self) -> Source {
+    pub fn document_type(&self) -> DocumentType {
         self.schema.source
     }
 
     /// The commands that recreate the index, here or in Redis. They lack SKIPINITIALSCAN, which would leave out all copied documents.
-    pub fn commands(&self) -> Vec<Vec<Bytes>> {
+    pub fn to_create_commands(&self) -> Vec<Vec<Bytes>> {
         let mut updates: BTreeMap<&Bytes, Vec<Bytes>> = BTreeMap::new();
         for (word, groups) in &self.synonyms {
             for group in groups {
@@ -307,11 +307,11 @@ impl IndexDefinition {
 
     /// Serializes the definition, in at most [`DEFINITION_BYTES_MAX`] bytes.
     pub fn encode(&self) -> Vec<u8> {
-        let mut stored = vec![FORMAT];
+        let mut stored = vec![DEFINITION_FORMAT_VERSION];
         let skips = self.skips.iter().map(|(subject, version)| {
             [&["SKIP".into(), Bytes::copy_from_slice(&version.to_be_bytes())], &subject[..]].concat()
         });
-        for command in self.commands().into_iter().chain(skips) {
+        for command in self.to_create_commands().into_iter().chain(skips) {
             stored.put_u32(command.len() as u32);
             for argument in command {
                 stored.put_u32(argument.len() as u32);
@@ -322,7 +322,7 @@ impl IndexDefinition {
     }
 
     /// A hash of everything that the index's segments depend on: the definition, and this build's segment format.
-    pub fn id(&self) -> [u8; 16] {
+    pub fn fingerprint(&self) -> [u8; 16] {
         digest_of(Sha256::new_with_prefix([SEGMENT_FORMAT]).chain_update(self.encode()))
     }
 
@@ -332,12 +332,12 @@ impl IndexDefinition {
     ///
     /// If [`IndexDefinition::encode`] did not write these bytes.
     pub fn decode(stored: &[u8]) -> Result<IndexDefinition, Error> {
-        check_size(stored.len())?;
+        check_definition_size(stored.len())?;
         let damaged = || Error::Refused("The stored definition of the index is damaged".into());
-        let mut stored = stored.strip_prefix(&[FORMAT]).ok_or_else(damaged)?;
+        let mut stored = stored.strip_prefix(&[DEFINITION_FORMAT_VERSION]).ok_or_else(damaged)?;
         let mut index = None;
         while !stored.is_empty() {
-            match (take_command(&mut stored).as_deref(), &mut index) {
+            match (decode_next_command(&mut stored).as_deref(), &mut index) {
                 (Some([verb, name, args @ ..]), None) if verb == "FT.CREATE" => {
                     index = Some(IndexDefinition::create(name, args)?)
                 }
@@ -353,7 +353,7 @@ impl IndexDefinition {
     }
 }
 
-fn take_command(stored: &mut &[u8]) -> Option<Vec<Bytes>> {
+fn decode_next_command(stored: &mut &[u8]) -> Option<Vec<Bytes>> {
     let count = stored.try_get_u32().ok()?;
     let take_argument = |_| {
         let length = stored.try_get_u32().ok()? as usize;
@@ -365,18 +365,18 @@ fn take_command(stored: &mut &[u8]) -> Option<Vec<Bytes>> {
 /// Copies a command, so that the index does not keep the buffer of a connection alive.
 fn copy_command(verb: &str, name: &[u8], args: &[Bytes]) -> Result<Vec<Bytes>, Error> {
     let words = [verb.as_bytes(), name].into_iter().chain(args.iter().map(|argument| &argument[..]));
-    check_size(1 + 4 + words.clone().map(|word| 4 + word.len()).sum::<usize>())?;
+    check_definition_size(1 + 4 + words.clone().map(|word| 4 + word.len()).sum::<usize>())?;
     Ok(words.map(Bytes::copy_from_slice).collect())
 }
 
-fn check_size(stored_bytes: usize) -> Result<(), Error> {
+fn check_definition_size(stored_bytes: usize) -> Result<(), Error> {
     if stored_bytes > DEFINITION_BYTES_MAX {
         return refuse(format!("The definition of an index is limited to {DEFINITION_BYTES_MAX} bytes"));
     }
     Ok(())
 }
 
-fn check_name(name: &[u8]) -> Result<(), Error> {
+fn check_name_length(name: &[u8]) -> Result<(), Error> {
     if name.len() > NAME_BYTES_MAX {
         return refuse(format!("A name is limited to {NAME_BYTES_MAX} bytes"));
     }

@@ -1,4 +1,4 @@
-//! [`ScanSkips`]: implements SKIPINITIALSCAN. An index, field or synonym added with that option applies only to documents
+//! [`InitialScanSkips`]: implements SKIPINITIALSCAN. An index, field or synonym added with that option applies only to documents
 //! written afterwards.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,7 +9,7 @@ use bytes::Bytes;
 pub(crate) type DefinitionPart = Vec<Bytes>;
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct ScanSkips {
+pub(crate) struct InitialScanSkips {
     /// For each part of the definition that was added with SKIPINITIALSCAN: the lowest document version that it applies
     /// to.
     since: BTreeMap<DefinitionPart, u64>,
@@ -17,7 +17,7 @@ pub(crate) struct ScanSkips {
     versions: BTreeSet<u64>,
 }
 
-impl ScanSkips {
+impl InitialScanSkips {
     pub(crate) fn add(&mut self, subject: DefinitionPart, version: u64) {
         self.since.insert(subject, version);
         self.versions.insert(version);
@@ -29,23 +29,23 @@ impl ScanSkips {
 
     /// The version of the latest SKIPINITIALSCAN command at or before `version`, or 0. Documents with the same result
     /// are indexed with the same fields and synonyms.
-    pub(crate) fn epoch(&self, version: u64) -> u64 {
+    pub(crate) fn latest_cutoff_at(&self, version: u64) -> u64 {
         self.versions.range(..=version).next_back().copied().unwrap_or(0)
     }
 
     pub(crate) fn skips_document(&self, version: u64) -> bool {
-        self.hides(&[], version)
+        self.skips_part(&[], version)
     }
 
     pub(crate) fn skips_field(&self, name: &Bytes, version: u64) -> bool {
-        self.hides(std::slice::from_ref(name), version)
+        self.skips_part(std::slice::from_ref(name), version)
     }
 
     pub(crate) fn skips_synonym(&self, word: &[u8], group: &Bytes, version: u64) -> bool {
-        self.hides(&[Bytes::copy_from_slice(word), group.clone()], version)
+        self.skips_part(&[Bytes::copy_from_slice(word), group.clone()], version)
     }
 
-    fn hides(&self, subject: &[Bytes], version: u64) -> bool {
+    fn skips_part(&self, subject: &[Bytes], version: u64) -> bool {
         self.since.get(subject).is_some_and(|&since| version < since)
     }
 }

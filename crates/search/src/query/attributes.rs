@@ -3,16 +3,16 @@
 use bytes::Bytes;
 
 use super::lexer::{Atom, Token, unescaped};
-use super::parser::{Parsed, Parser};
-use super::{Condition, KnnClause, Node, Plan, Proximity, VectorClause};
-use crate::arguments::keyword;
-use crate::collector::partial_result::VectorSearch;
+use super::parser::{ParseResult, Parser};
+use super::{Condition, KnnClause, Node, Proximity, VectorClause, VectorFilterPolicy};
+use crate::arguments::uppercase_keyword;
+use crate::collector::partial_result::VectorSearchKind;
 use crate::error::{Error, excerpt, refuse};
 use crate::numbers::{parse_float, parse_integer};
-use crate::schema::{Algorithm, Kind};
+use crate::schema::{Algorithm, FieldKind};
 
 /// The maximum number of named distances in a query, since each match carries all of them.
-const DISTANCES_MAX: usize = 64;
+const NAMED_DISTANCES_MAX: usize = 64;
 /// Redis's limit for K. In practice, the search's memory budget limits the number of neighbours.
 const NEIGHBOURS_MAX: usize = 1 << 58;
 
@@ -24,7 +24,7 @@ struct Attribute<'a> {
 
 impl<'a> Parser<'a> {
     /// Parses zero or more consecutive `=>{$name: value; ...}` blocks.
-    fn attributes(&mut self) -> Result<Vec<Attribute<'a>>, Error> {
+    fn parse_attributes(&mut self) -> Result<Vec<Attribute<'a>>, Error> {
         let mut attributes = Vec::new();
         while self.lexer.token == Token::Arrow
             && (self.is_dialect_1() || self.lexer.peek_second() != Token::Punct(b'['))
@@ -44,12 +44,12 @@ impl<'a> Parser<'a> {
         Ok(attributes)
     }
 
-    pub(super) fn with_attributes(&mut self, node: Option<Node>) -> Parsed {
-        let attributes = self.attributes()?;
+    pub(super) fn parse_and_apply_attributes(&mut self, node: Option<Node>) -> ParseResult {
+        let attributes = self.parse_attributes()?;
         let Some(mut node) = node else { return Ok(None) };
         for attribute @ Attribute { name, value } in attributes {
             let invalid = || Error::Refused(format!("Invalid value ({}) for `{}`", excerpt(value), excerpt(name)));
-            let truth = || match keyword(value).as_str() {
+            let truth = || match uppercase_keyword(value).as_str() {
                 "TRUE" | "1" => Ok(true),
                 "FALSE" | "0" => Ok(false),
                 _ => Err(invalid()),
@@ -59,7 +59,7 @@ impl<'a> Parser<'a> {
             } else {
                 &mut Proximity::default()
             };
-            match keyword(name).as_str() {
+            match uppercase_keyword(name).as_str() {
                 "WEIGHT" => node.weight = parse_float(value).filter(|&weight| weight >= 0.0).ok_or_else(invalid)?,
                 "SLOP" => {
                     proximity.slop =
@@ -68,7 +68,9 @@ impl<'a> Parser<'a> {
                 "INORDER" => proximity.in_order = Some(truth()?),
                 "PHONETIC" => node.phonetic = Some(truth()?),
                 _ => match &mut node.condition {
-                    Condition::Near { clause, .. } => self.vector_attribute(clause, VectorSearch::Range, attribute)?,
+                    Condition::Near { clause, .. } => {
+                        self.apply_vector_attribute(clause, VectorSearchKind::Range, attribute)?
+                    }
                     _ => return refuse(format!("Invalid attribute {}", excerpt(name))),
                 },
             }
@@ -77,7 +79,7 @@ impl<'a> Parser<'a> {
     }
 
     /// Parses a KNN clause: `=>[KNN count @field $vector name value ...]`.
-    pub(super) fn nearest(&mut self, is_filtered: bool) -> Result<KnnClause, Error> {
+    pub(super) fn parse_knn_clause(&mut self, is_filtered: bool) -> Result<KnnClause, Error> {
         self.lexer.advance();
         self.lexer.expect(b'[')?;
         if !self.lexer.is_at("KNN") {
@@ -90,56 +92,58 @@ impl<'a> Parser<'a> {
                 "Error parsing vector similarity query: query KNN K parameter is too large, must not exceed {NEIGHBOURS_MAX}"
             ));
         }
-        let field = self.field_name()?;
-        let mut clause = self.vector_clause(field)?;
+        let field = self.parse_field_name()?;
+        let mut clause = self.parse_vector_clause(field)?;
         let mut attributes = Vec::new();
         while !self.lexer.accept(b']') {
             attributes.push(Attribute { name: self.take_text()?, value: self.take_text()? });
         }
-        let search = if is_filtered { VectorSearch::FilteredKnn } else { VectorSearch::Knn };
-        for attribute in attributes.into_iter().chain(self.attributes()?) {
-            self.vector_attribute(&mut clause, search, attribute)?;
+        let search = if is_filtered { VectorSearchKind::FilteredKnn } else { VectorSearchKind::Knn };
+        for attribute in attributes.into_iter().chain(self.parse_attributes()?) {
+            self.apply_vector_attribute(&mut clause, search, attribute)?;
         }
         if clause.yields.is_none() {
-            self.yield_distance(&mut clause, &[b"__", field.word, b"_score"].concat())?;
+            self.register_distance_name(&mut clause, &[b"__", field.word, b"_score"].concat())?;
         }
         Ok(KnnClause { count, clause })
     }
 
     /// Applies one attribute to a vector clause. Attributes that only tune Redis's graphs or shards are validated and ignored.
-    fn vector_attribute(
+    fn apply_vector_attribute(
         &mut self,
         clause: &mut VectorClause,
-        search: VectorSearch,
+        search: VectorSearchKind,
         attribute: Attribute<'_>,
     ) -> Result<(), Error> {
         let Attribute { name, value } = attribute;
         let kind = &self.index.schema.fields[clause.field].kind;
-        let uses = |algorithm| matches!(kind, Kind::Vector(options) if options.algorithm == algorithm);
+        let uses = |algorithm| matches!(kind, FieldKind::Vector(options) if options.algorithm == algorithm);
         let fail = |reason| refuse(format!("Error parsing vector similarity parameters: {reason}"));
         let positive = parse_integer(value).filter(|&number| number > 0).map(|number| number as usize);
-        let is_valid = match keyword(name).as_str() {
-            "AS" | "YIELD_DISTANCE_AS" => return self.yield_distance(clause, value),
-            "EF_RUNTIME" if uses(Algorithm::Hnsw) && search != VectorSearch::Range => {
+        let is_valid = match uppercase_keyword(name).as_str() {
+            "AS" | "YIELD_DISTANCE_AS" => return self.register_distance_name(clause, value),
+            "EF_RUNTIME" if uses(Algorithm::Hnsw) && search != VectorSearchKind::Range => {
                 set_if_some(&mut clause.effort, positive)
             }
             "SEARCH_WINDOW_SIZE" if uses(Algorithm::Vamana) => set_if_some(&mut clause.effort, positive),
             "SEARCH_BUFFER_CAPACITY" if uses(Algorithm::Vamana) => positive.is_some(),
-            "USE_SEARCH_HISTORY" if uses(Algorithm::Vamana) => matches!(keyword(value).as_str(), "ON" | "OFF" | "AUTO"),
+            "USE_SEARCH_HISTORY" if uses(Algorithm::Vamana) => {
+                matches!(uppercase_keyword(value).as_str(), "ON" | "OFF" | "AUTO")
+            }
             "SHARD_K_RATIO" => parse_float(value).is_some_and(|ratio| ratio > 0.0 && ratio <= 1.0),
             "EPSILON" if uses(Algorithm::Flat) => return fail("Invalid option"),
-            "EPSILON" if search == VectorSearch::Range => {
+            "EPSILON" if search == VectorSearchKind::Range => {
                 set_if_some(&mut clause.epsilon, parse_float(value).filter(|&epsilon| epsilon > 0.0))
             }
             "EPSILON" => return fail("range query attributes were sent for a non-range query"),
-            "BATCH_SIZE" | "HYBRID_POLICY" if search != VectorSearch::FilteredKnn => {
+            "BATCH_SIZE" | "HYBRID_POLICY" if search != VectorSearchKind::FilteredKnn => {
                 return fail("hybrid query attributes were sent for a non-hybrid query");
             }
             "BATCH_SIZE" => positive.is_some(),
             "HYBRID_POLICY" => {
-                clause.plan = match keyword(value).as_str() {
-                    "BATCHES" => Some(Plan::IvfScan),
-                    "ADHOC_BF" => Some(Plan::BruteForce),
+                clause.plan = match uppercase_keyword(value).as_str() {
+                    "BATCHES" => Some(VectorFilterPolicy::IvfScan),
+                    "ADHOC_BF" => Some(VectorFilterPolicy::BruteForce),
                     _ => return fail("invalid hybrid policy was given"),
                 };
                 true
@@ -149,7 +153,7 @@ impl<'a> Parser<'a> {
         if is_valid { Ok(()) } else { fail("Invalid value was given") }
     }
 
-    fn yield_distance(&mut self, clause: &mut VectorClause, name: &[u8]) -> Result<(), Error> {
+    fn register_distance_name(&mut self, clause: &mut VectorClause, name: &[u8]) -> Result<(), Error> {
         let name = Bytes::from(unescaped(name));
         let shown = excerpt(&name);
         if let Some(earlier) = clause.yields.map(|at| excerpt(&self.distance_names[at])) {
@@ -161,8 +165,8 @@ impl<'a> Parser<'a> {
         if self.distance_names.contains(&name) {
             return refuse(format!("Property `{shown}` specified more than once"));
         }
-        if self.distance_names.len() == DISTANCES_MAX {
-            return refuse(format!("A query is limited to {DISTANCES_MAX} named distances"));
+        if self.distance_names.len() == NAMED_DISTANCES_MAX {
+            return refuse(format!("A query is limited to {NAMED_DISTANCES_MAX} named distances"));
         }
         clause.yields = Some(self.distance_names.len());
         self.distance_names.push(name);

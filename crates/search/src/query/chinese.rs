@@ -1,10 +1,10 @@
 //! Turns the Chinese words of a query into the character bigrams under which documents are indexed.
 
 use super::lexer::{Token, unescaped};
-use super::parser::{Operator, Parsed, Parser, join, phrase_of};
+use super::parser::{Operator, ParseResult, Parser, join_operands, phrase_of};
 use super::{Condition, Node};
 use crate::error::{Error, refuse};
-use crate::tokenizer::{Language, PatternKind, folded, is_han, words};
+use crate::tokenizer::{Language, PatternKind, into_lowercase, is_han, word_ranges};
 
 fn han_count(word: &[u8]) -> usize {
     word.utf8_chunks().flat_map(|chunk| chunk.valid().chars()).filter(|&character| is_han(character)).count()
@@ -18,19 +18,19 @@ impl Parser<'_> {
     /// Tokenizes a text in the same way as a Chinese document.
     fn tokenize_chinese<'t>(&self, text: &'t [u8]) -> Result<Vec<&'t [u8]>, Error> {
         // Each bigram may become two leaves, so it is charged twice.
-        words(text, Language::Chinese)
+        word_ranges(text, Language::Chinese)
             .map(|word| self.charge_leaf(0).and(self.charge_leaf(0)).map(|()| &text[word]))
             .collect()
     }
 
     /// Builds a term query for each token that is not a stop word. A single Han character becomes a prefix query over
     /// the bigrams.
-    fn leaves(&mut self, words: &[&[u8]], expands: bool) -> Vec<Node> {
+    fn chinese_term_nodes(&mut self, words: &[&[u8]], expands: bool) -> Vec<Node> {
         let mut leaves = Vec::new();
-        for word in words.iter().map(|word| folded(unescaped(word))) {
+        for word in words.iter().map(|word| into_lowercase(unescaped(word))) {
             let kind = if han_count(&word) == 1 { PatternKind::Prefix } else { PatternKind::Exact };
             if self.options.no_stop_words || !self.index.options.stop_words.contains(&word) {
-                leaves.push(self.term(kind, word, expands));
+                leaves.push(self.add_term_node(kind, word, expands));
             }
         }
         leaves
@@ -38,48 +38,48 @@ impl Parser<'_> {
 
     /// Builds the query for unquoted Chinese text. Word boundaries are unknown, so it only requires that each character
     /// occurs in one of its two bigrams. The query's words can thus match in different places of a document.
-    pub(super) fn chinese_words(&mut self, text: &[u8]) -> Parsed {
+    pub(super) fn unquoted_chinese_node(&mut self, text: &[u8]) -> ParseResult {
         let mut parts = Vec::new();
         for run in self.tokenize_chinese(text)?.split_inclusive(|word| han_count(word) < 2) {
-            parts.extend(self.leaves(&run[..1], true));
+            parts.extend(self.chinese_term_nodes(&run[..1], true));
             if let [_, inner @ .., last_pair, _] = run {
                 for pairs in inner.windows(2) {
-                    parts.extend(join(Operator::Or, self.leaves(pairs, false))?);
+                    parts.extend(join_operands(Operator::Or, self.chinese_term_nodes(pairs, false))?);
                 }
-                parts.extend(self.leaves(&[last_pair], true));
+                parts.extend(self.chinese_term_nodes(&[last_pair], true));
             }
         }
-        join(Operator::And, parts)
+        join_operands(Operator::And, parts)
     }
 
-    pub(super) fn chinese_phrase(&mut self, text: &[u8]) -> Result<Node, Error> {
+    pub(super) fn chinese_phrase_node(&mut self, text: &[u8]) -> Result<Node, Error> {
         let mut words = self.tokenize_chinese(text)?;
         if matches!(words[..], [.., pair, _] if han_count(pair) == 2) {
             words.pop();
         }
-        let leaves = self.leaves(&words, false);
+        let leaves = self.chinese_term_nodes(&words, false);
         Ok(if leaves.is_empty() { Condition::Nothing.into() } else { phrase_of(leaves) })
     }
 
     /// Parses a quoted Chinese phrase in dialect 1, where the lexer yields the quotes and words as separate tokens.
-    pub(super) fn chinese_phrase_of_tokens(&mut self) -> Result<Node, Error> {
+    pub(super) fn parse_dialect_1_chinese_phrase(&mut self) -> Result<Node, Error> {
         self.lexer.advance();
         let mut texts = Vec::new();
         while let Token::Atom(_) = self.lexer.token {
             texts.push(self.take_text()?);
         }
         self.lexer.expect(b'"')?;
-        self.chinese_phrase(&texts.join(&b' '))
+        self.chinese_phrase_node(&texts.join(&b' '))
     }
 
     /// Builds the node for a pattern in any language. Chinese word boundaries are unknown, so a Chinese prefix or suffix matches anywhere.
-    pub(super) fn pattern(&mut self, kind: PatternKind, text: Vec<u8>) -> Result<Node, Error> {
+    pub(super) fn pattern_node(&mut self, kind: PatternKind, text: Vec<u8>) -> Result<Node, Error> {
         if !self.is_chinese() || han_count(&text) == 0 {
-            return Ok(self.term(kind, text, false));
+            return Ok(self.add_term_node(kind, text, false));
         }
         if matches!(kind, PatternKind::Wildcard | PatternKind::Fuzzy(_)) || text.iter().any(u8::is_ascii) {
             return refuse("A Chinese pattern must be a prefix, suffix or infix of only Chinese characters");
         }
-        self.chinese_phrase(&text)
+        self.chinese_phrase_node(&text)
     }
 }

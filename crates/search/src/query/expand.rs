@@ -7,13 +7,14 @@ use crate::error::{Error, refuse};
 use crate::index::IndexDefinition;
 use crate::schema::FieldMask;
 use crate::tokenizer::{
-    Language, PATTERN_BYTES_MAX, PHONETIC_MARK, Pattern, PatternKind, STEM_MARK, SYNONYM_MARK, marked, phonetic_code,
+    Language, PATTERN_BYTES_MAX, PHONETIC_MARK, Pattern, PatternKind, STEM_TERM_PREFIX, SYNONYM_TERM_PREFIX,
+    phonetic_code, prefixed_term,
 };
 
-pub(super) const NEEDS_INDEXEMPTY: &str =
+pub(super) const NEEDS_INDEXEMPTY_MESSAGE: &str =
     "Use `INDEXEMPTY` in field creation in order to index and query for empty strings";
 
-pub(super) fn expand(index: &IndexDefinition, query: &mut Query, budget: &dyn Budget) -> Result<(), Error> {
+pub(super) fn expand_query_terms(index: &IndexDefinition, query: &mut Query, budget: &dyn Budget) -> Result<(), Error> {
     let Query { root, probes, options, .. } = query;
     let is_too_long = |pattern: &Pattern| pattern.kind != PatternKind::Exact && pattern.text.len() > PATTERN_BYTES_MAX;
     if probes.iter().flat_map(|probe| &probe.patterns).any(is_too_long) {
@@ -26,10 +27,10 @@ pub(super) fn expand(index: &IndexDefinition, query: &mut Query, budget: &dyn Bu
         probes,
         budget,
         language: options.language.unwrap_or(index.options.language),
-        phonetic_fields: index.schema.text_fields(|_, text| text.phonetic),
-        empty_fields: index.schema.text_fields(|field, _| field.indexes_empty),
+        phonetic_fields: index.schema.text_field_mask(|_, text| text.phonetic),
+        empty_fields: index.schema.text_field_mask(|field, _| field.indexes_empty),
     };
-    expander.node(root, fields, options.verbatim)
+    expander.expand_node(root, fields, options.verbatim)
 }
 
 struct Expander<'a> {
@@ -42,25 +43,25 @@ struct Expander<'a> {
 }
 
 impl Expander<'_> {
-    fn node(&mut self, node: &mut Node, fields: FieldMask, verbatim: bool) -> Result<(), Error> {
+    fn expand_node(&mut self, node: &mut Node, fields: FieldMask, verbatim: bool) -> Result<(), Error> {
         node.fields &= fields;
         match &mut node.condition {
             Condition::And(children, _) | Condition::Or(children) => {
-                children.iter_mut().try_for_each(|child| self.node(child, node.fields, verbatim))
+                children.iter_mut().try_for_each(|child| self.expand_node(child, node.fields, verbatim))
             }
             // As in Redis, negated and optional terms are not expanded: `-dogs` does not exclude "dog".
-            Condition::Not(child) | Condition::Optional(child) => self.node(child, node.fields, true),
-            &mut Condition::TermSet(probe) => self.probe(probe, node, verbatim),
+            Condition::Not(child) | Condition::Optional(child) => self.expand_node(child, node.fields, true),
+            &mut Condition::TermSet(probe) => self.expand_term_set(probe, node, verbatim),
             _ => Ok(()),
         }
     }
 
-    fn probe(&mut self, probe: usize, node: &Node, verbatim: bool) -> Result<(), Error> {
+    fn expand_term_set(&mut self, probe: usize, node: &Node, verbatim: bool) -> Result<(), Error> {
         let TermSetQuery { tag_field: None, patterns, expands } = &mut self.probes[probe] else { return Ok(()) };
         let Pattern { kind: PatternKind::Exact, text: word } = patterns[0].clone() else { return Ok(()) };
         let names_fields = ![0, FieldMask::MAX].contains(&node.fields);
         if word.is_empty() && names_fields && node.fields & self.empty_fields == 0 {
-            return refuse(NEEDS_INDEXEMPTY);
+            return refuse(NEEDS_INDEXEMPTY_MESSAGE);
         }
         if verbatim || !*expands {
             return Ok(());
@@ -69,16 +70,16 @@ impl Expander<'_> {
         if node.phonetic.is_some() && !has_sounds {
             return refuse("field does not support phonetics");
         }
-        let synonyms = self.index.synonym_groups_of(&word).map(|group| marked(SYNONYM_MARK, group));
+        let synonyms = self.index.synonym_groups_of(&word).map(|group| prefixed_term(SYNONYM_TERM_PREFIX, group));
         let phonetic_code = node
             .phonetic
             .unwrap_or(has_sounds)
             .then(|| phonetic_code(&word))
             .flatten()
-            .map(|phonetic_code| marked(PHONETIC_MARK, &phonetic_code));
-        // A document word that is its own stem is indexed without `STEM_MARK`, so the unmarked stem is searched too.
+            .map(|phonetic_code| prefixed_term(PHONETIC_MARK, &phonetic_code));
+        // A document word that is its own stem is indexed without `STEM_TERM_PREFIX`, so the unmarked stem is searched too.
         let stem = self.language.stem(&word);
-        let stems = [Some(marked(STEM_MARK, &stem)), (*stem != word).then(|| stem.to_vec())];
+        let stems = [Some(prefixed_term(STEM_TERM_PREFIX, &stem)), (*stem != word).then(|| stem.to_vec())];
         for term in synonyms.chain(phonetic_code).chain(stems.into_iter().flatten()) {
             self.budget.spend(LEAF_COST + term.len())?;
             self.budget.hold(LEAF_COST + term.len())?;

@@ -2,36 +2,36 @@
 
 use bytes::Bytes;
 
-use super::expand::NEEDS_INDEXEMPTY;
+use super::expand::NEEDS_INDEXEMPTY_MESSAGE;
 use super::lexer::{Atom, Token, TokenLocation, unescaped};
-use super::parser::{Parsed, Parser};
+use super::parser::{ParseResult, Parser};
 use super::tree::Bound;
 use super::{Condition, Interval, Node, Proximity, TermSetQuery, VectorClause};
 use crate::error::{Error, excerpt, refuse};
 use crate::geo::shape::{Relation, ShapeClause};
 use crate::geo::{Circle, Point};
 use crate::numbers::{format_significant, parse_float};
-use crate::schema::Kind;
+use crate::schema::FieldKind;
 use crate::schema::distance::QueryVector;
-use crate::tokenizer::{Pattern, PatternKind, fold};
+use crate::tokenizer::{Pattern, PatternKind, lowercase_in_place};
 
 impl<'a> Parser<'a> {
     /// Consumes an `@name` token, and returns the name with its offset for error messages.
-    pub(super) fn field_name(&mut self) -> Result<TokenLocation<'a>, Error> {
+    pub(super) fn parse_field_name(&mut self) -> Result<TokenLocation<'a>, Error> {
         let Token::Field(_) = self.lexer.token else { return Err(self.lexer.syntax_error()) };
         let name = self.lexer.location();
         self.lexer.advance();
         Ok(name)
     }
 
-    fn known_field(&self, name: TokenLocation<'_>) -> Result<usize, Error> {
+    fn require_field_position(&self, name: TokenLocation<'_>) -> Result<usize, Error> {
         self.index.schema.position(&unescaped(name.word)).ok_or_else(|| name.error("Unknown field"))
     }
 
     /// Looks up a field's position in the schema, and checks that its type is `kind`. In dialect 1, an unknown or
     /// mistyped field gives `None`, and the clause matches nothing.
-    fn resolve(&self, name: TokenLocation<'_>, kind: &str) -> Result<Option<usize>, Error> {
-        match self.known_field(name) {
+    fn resolve_field_of_type(&self, name: TokenLocation<'_>, kind: &str) -> Result<Option<usize>, Error> {
+        match self.require_field_position(name) {
             Ok(field) if self.index.schema.fields[field].kind.name() == kind => Ok(Some(field)),
             _ if self.is_dialect_1() => Ok(None),
             Ok(_) => Err(name.error(&format!("Expected a {kind} field"))),
@@ -39,10 +39,10 @@ impl<'a> Parser<'a> {
         }
     }
 
-    pub(super) fn field_clause(&mut self) -> Parsed {
-        let mut names = vec![self.field_name()?];
+    pub(super) fn parse_field_clause(&mut self) -> ParseResult {
+        let mut names = vec![self.parse_field_name()?];
         if let Token::Comparison(sign) = self.lexer.token {
-            return self.comparison(names[0], sign).map(Some);
+            return self.parse_comparison(names[0], sign).map(Some);
         }
         while self.lexer.accept(b'|') {
             names.push(self.lexer.location());
@@ -50,26 +50,29 @@ impl<'a> Parser<'a> {
         }
         self.lexer.expect(b':')?;
         match names[..] {
-            [name] if self.lexer.accept(b'{') => self.tags(name).map(Some),
-            [name] if self.lexer.accept(b'[') => self.range(name).map(Some),
+            [name] if self.lexer.accept(b'{') => self.parse_tag_list(name).map(Some),
+            [name] if self.lexer.accept(b'[') => self.parse_bracket_clause(name).map(Some),
             _ => {
                 // A syntax error takes precedence over a wrong field type, so the latter is returned only after parsing the operand.
-                let mask =
-                    |name| Ok(self.resolve(name, "TEXT")?.map_or(0, |field| self.index.schema.fields[field].mask));
+                let mask = |name| {
+                    Ok(self
+                        .resolve_field_of_type(name, "TEXT")?
+                        .map_or(0, |field| self.index.schema.fields[field].mask))
+                };
                 let fields = names.into_iter().try_fold(0, |fields, name| mask(name).map(|mask| fields | mask));
-                let node = self.in_fields(*fields.as_ref().unwrap_or(&0))?;
+                let node = self.parse_operand_in_fields(*fields.as_ref().unwrap_or(&0))?;
                 fields.and(Ok(node))
             }
         }
     }
 
     /// Parses `ismissing(@name)`.
-    pub(super) fn missing(&mut self) -> Result<Node, Error> {
+    pub(super) fn parse_ismissing(&mut self) -> Result<Node, Error> {
         self.lexer.advance();
         self.lexer.expect(b'(')?;
-        let name = self.field_name()?;
+        let name = self.parse_field_name()?;
         self.lexer.expect(b')')?;
-        let field = self.known_field(name)?;
+        let field = self.require_field_position(name)?;
         if !self.index.schema.fields[field].indexes_missing {
             return refuse(format!(
                 "'ismissing' requires field '{}' to be defined with 'INDEXMISSING'",
@@ -79,27 +82,27 @@ impl<'a> Parser<'a> {
         Ok(Condition::Missing { field }.into())
     }
 
-    fn tags(&mut self, name: TokenLocation<'_>) -> Result<Node, Error> {
-        let mut patterns = vec![self.tag()?];
+    fn parse_tag_list(&mut self, name: TokenLocation<'_>) -> Result<Node, Error> {
+        let mut patterns = vec![self.parse_tag()?];
         while self.lexer.accept(b'|') {
-            patterns.push(self.tag()?);
+            patterns.push(self.parse_tag()?);
         }
         self.lexer.expect(b'}')?;
-        let Some(position) = self.resolve(name, "TAG")? else { return Ok(Condition::Nothing.into()) };
+        let Some(position) = self.resolve_field_of_type(name, "TAG")? else { return Ok(Condition::Nothing.into()) };
         let field = &self.index.schema.fields[position];
         for pattern in &mut patterns {
             if pattern.text.is_empty() && pattern.kind == PatternKind::Exact && !field.indexes_empty {
-                return refuse(NEEDS_INDEXEMPTY);
+                return refuse(NEEDS_INDEXEMPTY_MESSAGE);
             }
-            if matches!(field.kind, Kind::Tag(options) if !options.case_sensitive) {
-                fold(&mut pattern.text);
+            if matches!(field.kind, FieldKind::Tag(options) if !options.case_sensitive) {
+                lowercase_in_place(&mut pattern.text);
             }
         }
-        Ok(self.probe(TermSetQuery { tag_field: Some(position), patterns, expands: false }))
+        Ok(self.add_term_set_node(TermSetQuery { tag_field: Some(position), patterns, expands: false }))
     }
 
     /// Parses one tag of `{a | b}`. Consecutive words are joined with spaces into one tag.
-    fn tag(&mut self) -> Result<Pattern, Error> {
+    fn parse_tag(&mut self) -> Result<Pattern, Error> {
         let kind = if let Token::Pattern(kind, _) = self.lexer.token { kind } else { PatternKind::Exact };
         let first = self.take_text()?;
         let mut text = if kind == PatternKind::Wildcard { first.to_vec() } else { unescaped(first) };
@@ -111,11 +114,11 @@ impl<'a> Parser<'a> {
     }
 
     /// Parses a clause in square brackets: a numeric range, a geo radius, a shape relation or VECTOR_RANGE.
-    fn range(&mut self, name: TokenLocation<'_>) -> Result<Node, Error> {
+    fn parse_bracket_clause(&mut self, name: TokenLocation<'_>) -> Result<Node, Error> {
         let condition = if self.lexer.is_at("VECTOR_RANGE") && !self.is_dialect_1() {
             self.lexer.advance();
-            let radius = self.number()?;
-            let clause = Box::new(self.vector_clause(name)?);
+            let radius = self.parse_number()?;
+            let clause = Box::new(self.parse_vector_clause(name)?);
             if radius < 0.0 {
                 let radius = format_significant(radius, 6);
                 return refuse(format!(
@@ -123,51 +126,51 @@ impl<'a> Parser<'a> {
                 ));
             }
             Condition::Near { clause, radius }
-        } else if let Some((_, relation)) = Relation::NAMES.into_iter().find(|(word, _)| self.lexer.is_at(word))
+        } else if let Some((_, relation)) = Relation::BY_KEYWORD.into_iter().find(|(word, _)| self.lexer.is_at(word))
             && !self.is_dialect_1()
         {
-            self.shape(name, relation)?
+            self.parse_shape_clause(name, relation)?
         } else {
-            let low = self.bound("lower")?;
+            let low = self.parse_bound("lower")?;
             let is_single = low.inclusive && !self.is_dialect_1() && self.lexer.token == Token::Punct(b']');
-            let high = if is_single { low } else { self.bound("upper")? };
+            let high = if is_single { low } else { self.parse_bound("upper")? };
             if self.lexer.token == Token::Punct(b']') {
-                numeric(self.resolve(name, "NUMERIC")?, Interval { low, high })
+                numeric_condition(self.resolve_field_of_type(name, "NUMERIC")?, Interval { low, high })
             } else {
                 let circle = Circle::new(
                     Point { longitude: low.number, latitude: high.number },
-                    self.number()?,
+                    self.parse_number()?,
                     self.take_text()?,
                 )?;
-                geo(self.resolve(name, "GEO")?, circle)
+                geo_condition(self.resolve_field_of_type(name, "GEO")?, circle)
             }
         };
         self.lexer.expect(b']')?;
         Ok(condition.into())
     }
 
-    fn shape(&mut self, name: TokenLocation<'_>, relation: Relation) -> Result<Condition, Error> {
+    fn parse_shape_clause(&mut self, name: TokenLocation<'_>, relation: Relation) -> Result<Condition, Error> {
         self.lexer.advance();
         let Token::Atom(Atom::Parameter(_)) = self.lexer.token else { return Err(self.lexer.syntax_error()) };
-        let field = self.known_field(name)?;
-        let Kind::Shape(coordinates) = self.index.schema.fields[field].kind else {
+        let field = self.require_field_position(name)?;
+        let FieldKind::Shape(coordinates) = self.index.schema.fields[field].kind else {
             return Err(name.error("Expected a GEOSHAPE field"));
         };
         let clause = Box::new(ShapeClause::new(relation, self.take_text()?, coordinates, self.budget)?);
         Ok(Condition::Shape { field, clause })
     }
 
-    fn comparison(&mut self, name: TokenLocation<'_>, sign: &str) -> Result<Node, Error> {
+    fn parse_comparison(&mut self, name: TokenLocation<'_>, sign: &str) -> Result<Node, Error> {
         self.lexer.advance();
-        let number = self.bound(if sign.starts_with('<') { "upper" } else { "lower" })?.number;
+        let number = self.parse_bound(if sign.starts_with('<') { "upper" } else { "lower" })?.number;
         let bound = Bound { number, inclusive: sign.ends_with('=') };
-        let low = if sign.starts_with('<') { Bound::at(f64::NEG_INFINITY) } else { bound };
-        let high = if sign.starts_with('>') { Bound::at(f64::INFINITY) } else { bound };
-        let node = numeric(self.resolve(name, "NUMERIC")?, Interval { low, high }).into();
+        let low = if sign.starts_with('<') { Bound::inclusive(f64::NEG_INFINITY) } else { bound };
+        let high = if sign.starts_with('>') { Bound::inclusive(f64::INFINITY) } else { bound };
+        let node = numeric_condition(self.resolve_field_of_type(name, "NUMERIC")?, Interval { low, high }).into();
         Ok(if sign == "!=" { Condition::Not(Box::new(node)).into() } else { node })
     }
 
-    fn bound(&mut self, side: &str) -> Result<Bound, Error> {
+    fn parse_bound(&mut self, side: &str) -> Result<Bound, Error> {
         let exclusive = self.lexer.accept(b'(');
         let sign = if self.lexer.accept(b'-') { -1.0 } else { 1.0 };
         let Token::Atom(Atom::Number(_) | Atom::Parameter(_)) = self.lexer.token else {
@@ -177,7 +180,7 @@ impl<'a> Parser<'a> {
         Ok(Bound { number: sign * bound.number, inclusive: bound.inclusive && !exclusive })
     }
 
-    fn number(&mut self) -> Result<f64, Error> {
+    fn parse_number(&mut self) -> Result<f64, Error> {
         self.parse_number_with(parse_float)
     }
 
@@ -202,10 +205,10 @@ impl<'a> Parser<'a> {
     }
 
     /// Consumes the `$parameter` that holds the query vector, and validates it against the VECTOR field `name`.
-    pub(super) fn vector_clause(&mut self, name: TokenLocation<'_>) -> Result<VectorClause, Error> {
+    pub(super) fn parse_vector_clause(&mut self, name: TokenLocation<'_>) -> Result<VectorClause, Error> {
         let Token::Atom(Atom::Parameter(parameter)) = self.lexer.token else { return Err(self.lexer.syntax_error()) };
-        let field = self.known_field(name)?;
-        let Kind::Vector(options) = &self.index.schema.fields[field].kind else {
+        let field = self.require_field_position(name)?;
+        let FieldKind::Vector(options) = &self.index.schema.fields[field].kind else {
             return Err(name.error("Expected a VECTOR field"));
         };
         let blob = self.take_text()?;
@@ -235,9 +238,12 @@ impl<'a> Parser<'a> {
     pub(super) fn with_option_filters(&self, root: Node) -> Result<Node, Error> {
         let schema = &self.index.schema;
         let field = |name, kind| schema.position(name).filter(|&field| schema.fields[field].kind.name() == kind);
-        let intervals =
-            self.options.numeric_filters.iter().map(|(name, interval)| numeric(field(name, "NUMERIC"), *interval));
-        let circles = self.options.geo_filters.iter().map(|(name, circle)| geo(field(name, "GEO"), *circle));
+        let intervals = self
+            .options
+            .numeric_filters
+            .iter()
+            .map(|(name, interval)| numeric_condition(field(name, "NUMERIC"), *interval));
+        let circles = self.options.geo_filters.iter().map(|(name, circle)| geo_condition(field(name, "GEO"), *circle));
         let mut parts = Vec::new();
         for condition in intervals.chain(circles) {
             self.charge_leaf(0)?;
@@ -251,10 +257,10 @@ impl<'a> Parser<'a> {
     }
 }
 
-fn numeric(field: Option<usize>, interval: Interval) -> Condition {
+fn numeric_condition(field: Option<usize>, interval: Interval) -> Condition {
     field.map_or(Condition::Nothing, |field| Condition::Numeric { field, interval })
 }
 
-fn geo(field: Option<usize>, circle: Circle) -> Condition {
+fn geo_condition(field: Option<usize>, circle: Circle) -> Condition {
     field.map_or(Condition::Nothing, |field| Condition::Geo { field, circle: Box::new(circle) })
 }

@@ -62,7 +62,7 @@ impl<'a> Lexer<'a> {
     }
 
     pub(super) fn advance(&mut self) {
-        let found = (self.end..self.text.len()).find_map(|start| Some((start, self.scan(&self.text[start..])?)));
+        let found = (self.end..self.text.len()).find_map(|start| Some((start, self.scan_token(&self.text[start..])?)));
         let Some((start, (token, length))) = found else {
             (self.token, self.end) = (Token::End, self.text.len());
             return;
@@ -113,7 +113,7 @@ impl<'a> Lexer<'a> {
     }
 
     /// The token at the start of `rest`, with its length.
-    fn scan(&mut self, rest: &'a [u8]) -> Option<(Token<'a>, usize)> {
+    fn scan_token(&mut self, rest: &'a [u8]) -> Option<(Token<'a>, usize)> {
         if matches!(self.token, Token::Field(_))
             && !self.is_dialect_1
             && let Some(sign) =
@@ -122,13 +122,13 @@ impl<'a> Lexer<'a> {
             return Some((Token::Comparison(sign), sign.len()));
         }
         if rest.starts_with(b"w'")
-            && let Some(inner) = self.quoted(&rest[1..])
+            && let Some(inner) = self.scan_quoted(&rest[1..])
         {
             let atom = inner.strip_prefix(b"$").map_or(Atom::Quoted(inner), Atom::Parameter);
             return Some((Token::Pattern(PatternKind::Wildcard, atom), inner.len() + 3));
         }
         let stars = usize::from(rest[0] == b'*');
-        if let Some((atom, length)) = self.atom(&rest[stars..]) {
+        if let Some((atom, length)) = self.scan_atom(&rest[stars..]) {
             return Some(match (stars, rest.get(stars + length)) {
                 (0, Some(b'*')) => (Token::Pattern(PatternKind::Prefix, atom), length + 1),
                 (0, _) => (Token::Atom(atom), length),
@@ -138,17 +138,17 @@ impl<'a> Lexer<'a> {
         }
         match rest {
             [b'=', b'>', ..] => Some((Token::Arrow, 2)),
-            [b'@', after @ ..] => word(after).map(|name| (Token::Field(name), name.len() + 1)),
+            [b'@', after @ ..] => leading_word(after).map(|name| (Token::Field(name), name.len() + 1)),
             [sign, ..] if b"()[]{}|-~*%:;\"".contains(sign) => Some((Token::Punct(*sign), 1)),
             _ => None,
         }
     }
 
-    fn atom(&mut self, rest: &'a [u8]) -> Option<(Atom<'a>, usize)> {
+    fn scan_atom(&mut self, rest: &'a [u8]) -> Option<(Atom<'a>, usize)> {
         match rest.first()? {
-            b'$' => word(&rest[1..]).map(|name| (Atom::Parameter(name), name.len() + 1)),
-            b'"' | b'\'' => self.quoted(rest).map(|inner| (Atom::Quoted(inner), inner.len() + 2)),
-            _ => match (word(rest), self.number_len(rest)) {
+            b'$' => leading_word(&rest[1..]).map(|name| (Atom::Parameter(name), name.len() + 1)),
+            b'"' | b'\'' => self.scan_quoted(rest).map(|inner| (Atom::Quoted(inner), inner.len() + 2)),
+            _ => match (leading_word(rest), self.number_len(rest)) {
                 (Some(word), length) if word.len() > length => Some((Atom::Word(word), word.len())),
                 (_, length) => (length > 0).then(|| (Atom::Number(&rest[..length]), length)),
             },
@@ -156,7 +156,7 @@ impl<'a> Lexer<'a> {
     }
 
     /// The text between the quote at the start of `rest` and its closing quote.
-    fn quoted(&mut self, rest: &'a [u8]) -> Option<&'a [u8]> {
+    fn scan_quoted(&mut self, rest: &'a [u8]) -> Option<&'a [u8]> {
         let unclosed = &mut self.unclosed[usize::from(rest[0] == b'\'')];
         if self.is_dialect_1 || *unclosed {
             return None;
@@ -177,7 +177,7 @@ impl<'a> Lexer<'a> {
         let is = |at: usize, choices: &[u8]| rest.get(at).is_some_and(|byte| choices.contains(byte));
         let digits = |at: usize| rest.iter().skip(at).take_while(|byte| byte.is_ascii_digit()).count();
         let sign = usize::from(is(0, if self.is_dialect_1 { b"-" } else { b"-+" }));
-        if is(sign, b"iI") && word(&rest[sign..]).is_some_and(|word| word.eq_ignore_ascii_case(b"inf")) {
+        if is(sign, b"iI") && leading_word(&rest[sign..]).is_some_and(|word| word.eq_ignore_ascii_case(b"inf")) {
             return sign + 3;
         }
         let mut end = sign + digits(sign);
@@ -211,7 +211,7 @@ fn can_be_escaped(byte: u8) -> bool {
 }
 
 /// The word at the start of a text.
-fn word(text: &[u8]) -> Option<&[u8]> {
+fn leading_word(text: &[u8]) -> Option<&[u8]> {
     let mut end = 0;
     loop {
         end += match text[end..] {

@@ -12,7 +12,9 @@ mod tree;
 use bytes::Bytes;
 
 pub(crate) use options::{QueryOptions, Scorer};
-pub(crate) use tree::{Condition, Interval, KnnClause, Node, Plan, Proximity, TermSetQuery, VectorClause};
+pub(crate) use tree::{
+    Condition, Interval, KnnClause, Node, Proximity, TermSetQuery, VectorClause, VectorFilterPolicy,
+};
 
 use crate::budget::Budget;
 use crate::error::{Error, refuse};
@@ -45,8 +47,8 @@ impl Query {
             return refuse(format!("A query is limited to {QUERY_BYTES_MAX} bytes"));
         }
         budget.spend(20 * text.len() + 10 * options.bytes_len())?;
-        let mut query = parser::Parser::new(index, text, options, budget).query()?;
-        expand::expand(index, &mut query, budget)?;
+        let mut query = parser::Parser::new(index, text, options, budget).parse_query()?;
+        expand::expand_query_terms(index, &mut query, budget)?;
         Ok(query)
     }
 

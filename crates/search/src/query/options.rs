@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 
 use super::tree::{Bound, Interval, Proximity};
-use crate::arguments::{Arguments, OptionError, keyword};
+use crate::arguments::{Arguments, OptionError, uppercase_keyword};
 use crate::error::{Error, excerpt, refuse};
 use crate::geo::{Circle, Point};
 use crate::tokenizer::Language;
@@ -95,19 +95,19 @@ impl QueryOptions {
     }
 
     /// Parses the next option if it is common to FT.SEARCH and FT.AGGREGATE. Returns whether it consumed one.
-    pub(crate) fn accept(&mut self, args: &mut Arguments<'_>) -> Result<bool, Error> {
+    pub(crate) fn accept_common_option(&mut self, args: &mut Arguments<'_>) -> Result<bool, Error> {
         let mut rest = args.clone();
-        let Some(option) = rest.next().map(|word| keyword(word)) else { return Ok(false) };
-        let invalid = |bad: OptionError| bad.of(&option);
+        let Some(option) = rest.next().map(|word| uppercase_keyword(word)) else { return Ok(false) };
+        let invalid = |bad: OptionError| bad.for_option(&option);
         match option.as_str() {
-            "PARAMS" => self.set_parameters(rest.counted().map_err(invalid)?)?,
-            "DIALECT" => match rest.unsigned() {
+            "PARAMS" => self.set_parameters(rest.next_counted_list().map_err(invalid)?)?,
+            "DIALECT" => match rest.next_unsigned() {
                 Ok(dialect @ 1..=4) => self.dialect = dialect as u8,
                 Err(OptionError::Missing) => return refuse("Need an argument for DIALECT"),
                 _ => return refuse("DIALECT requires a non negative integer >=1 and <= 4"),
             },
             // TIMEOUT is validated but ignored: the budget bounds the time, and results are never partial.
-            "TIMEOUT" => match rest.unsigned() {
+            "TIMEOUT" => match rest.next_unsigned() {
                 Ok(_) => {}
                 Err(OptionError::Missing) => return refuse("Need argument for TIMEOUT"),
                 Err(_) => return refuse("TIMEOUT requires a non negative integer"),
@@ -115,17 +115,19 @@ impl QueryOptions {
             "VERBATIM" => self.verbatim = true,
             "NOSTOPWORDS" => self.no_stop_words = true,
             "INORDER" => self.proximity.in_order = Some(true),
-            "SLOP" => self.proximity.slop = rest.integer().map_err(invalid)?.try_into().ok(),
-            "LANGUAGE" => self.language = Some(Language::parse(rest.value().map_err(invalid)?, "No such language")?),
-            "EXPANDER" => match keyword(rest.value().map_err(invalid)?).as_str() {
+            "SLOP" => self.proximity.slop = rest.next_integer().map_err(invalid)?.try_into().ok(),
+            "LANGUAGE" => {
+                self.language = Some(Language::parse(rest.next_value().map_err(invalid)?, "No such language")?)
+            }
+            "EXPANDER" => match uppercase_keyword(rest.next_value().map_err(invalid)?).as_str() {
                 "DEFAULT" | "SBSTEM" | "SYNONYM" | "PHONETIC" => {}
                 _ => return refuse("Custom expanders are not supported"),
             },
-            "SCORER" => self.scorer = Scorer::parse(rest.value().map_err(invalid)?)?,
-            "BM25STD_TANH_FACTOR" => self.tanh_factor = rest.positive().map_err(invalid)? as f64,
-            "PAYLOAD" => self.payload = Some(rest.value().map_err(invalid)?.clone()),
-            "INKEYS" => self.in_keys = Some(rest.counted().map_err(invalid)?.iter().cloned().collect()),
-            "INFIELDS" => self.in_fields = rest.counted().map_err(invalid)?.to_vec(),
+            "SCORER" => self.scorer = Scorer::parse(rest.next_value().map_err(invalid)?)?,
+            "BM25STD_TANH_FACTOR" => self.tanh_factor = rest.next_positive().map_err(invalid)? as f64,
+            "PAYLOAD" => self.payload = Some(rest.next_value().map_err(invalid)?.clone()),
+            "INKEYS" => self.in_keys = Some(rest.next_counted_list().map_err(invalid)?.iter().cloned().collect()),
+            "INFIELDS" => self.in_fields = rest.next_counted_list().map_err(invalid)?.to_vec(),
             _ => return Ok(false),
         }
         *args = rest;
@@ -143,7 +145,7 @@ impl QueryOptions {
         } else if args.accept("GEOFILTER") {
             let [field, _, _, _, unit, ..] = args.rest() else { return refuse("GEOFILTER requires 5 arguments") };
             args.next();
-            let mut number = |name| args.float().map_err(|bad| bad.of(name));
+            let mut number = |name| args.next_float().map_err(|bad| bad.for_option(name));
             let centre = Point { longitude: number("<lon>")?, latitude: number("<lat>")? };
             self.geo_filters.push((field.clone(), Circle::new(centre, number("<radius>")?, unit)?));
             args.next();

@@ -18,13 +18,13 @@ use crate::error::{Error, excerpt, refuse};
 use crate::index::IndexDefinition;
 use crate::numbers::parse_float;
 use crate::schema::FieldMask;
-use crate::tokenizer::{Language, Pattern, PatternKind, folded, words};
+use crate::tokenizer::{Language, Pattern, PatternKind, into_lowercase, word_ranges};
 
 const FUZZY_EDITS_MAX: usize = 3;
 /// The budget charge for parsing and matching one query leaf, both in work units and in bytes.
 pub(super) const LEAF_COST: usize = 500;
 
-pub(super) type Parsed = Result<Option<Node>, Error>;
+pub(super) type ParseResult = Result<Option<Node>, Error>;
 
 pub(super) struct Parser<'a> {
     pub(super) index: &'a IndexDefinition,
@@ -64,17 +64,17 @@ impl<'a> Parser<'a> {
         }
     }
 
-    pub(super) fn query(mut self) -> Result<Query, Error> {
+    pub(super) fn parse_query(mut self) -> Result<Query, Error> {
         let root = if self.accept_star()? {
             Some(Condition::Everything.into())
         } else if self.lexer.token == Token::End {
             None
         } else {
-            self.expression()?
+            self.parse_expression()?
         };
         let is_filtered = root.as_ref().is_some_and(|root| !matches!(root.condition, Condition::Everything));
         let has_knn = self.lexer.token == Token::Arrow && !self.is_dialect_1();
-        let nearest = has_knn.then(|| self.nearest(is_filtered)).transpose()?;
+        let nearest = has_knn.then(|| self.parse_knn_clause(is_filtered)).transpose()?;
         if self.lexer.token != Token::End {
             return Err(self.lexer.syntax_error());
         }
@@ -121,13 +121,17 @@ impl<'a> Parser<'a> {
         Ok(text)
     }
 
-    pub(super) fn probe(&mut self, probe: TermSetQuery) -> Node {
+    pub(super) fn add_term_set_node(&mut self, probe: TermSetQuery) -> Node {
         self.probes.push(probe);
         Condition::TermSet(self.probes.len() - 1).into()
     }
 
-    pub(super) fn term(&mut self, kind: PatternKind, text: Vec<u8>, expands: bool) -> Node {
-        self.probe(TermSetQuery { tag_field: None, patterns: vec![Pattern { kind, text: folded(text) }], expands })
+    pub(super) fn add_term_node(&mut self, kind: PatternKind, text: Vec<u8>, expands: bool) -> Node {
+        self.add_term_set_node(TermSetQuery {
+            tag_field: None,
+            patterns: vec![Pattern { kind, text: into_lowercase(text) }],
+            expands,
+        })
     }
 
     /// Consumes the match-all query `*` if it is next. From dialect 2 on, it may be in parentheses.
@@ -145,110 +149,111 @@ impl<'a> Parser<'a> {
         Ok(true)
     }
 
-    fn expression(&mut self) -> Parsed {
-        if self.is_dialect_1() { self.intersection(b"") } else { self.union() }
+    fn parse_expression(&mut self) -> ParseResult {
+        if self.is_dialect_1() { self.parse_intersection(b"") } else { self.parse_union() }
     }
 
-    fn union(&mut self) -> Parsed {
+    fn parse_union(&mut self) -> ParseResult {
         let mut parts = Vec::new();
         loop {
-            parts.extend(if self.is_dialect_1() { self.operand() } else { self.intersection(b"") }?);
+            parts.extend(if self.is_dialect_1() { self.parse_operand() } else { self.parse_intersection(b"") }?);
             if !self.lexer.accept(b'|') {
-                return join(Operator::Or, parts);
+                return join_operands(Operator::Or, parts);
             }
         }
     }
 
     /// Parses an implicit AND of operands. Stops at a token that cannot start an operand, or at a punctuation byte in
     /// `ends`.
-    fn intersection(&mut self, ends: &[u8]) -> Parsed {
+    fn parse_intersection(&mut self, ends: &[u8]) -> ParseResult {
         let mut parts = Vec::new();
         loop {
-            parts.extend(if self.is_dialect_1() { self.union() } else { self.operand() }?);
+            parts.extend(if self.is_dialect_1() { self.parse_union() } else { self.parse_operand() }?);
             match self.lexer.token {
                 Token::Atom(_) | Token::Pattern(..) | Token::Field(_) => {}
                 Token::Punct(sign) if b"(-~%\"".contains(&sign) && !ends.contains(&sign) => {}
-                _ => return join(Operator::And, parts),
+                _ => return join_operands(Operator::And, parts),
             }
         }
     }
 
-    fn operand(&mut self) -> Parsed {
+    fn parse_operand(&mut self) -> ParseResult {
         check_depth(self.depth)?;
         self.charge_leaf(0)?;
         self.depth += 1;
         let parsed = match self.lexer.token {
-            Token::Punct(b'(') => self.parenthesized(),
-            Token::Punct(b'-') => self.unary(Condition::Not, b"-~\""),
-            Token::Punct(b'~') => self.unary(Condition::Optional, b"~"),
-            Token::Field(_) if self.is_dialect_1() || !self.in_text_field => self.field_clause(),
-            _ => self.leaf(),
+            Token::Punct(b'(') => self.parse_parenthesized(),
+            Token::Punct(b'-') => self.parse_unary(Condition::Not, b"-~\""),
+            Token::Punct(b'~') => self.parse_unary(Condition::Optional, b"~"),
+            Token::Field(_) if self.is_dialect_1() || !self.in_text_field => self.parse_field_clause(),
+            _ => self.parse_leaf(),
         };
         self.depth -= 1;
-        self.with_attributes(parsed?)
+        self.parse_and_apply_attributes(parsed?)
     }
 
-    fn parenthesized(&mut self) -> Parsed {
+    fn parse_parenthesized(&mut self) -> ParseResult {
         self.lexer.advance();
-        let inner = self.expression()?;
+        let inner = self.parse_expression()?;
         self.lexer.expect(b')')?;
         Ok(inner)
     }
 
-    fn unary(&mut self, condition: fn(Box<Node>) -> Condition, ends_in_dialect_1: &[u8]) -> Parsed {
+    fn parse_unary(&mut self, condition: fn(Box<Node>) -> Condition, ends_in_dialect_1: &[u8]) -> ParseResult {
         self.lexer.advance();
-        let child = if self.is_dialect_1() { self.intersection(ends_in_dialect_1) } else { self.operand() }?;
+        let child =
+            if self.is_dialect_1() { self.parse_intersection(ends_in_dialect_1) } else { self.parse_operand() }?;
         Ok(child.map(|child| condition(Box::new(child)).into()))
     }
 
     /// Parses the operand after `@field:`, and restricts it to these TEXT fields.
-    pub(super) fn in_fields(&mut self, fields: FieldMask) -> Parsed {
+    pub(super) fn parse_operand_in_fields(&mut self, fields: FieldMask) -> ParseResult {
         self.in_text_field = true;
-        let node = if self.is_dialect_1() { self.union() } else { self.operand() }?;
+        let node = if self.is_dialect_1() { self.parse_union() } else { self.parse_operand() }?;
         self.in_text_field = false;
         Ok(node.map(|node| Node { fields: node.fields & fields, ..node }))
     }
 
-    fn leaf(&mut self) -> Parsed {
+    fn parse_leaf(&mut self) -> ParseResult {
         match self.lexer.token {
-            Token::Punct(b'%') => self.fuzzy().map(Some),
-            Token::Punct(b'"') if self.is_chinese() => self.chinese_phrase_of_tokens().map(Some),
-            Token::Punct(b'"') => self.phrase_of_tokens(),
-            Token::Atom(Atom::Quoted(_)) => self.phrase().map(Some),
+            Token::Punct(b'%') => self.parse_fuzzy().map(Some),
+            Token::Punct(b'"') if self.is_chinese() => self.parse_dialect_1_chinese_phrase().map(Some),
+            Token::Punct(b'"') => self.parse_dialect_1_phrase(),
+            Token::Atom(Atom::Quoted(_)) => self.parse_phrase().map(Some),
             Token::Pattern(kind, _) => {
                 let text = self.take_text()?;
-                self.pattern(kind, if kind == PatternKind::Wildcard { text.to_vec() } else { unescaped(text) })
+                self.pattern_node(kind, if kind == PatternKind::Wildcard { text.to_vec() } else { unescaped(text) })
                     .map(Some)
             }
-            Token::Atom(_) if self.is_dialect_1() => self.run_of_words(),
+            Token::Atom(_) if self.is_dialect_1() => self.parse_consecutive_words(),
             _ if self.lexer.is_at("ismissing") && self.lexer.peek_second() == Token::Punct(b'(') => {
-                self.missing().map(Some)
+                self.parse_ismissing().map(Some)
             }
-            _ => self.word(true),
+            _ => self.parse_word(true),
         }
     }
 
-    fn word(&mut self, may_expand: bool) -> Parsed {
+    fn parse_word(&mut self, may_expand: bool) -> ParseResult {
         let is_parameter = matches!(self.lexer.token, Token::Atom(Atom::Parameter(_)));
         let text = self.take_text()?;
         if self.is_chinese() && !text.is_ascii() {
-            return self.chinese_words(text);
+            return self.unquoted_chinese_node(text);
         }
-        let text = folded(unescaped(text));
+        let text = into_lowercase(unescaped(text));
         if !is_parameter && !self.options.no_stop_words && self.index.options.stop_words.contains(&text) {
             return Ok(None);
         }
         let expands = may_expand && !text.is_empty() && (self.is_dialect_1() || parse_float(&text).is_none());
-        Ok(Some(self.term(PatternKind::Exact, text, expands)))
+        Ok(Some(self.add_term_node(PatternKind::Exact, text, expands)))
     }
 
     /// Parses consecutive words, which dialect 1 treats as one operand. A stop word in first or second position ends
     /// the run.
-    fn run_of_words(&mut self) -> Parsed {
+    fn parse_consecutive_words(&mut self) -> ParseResult {
         let mut parts = Vec::new();
         while let Token::Atom(_) = self.lexer.token {
             let before = self.lexer.clone();
-            match (self.word(true)?, parts.len()) {
+            match (self.parse_word(true)?, parts.len()) {
                 (None, 0) => break,
                 (None, 1) => {
                     self.lexer = before;
@@ -257,41 +262,41 @@ impl<'a> Parser<'a> {
                 (word, _) => parts.extend(word),
             }
         }
-        join(Operator::And, parts)
+        join_operands(Operator::And, parts)
     }
 
-    fn fuzzy(&mut self) -> Result<Node, Error> {
+    fn parse_fuzzy(&mut self) -> Result<Node, Error> {
         let edits = (0..FUZZY_EDITS_MAX).take_while(|_| self.lexer.accept(b'%')).count();
         let Token::Atom(_) = self.lexer.token else { return Err(self.lexer.syntax_error()) };
         let text = unescaped(self.take_text()?);
         (0..edits).try_for_each(|_| self.lexer.expect(b'%'))?;
-        self.pattern(PatternKind::Fuzzy(edits), text)
+        self.pattern_node(PatternKind::Fuzzy(edits), text)
     }
 
     /// Parses a quoted phrase in dialect 2 or later. Its text is tokenized like a document.
-    fn phrase(&mut self) -> Result<Node, Error> {
+    fn parse_phrase(&mut self) -> Result<Node, Error> {
         let text = self.take_text()?;
         if text.is_empty() {
-            return Ok(self.term(PatternKind::Exact, Vec::new(), false));
+            return Ok(self.add_term_node(PatternKind::Exact, Vec::new(), false));
         }
         if self.is_chinese() {
-            return self.chinese_phrase(text);
+            return self.chinese_phrase_node(text);
         }
         let mut parts = Vec::new();
-        for word in words(text, Language::default()) {
+        for word in word_ranges(text, Language::default()) {
             self.charge_leaf(0)?;
-            parts.push(self.term(PatternKind::Exact, unescaped(&text[word]), false));
+            parts.push(self.add_term_node(PatternKind::Exact, unescaped(&text[word]), false));
         }
         Ok(if parts.is_empty() { Condition::Nothing.into() } else { phrase_of(parts) })
     }
 
     /// Parses a quoted phrase in dialect 1, where the lexer yields the quotes and words as separate tokens.
-    fn phrase_of_tokens(&mut self) -> Parsed {
+    fn parse_dialect_1_phrase(&mut self) -> ParseResult {
         self.lexer.advance();
         let mut parts = Vec::new();
         while let Token::Atom(_) = self.lexer.token {
             let place = self.lexer.location();
-            match self.word(false)? {
+            match self.parse_word(false)? {
                 None if parts.len() < 2 => return Err(place.error("Syntax error")),
                 word => parts.extend(word),
             }
@@ -309,7 +314,7 @@ pub(super) fn phrase_of(words: Vec<Node>) -> Node {
 }
 
 /// Combines operands. As in Redis, `(a b) c` becomes `a b c`, which matters for SLOP.
-pub(super) fn join(operator: Operator, mut parts: Vec<Node>) -> Parsed {
+pub(super) fn join_operands(operator: Operator, mut parts: Vec<Node>) -> ParseResult {
     let [first, _, ..] = &mut parts[..] else { return Ok(parts.pop()) };
     if first.fields == FieldMask::MAX
         && first.weight == 1.0

@@ -111,7 +111,7 @@ pub(crate) struct Bound {
 }
 
 impl Bound {
-    pub(super) fn at(number: f64) -> Bound {
+    pub(super) fn inclusive(number: f64) -> Bound {
         Bound { number, inclusive: true }
     }
 
@@ -152,12 +152,12 @@ pub(crate) struct VectorClause {
     /// EPSILON: a higher value makes VECTOR_RANGE probe more IVF lists.
     pub(crate) epsilon: f64,
     /// The plan that HYBRID_POLICY forces, if any.
-    pub(crate) plan: Option<Plan>,
+    pub(crate) plan: Option<VectorFilterPolicy>,
 }
 
 /// How a search combines a filter with an approximate index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Plan {
+pub(crate) enum VectorFilterPolicy {
     BruteForce,
     IvfScan,
 }

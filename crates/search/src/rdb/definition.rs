@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::numbers::field;
-use crate::arguments::keyword;
+use crate::arguments::uppercase_keyword;
 
 /// The keywords of field options. FT.CREATE would parse a field with such a name as an option of the previous field, so
 /// FT.ALTER adds it instead.
-const OPTION_WORDS: &str =
+const FIELD_OPTION_KEYWORDS: &str =
     "NOSTEM PHONETIC WITHSUFFIXTRIE INDEXEMPTY INDEXMISSING SORTABLE UNF NOINDEX WEIGHT SEPARATOR CASESENSITIVE";
 
 #[derive(Default)]
@@ -24,12 +24,12 @@ pub(super) struct Definition {
 }
 
 impl Definition {
-    pub(super) fn commands(self) -> Vec<Vec<Bytes>> {
+    pub(super) fn into_create_commands(self) -> Vec<Vec<Bytes>> {
         let command = |verb: &'static str, args: &[Bytes]| [&[verb.into(), self.name.clone()], args].concat();
         let (mut commands, mut last) = (Vec::new(), command("FT.CREATE", &self.options));
         last.push("SCHEMA".into());
         for (at, field) in self.fields.iter().enumerate() {
-            if at > 0 && OPTION_WORDS.split(' ').any(|option| option == keyword(&field[0])) {
+            if at > 0 && FIELD_OPTION_KEYWORDS.split(' ').any(|option| option == uppercase_keyword(&field[0])) {
                 commands.push(std::mem::replace(&mut last, command("FT.ALTER", &["SCHEMA".into(), "ADD".into()])));
             }
             last.extend_from_slice(field);
@@ -37,7 +37,7 @@ impl Definition {
         commands.push(last);
         for (group, words) in &self.synonyms {
             // A first synonym spelled SKIPINITIALSCAN would be parsed as the option, so the option is written before it.
-            let option = words.first().filter(|word| keyword(word) == "SKIPINITIALSCAN");
+            let option = words.first().filter(|word| uppercase_keyword(word) == "SKIPINITIALSCAN");
             commands.push(command(
                 "FT.SYNUPDATE",
                 &Vec::from_iter([group].into_iter().chain(option).chain(words).cloned()),
@@ -54,6 +54,6 @@ pub(super) fn counted_arguments(word: impl Into<Bytes>, values: Vec<Bytes>) -> i
 
 /// The trailing FT.CREATE options of a field with these RDB flags.
 pub(super) fn field_options(flags: u64) -> impl Iterator<Item = Bytes> {
-    let options = field::OPTIONS.into_iter().filter(move |(flag, _)| flags & flag != 0);
+    let options = field::FLAG_KEYWORDS.into_iter().filter(move |(flag, _)| flags & flag != 0);
     options.flat_map(|(_, words)| words.split(' ')).map(Bytes::from)
 }

@@ -9,21 +9,21 @@ use super::numbers::field;
 /// The commands that create an index, from Redis's replies to FT.INFO and FT.SYNDUMP in RESP2. None if these have an unknown form.
 ///
 /// FT.INFO omits aliases, PHONETIC and TEMPORARY, so the commands lack them too.
-pub fn described_commands(info: &Reply, synonyms: &Reply) -> Option<Vec<Vec<Bytes>>> {
-    let info = pairs(info)?;
+pub fn commands_from_ft_info(info: &Reply, synonyms: &Reply) -> Option<Vec<Vec<Bytes>>> {
+    let info = reply_pairs(info)?;
     let entry = |wanted: &str| info.iter().find(|(name, _)| name == wanted).map(|(_, value)| *value);
     let mut definition = Definition {
-        name: word(entry("index_name")?)?,
-        options: words(entry("index_options")?)?,
-        fields: items(entry("attributes")?)?.iter().map(attribute).collect::<Option<_>>()?,
+        name: reply_text(entry("index_name")?)?,
+        options: reply_texts(entry("index_options")?)?,
+        fields: reply_items(entry("attributes")?)?.iter().map(field_args_from_attribute).collect::<Option<_>>()?,
         ..Definition::default()
     };
-    for (name, value) in pairs(entry("index_definition")?)? {
+    for (name, value) in reply_pairs(entry("index_definition")?)? {
         match name.strip_prefix(b"default_").unwrap_or(&name) {
-            b"key_type" => definition.options.extend(["ON".into(), word(value)?]),
-            b"prefixes" => definition.options.extend(counted_arguments("PREFIX", words(value)?)),
+            b"key_type" => definition.options.extend(["ON".into(), reply_text(value)?]),
+            b"prefixes" => definition.options.extend(counted_arguments("PREFIX", reply_texts(value)?)),
             option @ (b"filter" | b"language" | b"language_field" | b"score" | b"score_field" | b"payload_field") => {
-                definition.options.extend([option.to_ascii_uppercase().into(), word(value)?]);
+                definition.options.extend([option.to_ascii_uppercase().into(), reply_text(value)?]);
             }
             // INDEXALL does not affect search results, so it is dropped.
             b"indexes_all" => {}
@@ -31,24 +31,24 @@ pub fn described_commands(info: &Reply, synonyms: &Reply) -> Option<Vec<Vec<Byte
         }
     }
     if let Some(stop_words) = entry("stopwords_list") {
-        definition.options.extend(counted_arguments("STOPWORDS", words(stop_words)?));
+        definition.options.extend(counted_arguments("STOPWORDS", reply_texts(stop_words)?));
     }
-    for (word, groups) in pairs(synonyms)? {
-        for group in words(groups)? {
+    for (word, groups) in reply_pairs(synonyms)? {
+        for group in reply_texts(groups)? {
             definition.synonyms.entry(group).or_default().push(word.clone());
         }
     }
-    Some(definition.commands())
+    Some(definition.into_create_commands())
 }
 
-fn attribute(reply: &Reply) -> Option<Vec<Bytes>> {
-    let mut rest = words(reply)?.into_iter();
+fn field_args_from_attribute(reply: &Reply) -> Option<Vec<Bytes>> {
+    let mut rest = reply_texts(reply)?.into_iter();
     let mut named = |name: &str| rest.next().filter(|found| found == name).and_then(|_| rest.next());
     let mut words = vec![named("identifier")?, "AS".into(), named("attribute")?, named("type")?];
     let algorithm = if words[3] == "VECTOR" { Some(named("algorithm")?) } else { None };
     let (mut flags, mut parameters) = (0, Vec::new());
     while let Some(word) = rest.next() {
-        if let Some((flag, _)) = field::OPTIONS.iter().find(|(_, option)| word == option) {
+        if let Some((flag, _)) = field::FLAG_KEYWORDS.iter().find(|(_, option)| word == option) {
             flags |= flag;
             continue;
         }
@@ -74,7 +74,7 @@ fn attribute(reply: &Reply) -> Option<Vec<Bytes>> {
     Some(words)
 }
 
-fn word(reply: &Reply) -> Option<Bytes> {
+fn reply_text(reply: &Reply) -> Option<Bytes> {
     match reply {
         Reply::Bulk(text) | Reply::Status(text) => Some(text.clone()),
         Reply::Integer(number) => Some(number.to_string().into()),
@@ -82,14 +82,14 @@ fn word(reply: &Reply) -> Option<Bytes> {
     }
 }
 
-fn items(reply: &Reply) -> Option<&[Reply]> {
+fn reply_items(reply: &Reply) -> Option<&[Reply]> {
     if let Reply::Array(items) = reply { Some(items) } else { None }
 }
 
-fn words(reply: &Reply) -> Option<Vec<Bytes>> {
-    items(reply)?.iter().map(word).collect()
+fn reply_texts(reply: &Reply) -> Option<Vec<Bytes>> {
+    reply_items(reply)?.iter().map(reply_text).collect()
 }
 
-fn pairs(reply: &Reply) -> Option<Vec<(Bytes, &Reply)>> {
-    items(reply)?.chunks(2).map(|pair| Some((word(&pair[0])?, pair.get(1)?))).collect()
+fn reply_pairs(reply: &Reply) -> Option<Vec<(Bytes, &Reply)>> {
+    reply_items(reply)?.chunks(2).map(|pair| Some((reply_text(&pair[0])?, pair.get(1)?))).collect()
 }

@@ -21,6 +21,6 @@ mod numbers;
 mod read;
 mod write;
 
-pub use self::described::described_commands;
-pub use self::read::saved_commands;
+pub use self::described::commands_from_ft_info;
+pub use self::read::commands_from_rdb;
 pub use self::write::{check_savable, save_dictionaries, save_indexes};

@@ -6,7 +6,7 @@
 use std::ops::{Add, Mul, Sub};
 
 use dstore_json::Value;
-use dstore_vectors::{Estimator, Metric};
+use dstore_vectors::{DistanceEstimator, Metric};
 use half::{bf16, f16};
 
 /// The number of partial sums. Changing it changes the last digits of distances.
@@ -48,7 +48,7 @@ impl ScalarType {
     }
 
     /// Whether a JSON number is a valid vector element of this type. Integer types must represent it exactly.
-    pub(crate) fn admits(self, number: f64) -> bool {
+    pub(crate) fn can_represent(self, number: f64) -> bool {
         match self {
             ScalarType::Int8 => f64::from(number as i8) == number,
             ScalarType::UInt8 => f64::from(number as u8) == number,
@@ -68,8 +68,11 @@ impl ScalarType {
     }
 
     /// The elements of a vector, rounded to this type and widened to `f64`.
-    pub(crate) fn numbers(self, vector: Vector<'_>) -> Vec<f64> {
-        fn all<const BYTES: usize, T: Into<f64>>(blob: &[u8], decode: impl Fn([u8; BYTES]) -> T) -> Vec<f64> {
+    pub(crate) fn widen_to_f64s(self, vector: Vector<'_>) -> Vec<f64> {
+        fn decode_elements<const BYTES: usize, T: Into<f64>>(
+            blob: &[u8],
+            decode: impl Fn([u8; BYTES]) -> T,
+        ) -> Vec<f64> {
             blob.as_chunks().0.iter().map(|bytes| decode(*bytes).into()).collect()
         }
         let blob = match vector {
@@ -77,31 +80,33 @@ impl ScalarType {
             Vector::Numbers(numbers) => &self.encode(numbers),
         };
         match self {
-            ScalarType::Float32 => all(blob, f32::from_le_bytes),
-            ScalarType::Float64 => all(blob, f64::from_le_bytes),
-            ScalarType::Float16 => all(blob, widen_f16),
-            ScalarType::BFloat16 => all(blob, bf16::from_le_bytes),
-            ScalarType::Int8 => all(blob, i8::from_le_bytes),
-            ScalarType::UInt8 => all(blob, u8::from_le_bytes),
+            ScalarType::Float32 => decode_elements(blob, f32::from_le_bytes),
+            ScalarType::Float64 => decode_elements(blob, f64::from_le_bytes),
+            ScalarType::Float16 => decode_elements(blob, widen_f16),
+            ScalarType::BFloat16 => decode_elements(blob, bf16::from_le_bytes),
+            ScalarType::Int8 => decode_elements(blob, i8::from_le_bytes),
+            ScalarType::UInt8 => decode_elements(blob, u8::from_le_bytes),
         }
     }
 
     /// Rounds a distance to the precision that Redis has for this type.
-    pub(crate) fn round(self, distance: f64) -> f64 {
+    pub(crate) fn round_distance(self, distance: f64) -> f64 {
         if self == ScalarType::Float64 { distance } else { f64::from(distance as f32) }
     }
 
     /// The sum of the squared differences if `DIFFERENCES` is set; otherwise the dot product.
-    fn sum<const DIFFERENCES: bool>(self, left: &[u8], right: &[u8]) -> f64 {
+    fn squared_l2_or_dot<const DIFFERENCES: bool>(self, left: &[u8], right: &[u8]) -> f64 {
         match self {
-            ScalarType::Float32 => sum::<DIFFERENCES, _, _>(left, right, f32::from_le_bytes),
-            ScalarType::Float64 => sum::<DIFFERENCES, _, _>(left, right, f64::from_le_bytes),
-            ScalarType::Float16 => sum::<DIFFERENCES, _, _>(left, right, widen_f16),
-            ScalarType::BFloat16 => {
-                sum::<DIFFERENCES, _, _>(left, right, |[low, high]| f32::from_le_bytes([0, 0, low, high]))
+            ScalarType::Float32 => lanewise_squared_l2_or_dot::<DIFFERENCES, _, _>(left, right, f32::from_le_bytes),
+            ScalarType::Float64 => lanewise_squared_l2_or_dot::<DIFFERENCES, _, _>(left, right, f64::from_le_bytes),
+            ScalarType::Float16 => lanewise_squared_l2_or_dot::<DIFFERENCES, _, _>(left, right, widen_f16),
+            ScalarType::BFloat16 => lanewise_squared_l2_or_dot::<DIFFERENCES, _, _>(left, right, |[low, high]| {
+                f32::from_le_bytes([0, 0, low, high])
+            }),
+            ScalarType::Int8 => {
+                lanewise_squared_l2_or_dot::<DIFFERENCES, _, _>(left, right, |[byte]| f64::from(byte as i8))
             }
-            ScalarType::Int8 => sum::<DIFFERENCES, _, _>(left, right, |[byte]| f64::from(byte as i8)),
-            ScalarType::UInt8 => sum::<DIFFERENCES, _, _>(left, right, |[byte]| f64::from(byte)),
+            ScalarType::UInt8 => lanewise_squared_l2_or_dot::<DIFFERENCES, _, _>(left, right, |[byte]| f64::from(byte)),
         }
     }
 }
@@ -109,14 +114,14 @@ impl ScalarType {
 /// Like `f16::to_f32`, but without the branches that prevent vector instructions.
 fn widen_f16(bytes: [u8; 2]) -> f32 {
     /// The difference between the biases of the exponents: 2 to the power of 127 - 15.
-    const SCALE: f32 = (1u128 << 112) as f32;
+    const EXPONENT_BIAS_SCALE: f32 = (1u128 << 112) as f32;
     let bits = u32::from(u16::from_le_bytes(bytes));
-    let magnitude = f32::from_bits((bits & 0x7FFF) << 13) * SCALE;
+    let magnitude = f32::from_bits((bits & 0x7FFF) << 13) * EXPONENT_BIAS_SCALE;
     let infinite = if bits & 0x7C00 == 0x7C00 { f32::INFINITY.to_bits() } else { 0 };
     f32::from_bits(magnitude.to_bits() | infinite | (bits & 0x8000) << 16)
 }
 
-fn sum<const DIFFERENCES: bool, const BYTES: usize, T>(
+fn lanewise_squared_l2_or_dot<const DIFFERENCES: bool, const BYTES: usize, T>(
     left: &[u8],
     right: &[u8],
     decode: impl Fn([u8; BYTES]) -> T,
@@ -160,19 +165,19 @@ pub(crate) struct QueryVector {
 
 impl QueryVector {
     pub(crate) fn new(element: ScalarType, metric: Metric, blob: bytes::Bytes) -> QueryVector {
-        QueryVector { element, metric, norm: element.sum::<false>(&blob, &blob).sqrt(), blob }
+        QueryVector { element, metric, norm: element.squared_l2_or_dot::<false>(&blob, &blob).sqrt(), blob }
     }
 
     pub(crate) fn metric(&self) -> Metric {
         self.metric
     }
 
-    pub(crate) fn numbers(&self) -> Vec<f64> {
-        self.element.numbers(Vector::Blob(&self.blob))
+    pub(crate) fn to_f64s(&self) -> Vec<f64> {
+        self.element.widen_to_f64s(Vector::Blob(&self.blob))
     }
 
-    pub(crate) fn estimator(&self) -> Estimator {
-        Estimator::new(&self.numbers(), self.metric)
+    pub(crate) fn distance_estimator(&self) -> DistanceEstimator {
+        DistanceEstimator::new(&self.to_f64s(), self.metric)
     }
 
     pub(crate) fn dimensions(&self) -> usize {
@@ -181,17 +186,17 @@ impl QueryVector {
 
     /// Whether no element is NaN or infinite.
     pub(crate) fn is_finite(&self) -> bool {
-        self.norm.is_finite() || self.numbers().iter().all(|number| number.is_finite())
+        self.norm.is_finite() || self.to_f64s().iter().all(|number| number.is_finite())
     }
 
     /// The cost of computing one distance, in budget units.
-    pub(crate) fn work(&self) -> usize {
+    pub(crate) fn distance_cost(&self) -> usize {
         30 + self.dimensions()
     }
 
     /// Whether `distance <= radius`, after rounding the radius to the same precision as distances.
-    pub(crate) fn is_within(&self, distance: f64, radius: f64) -> bool {
-        distance <= self.element.round(radius)
+    pub(crate) fn is_within_radius(&self, distance: f64, radius: f64) -> bool {
+        distance <= self.element.round_distance(radius)
     }
 
     /// The distance from the query to a vector of the same dimension.
@@ -201,12 +206,14 @@ impl QueryVector {
             Vector::Blob(blob) => blob,
             Vector::Numbers(numbers) => &element.encode(numbers),
         };
-        element.round(match self.metric {
-            Metric::L2 => element.sum::<true>(&self.blob, other),
-            Metric::InnerProduct => 1.0 - element.sum::<false>(&self.blob, other),
+        element.round_distance(match self.metric {
+            Metric::L2 => element.squared_l2_or_dot::<true>(&self.blob, other),
+            Metric::InnerProduct => 1.0 - element.squared_l2_or_dot::<false>(&self.blob, other),
             Metric::Cosine => {
-                let norms = self.norm * element.sum::<false>(other, other).sqrt();
-                1.0 - element.round(element.sum::<false>(&self.blob, other) / norms).clamp(-1.0, 1.0)
+                let norms = self.norm * element.squared_l2_or_dot::<false>(other, other).sqrt();
+                1.0 - element
+                    .round_distance(element.squared_l2_or_dot::<false>(&self.blob, other) / norms)
+                    .clamp(-1.0, 1.0)
             }
         })
     }
@@ -214,7 +221,7 @@ impl QueryVector {
 
 #[cfg(test)]
 mod tests {
-    use dstore_vectors::Bounds;
+    use dstore_vectors::DistanceBounds;
     use proptest::collection::vec;
     use proptest::prelude::*;
     use proptest::sample::select;
@@ -256,13 +263,16 @@ mod tests {
         let numbers = Vec::from_iter((1..1000).map(|number| 1.0 / number as f32));
         let lane = |lane| numbers.iter().skip(lane).step_by(16).map(|number| number * number).sum::<f32>();
         let blob = Vec::from_iter(numbers.iter().flat_map(|number| number.to_le_bytes()));
-        assert_eq!(ScalarType::Float32.sum::<false>(&blob, &blob), f64::from((0..16).map(lane).sum::<f32>()));
+        assert_eq!(
+            ScalarType::Float32.squared_l2_or_dot::<false>(&blob, &blob),
+            f64::from((0..16).map(lane).sum::<f32>())
+        );
     }
 
-    fn bounds_and_distance(element: ScalarType, metric: Metric, [a, b]: [Vec<u8>; 2]) -> (Bounds, f64) {
+    fn bounds_and_distance(element: ScalarType, metric: Metric, [a, b]: [Vec<u8>; 2]) -> (DistanceBounds, f64) {
         let (origin, mut code) = (QueryVector::new(element, metric, a.into()), Vec::new());
-        dstore_vectors::encode(&element.numbers(Vector::Blob(&b)), metric, &mut code);
-        (origin.estimator().bounds(&code).unwrap(), origin.distance(Vector::Blob(&b)))
+        dstore_vectors::encode(&element.widen_to_f64s(Vector::Blob(&b)), metric, &mut code);
+        (origin.distance_estimator().nearest_distance_bounds(&code).unwrap(), origin.distance(Vector::Blob(&b)))
     }
 
     proptest! {
@@ -270,7 +280,7 @@ mod tests {
 
         #[test]
         fn the_bounds_of_a_code_hold_for_any_bytes(element in select(&ScalarType::ALL), metric in select(&Metric::ALL), blobs: [[u8; 8]; 2]) {
-            let (Bounds { low, high }, distance) = bounds_and_distance(element, metric, blobs.map(Vec::from));
+            let (DistanceBounds { low, high }, distance) = bounds_and_distance(element, metric, blobs.map(Vec::from));
             let is_open = low.is_infinite() && high.is_infinite();
             prop_assert!((low..=high).contains(&distance) || is_open || (low.is_nan() && distance.is_nan()));
         }
@@ -283,7 +293,7 @@ mod tests {
             apart in select(&[0.0, 1e-6, 1.0f32]),
         ) {
             let blob = |apart: f32| pairs.iter().flat_map(|(a, b)| ((a + apart * b) * scale).to_le_bytes()).collect();
-            let (Bounds { low, high }, distance) = bounds_and_distance(ScalarType::Float32, metric, [blob(0.0), blob(apart)]);
+            let (DistanceBounds { low, high }, distance) = bounds_and_distance(ScalarType::Float32, metric, [blob(0.0), blob(apart)]);
             prop_assert!((low..=high).contains(&distance));
             prop_assert!(metric != Metric::Cosine || high - low < 0.03);
         }

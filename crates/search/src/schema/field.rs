@@ -2,17 +2,17 @@
 
 use bytes::Bytes;
 
-use super::{FieldMask, Locator, Source, VectorOptions};
-use crate::arguments::{Arguments, keyword};
+use super::{DocumentType, FieldLocator, FieldMask, VectorOptions};
+use crate::arguments::{Arguments, uppercase_keyword};
 use crate::error::{Error, excerpt, refuse};
-use crate::geo::shape::Coordinates;
+use crate::geo::shape::CoordinateSystem;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Field {
     /// The field's name in queries: its alias, or else its identifier.
     pub(crate) name: Bytes,
-    pub(crate) locator: Locator,
-    pub(crate) kind: Kind,
+    pub(crate) locator: FieldLocator,
+    pub(crate) kind: FieldKind,
     /// The field's bit in a `FieldMask` if it is an indexed TEXT field; otherwise 0.
     pub(crate) mask: FieldMask,
     pub(crate) sortable: bool,
@@ -27,12 +27,12 @@ pub(crate) struct Field {
 }
 
 #[derive(Clone, Debug)]
-pub(crate) enum Kind {
+pub(crate) enum FieldKind {
     Text(TextOptions),
     Tag(TagOptions),
     Numeric,
     Geo,
-    Shape(Coordinates),
+    Shape(CoordinateSystem),
     Vector(VectorOptions),
 }
 
@@ -50,32 +50,34 @@ pub(crate) struct TagOptions {
     pub(crate) case_sensitive: bool,
 }
 
-impl Kind {
+impl FieldKind {
     pub(crate) fn name(&self) -> &'static str {
         match self {
-            Kind::Text(_) => "TEXT",
-            Kind::Tag(_) => "TAG",
-            Kind::Numeric => "NUMERIC",
-            Kind::Geo => "GEO",
-            Kind::Shape(_) => "GEOSHAPE",
-            Kind::Vector(_) => "VECTOR",
+            FieldKind::Text(_) => "TEXT",
+            FieldKind::Tag(_) => "TAG",
+            FieldKind::Numeric => "NUMERIC",
+            FieldKind::Geo => "GEO",
+            FieldKind::Shape(_) => "GEOSHAPE",
+            FieldKind::Vector(_) => "VECTOR",
         }
     }
 
-    fn parse(source: Source, name: &str, args: &mut Arguments<'_>) -> Result<Kind, Error> {
+    fn parse(source: DocumentType, name: &str, args: &mut Arguments<'_>) -> Result<FieldKind, Error> {
         let Some(word) = args.next() else { return refuse(format!("Field `{name}` does not have a type")) };
-        Ok(match keyword(word).as_str() {
-            "TEXT" => Kind::Text(TextOptions { weight: 1.0, stems: true, phonetic: false }),
-            "TAG" => {
-                Kind::Tag(TagOptions { separator: (source == Source::Hash).then_some(b','), case_sensitive: false })
-            }
-            "NUMERIC" => Kind::Numeric,
-            "GEO" => Kind::Geo,
-            "VECTOR" => Kind::Vector(VectorOptions::parse(args)?),
+        Ok(match uppercase_keyword(word).as_str() {
+            "TEXT" => FieldKind::Text(TextOptions { weight: 1.0, stems: true, phonetic: false }),
+            "TAG" => FieldKind::Tag(TagOptions {
+                separator: (source == DocumentType::Hash).then_some(b','),
+                case_sensitive: false,
+            }),
+            "NUMERIC" => FieldKind::Numeric,
+            "GEO" => FieldKind::Geo,
+            "VECTOR" => FieldKind::Vector(VectorOptions::parse(args)?),
             "GEOSHAPE" => {
-                let named =
-                    [Coordinates::Flat, Coordinates::Spherical].into_iter().find(|system| args.accept(system.name()));
-                Kind::Shape(named.unwrap_or(Coordinates::Spherical))
+                let named = [CoordinateSystem::Flat, CoordinateSystem::Spherical]
+                    .into_iter()
+                    .find(|system| args.accept(system.name()));
+                FieldKind::Shape(named.unwrap_or(CoordinateSystem::Spherical))
             }
             _ => return refuse(format!("Invalid field type for field `{name}`")),
         })
@@ -85,13 +87,16 @@ impl Kind {
 impl Field {
     /// Parses a field's alias, type and options. The order of options matters: in `a TEXT SORTABLE weight NUMERIC`,
     /// `weight` starts a new field.
-    pub(super) fn parse(source: Source, identifier: &Bytes, args: &mut Arguments<'_>) -> Result<Field, Error> {
-        let name =
-            if args.accept("AS") { args.value().or_else(|_| refuse("AS requires an argument"))? } else { identifier };
+    pub(super) fn parse(source: DocumentType, identifier: &Bytes, args: &mut Arguments<'_>) -> Result<Field, Error> {
+        let name = if args.accept("AS") {
+            args.next_value().or_else(|_| refuse("AS requires an argument"))?
+        } else {
+            identifier
+        };
         let mut field = Field {
             name: name.clone(),
-            locator: Locator::new(source, identifier),
-            kind: Kind::parse(source, &excerpt(name), args)?,
+            locator: FieldLocator::new(source, identifier),
+            kind: FieldKind::parse(source, &excerpt(name), args)?,
             mask: 0,
             sortable: false,
             unnormalized: false,
@@ -101,12 +106,15 @@ impl Field {
             has_suffix_trie: false,
         };
         while field.accept_option(args)? {}
-        while !matches!(field.kind, Kind::Vector(_)) {
+        while !matches!(field.kind, FieldKind::Vector(_)) {
             if args.accept("SORTABLE") {
                 field.sortable = true;
                 field.unnormalized = args.accept("UNF")
-                    || source == Source::Json
-                    || matches!(field.kind, Kind::Numeric | Kind::Tag(TagOptions { case_sensitive: true, .. }));
+                    || source == DocumentType::Json
+                    || matches!(
+                        field.kind,
+                        FieldKind::Numeric | FieldKind::Tag(TagOptions { case_sensitive: true, .. })
+                    );
             } else if args.accept("NOINDEX") {
                 field.indexed = false;
             } else {
@@ -119,7 +127,7 @@ impl Field {
                 excerpt(name)
             ));
         }
-        if source == Source::Json && field.locator.path.is_none() {
+        if source == DocumentType::Json && field.locator.path.is_none() {
             return refuse(format!("Invalid JSONPath '{}' in attribute '{}'", excerpt(identifier), excerpt(name)));
         }
         Ok(field)
@@ -129,13 +137,15 @@ impl Field {
     fn accept_option(&mut self, args: &mut Arguments<'_>) -> Result<bool, Error> {
         let mut rest = args.clone();
         let Some(word) = rest.next() else { return Ok(false) };
-        match (keyword(word).as_str(), &mut self.kind) {
+        match (uppercase_keyword(word).as_str(), &mut self.kind) {
             ("INDEXMISSING", _) => self.indexes_missing = true,
-            ("INDEXEMPTY", Kind::Text(_) | Kind::Tag(_)) => self.indexes_empty = true,
-            ("WITHSUFFIXTRIE", Kind::Text(_) | Kind::Tag(_)) => self.has_suffix_trie = true,
-            ("NOSTEM", Kind::Text(text)) => text.stems = false,
-            ("WEIGHT", Kind::Text(text)) => text.weight = rest.float().map_err(|bad| bad.of("weight"))?,
-            ("PHONETIC", Kind::Text(text)) => match rest.next().map(|matcher| &matcher[..]) {
+            ("INDEXEMPTY", FieldKind::Text(_) | FieldKind::Tag(_)) => self.indexes_empty = true,
+            ("WITHSUFFIXTRIE", FieldKind::Text(_) | FieldKind::Tag(_)) => self.has_suffix_trie = true,
+            ("NOSTEM", FieldKind::Text(text)) => text.stems = false,
+            ("WEIGHT", FieldKind::Text(text)) => {
+                text.weight = rest.next_float().map_err(|bad| bad.for_option("weight"))?
+            }
+            ("PHONETIC", FieldKind::Text(text)) => match rest.next().map(|matcher| &matcher[..]) {
                 Some(b"dm:en" | b"dm:fr" | b"dm:pt" | b"dm:es") => text.phonetic = true,
                 Some(_) => {
                     return refuse(
@@ -145,8 +155,8 @@ impl Field {
                 }
                 None => return refuse("PHONETIC requires an argument"),
             },
-            ("CASESENSITIVE", Kind::Tag(tag)) => tag.case_sensitive = true,
-            ("SEPARATOR", Kind::Tag(tag)) => match rest.next().map(|separator| &separator[..]) {
+            ("CASESENSITIVE", FieldKind::Tag(tag)) => tag.case_sensitive = true,
+            ("SEPARATOR", FieldKind::Tag(tag)) => match rest.next().map(|separator| &separator[..]) {
                 Some(&[separator]) => tag.separator = Some(separator),
                 Some(other) => {
                     return refuse(format!("Tag separator must be a single character. Got `{}`", excerpt(other)));

@@ -11,14 +11,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 use dstore_json::{Path, Value};
 
-pub(crate) use field::{Field, Kind, TagOptions, TextOptions};
+pub(crate) use field::{Field, FieldKind, TagOptions, TextOptions};
 pub use vector::DIMENSIONS_MAX;
 pub(crate) use vector::{Algorithm, VectorOptions};
 
 use crate::arguments::Arguments;
 use crate::budget::Budget;
-use crate::documents::fields::{FieldPath, Fields};
-use crate::documents::{Content, Document, Selected, Selections};
+use crate::documents::fields::{FieldPath, FieldsToLoad};
+use crate::documents::{Content, Document, JsonSelections, SelectedJson};
 use crate::error::{Error, excerpt, refuse};
 
 /// The maximum number of fields in an index, as in Redis.
@@ -31,7 +31,7 @@ pub(crate) type FieldMask = u128;
 
 /// The type of the keys that an index covers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Source {
+pub enum DocumentType {
     /// The index covers hashes: `ON HASH`.
     #[default]
     Hash,
@@ -41,47 +41,55 @@ pub enum Source {
 
 /// A field of a hash, or a path in a JSON document.
 #[derive(Clone, Debug)]
-pub(crate) struct Locator {
+pub(crate) struct FieldLocator {
     pub(crate) identifier: Bytes,
     /// The parsed JSONPath. `None` for a hash, and for an invalid path, which selects nothing.
     path: Option<Arc<Path>>,
 }
 
-impl Locator {
-    pub(crate) fn new(source: Source, identifier: &Bytes) -> Locator {
-        let path = if source == Source::Json { Path::parse(identifier).ok().map(Arc::new) } else { None };
-        Locator { identifier: identifier.clone(), path }
+impl FieldLocator {
+    pub(crate) fn new(source: DocumentType, identifier: &Bytes) -> FieldLocator {
+        let path = if source == DocumentType::Json { Path::parse(identifier).ok().map(Arc::new) } else { None };
+        FieldLocator { identifier: identifier.clone(), path }
     }
 
-    pub(crate) fn add_to(&self, fields: &mut Fields) {
+    pub(crate) fn add_to(&self, fields: &mut FieldsToLoad) {
         fields.add(&self.identifier, self.path.clone().map(|path| FieldPath { path, is_only_shown: false }));
     }
 
     /// Adds this field to the set to load, for a field outside the schema: JSON arrays and objects stay unparsed. A
     /// path that does not begin with `$` selects nothing.
-    pub(crate) fn add_unparsed_to(&self, fields: &mut Fields) {
+    pub(crate) fn add_unparsed_to(&self, fields: &mut FieldsToLoad) {
         let path = self.path.clone().filter(|_| self.identifier.starts_with(b"$"));
         fields.add(&self.identifier, path.map(|path| FieldPath { path, is_only_shown: true }));
     }
 
     /// The loaded values that this locator's JSON path selected.
-    pub(crate) fn selected<'a>(&self, json: &'a Selections) -> &'a [Selected] {
+    pub(crate) fn selected_json<'a>(&self, json: &'a JsonSelections) -> &'a [SelectedJson] {
         self.path.as_ref().and_then(|_| json.get(&self.identifier)).map_or(&[], Vec::as_slice)
     }
 
     /// The parsed values at this locator's JSON path. Only for paths that the index uses, which are always loaded in
     /// parsed form.
-    pub(crate) fn select<'a>(&self, json: &'a Selections, budget: &dyn Budget) -> Result<Vec<&'a Value>, Error> {
-        let selected = self.selected(json);
+    pub(crate) fn parsed_json_values<'a>(
+        &self,
+        json: &'a JsonSelections,
+        budget: &dyn Budget,
+    ) -> Result<Vec<&'a Value>, Error> {
+        let selected = self.selected_json(json);
         budget.spend(30 + 2 * selected.len())?;
         Ok(selected
             .iter()
-            .filter_map(|one| if let Selected::Parsed(value) = one { Some(value) } else { None })
+            .filter_map(|one| if let SelectedJson::Parsed(value) = one { Some(value) } else { None })
             .collect())
     }
 
     /// The field's value, if the document is a hash.
-    pub(crate) fn in_hash<'a>(&self, document: Document<'a>, budget: &dyn Budget) -> Result<Option<&'a Bytes>, Error> {
+    pub(crate) fn hash_field_value<'a>(
+        &self,
+        document: Document<'a>,
+        budget: &dyn Budget,
+    ) -> Result<Option<&'a Bytes>, Error> {
         if let Content::Hash(pairs) = document.content {
             budget.spend(10 + pairs.len() * (2 + self.identifier.len() / 16))?;
         }
@@ -91,9 +99,9 @@ impl Locator {
     /// The field of a hash, or the first value at the path if that is a string.
     pub(crate) fn text<'a>(&self, document: Document<'a>, budget: &dyn Budget) -> Result<Option<&'a [u8]>, Error> {
         Ok(match document.content {
-            Content::Hash(_) => self.in_hash(document, budget)?.map(|value| &value[..]),
+            Content::Hash(_) => self.hash_field_value(document, budget)?.map(|value| &value[..]),
             Content::Json(json) => {
-                self.select(json, budget)?.first().and_then(|value| value.as_str()).map(str::as_bytes)
+                self.parsed_json_values(json, budget)?.first().and_then(|value| value.as_str()).map(str::as_bytes)
             }
         })
     }
@@ -101,7 +109,7 @@ impl Locator {
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Schema {
-    pub(crate) source: Source,
+    pub(crate) source: DocumentType,
     pub(crate) fields: Vec<Field>,
     /// The position in `fields` for each name.
     positions: BTreeMap<Bytes, usize>,
@@ -117,14 +125,14 @@ impl Schema {
     }
 
     /// The mask of the indexed TEXT fields for which `test` returns true.
-    pub(crate) fn text_fields(&self, test: impl Fn(&Field, &TextOptions) -> bool) -> FieldMask {
-        let passes = |field: &&Field| matches!(&field.kind, Kind::Text(options) if test(field, options));
+    pub(crate) fn text_field_mask(&self, test: impl Fn(&Field, &TextOptions) -> bool) -> FieldMask {
+        let passes = |field: &&Field| matches!(&field.kind, FieldKind::Text(options) if test(field, options));
         self.fields.iter().filter(passes).fold(0, |mask, field| mask | field.mask)
     }
 
     /// Reads fields up to the end of the arguments.
     pub(crate) fn add_fields(&mut self, args: &mut Arguments<'_>) -> Result<(), Error> {
-        let mut text_fields = self.text_fields(|_, _| true).count_ones() as usize;
+        let mut text_fields = self.text_field_mask(|_, _| true).count_ones() as usize;
         while let Some(identifier) = args.next() {
             if self.fields.len() == FIELDS_MAX {
                 return refuse(format!("Schema is limited to {FIELDS_MAX} fields"));
@@ -133,7 +141,7 @@ impl Schema {
             if self.positions.insert(field.name.clone(), self.fields.len()).is_some() {
                 return refuse(format!("Duplicate field in schema - {}", excerpt(&field.name)));
             }
-            if matches!(field.kind, Kind::Text(_)) && field.indexed {
+            if matches!(field.kind, FieldKind::Text(_)) && field.indexed {
                 if text_fields == TEXT_FIELDS_MAX {
                     return refuse(format!("Schema is limited to {TEXT_FIELDS_MAX} TEXT fields"));
                 }

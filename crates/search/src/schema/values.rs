@@ -3,13 +3,13 @@
 use bytes::Bytes;
 use dstore_json::{Type, Value, split};
 
-use crate::budget::{Budget, Scope};
-use crate::documents::{Content, Document, Selected};
+use crate::budget::{Budget, ScopedBudget};
+use crate::documents::{Content, Document, SelectedJson};
 use crate::error::Error;
 use crate::numbers::{format_number, parse_float};
-use crate::schema::{Field, Kind, Locator};
+use crate::schema::{Field, FieldKind, FieldLocator};
 use crate::segment::format::SortValue;
-use crate::tokenizer::folded;
+use crate::tokenizer::into_lowercase;
 
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum OwnedSortValue {
@@ -27,28 +27,34 @@ impl OwnedSortValue {
 }
 
 /// Formats a field or path for RETURN. For JSON, dialects 1 and 2 return the first value unless it is null, and later dialects an array of all.
-pub(crate) fn load(
-    locator: &Locator,
+pub(crate) fn load_return_value(
+    locator: &FieldLocator,
     document: Document<'_>,
     dialect: u8,
     budget: &dyn Budget,
 ) -> Result<Option<Bytes>, Error> {
     match document.content {
-        Content::Hash(_) => locator.in_hash(document, budget)?.map(|value| copy(value, budget)).transpose(),
+        Content::Hash(_) => {
+            locator.hash_field_value(document, budget)?.map(|value| copy_within_budget(value, budget)).transpose()
+        }
         Content::Json(_) if !locator.identifier.starts_with(b"$") => Ok(None),
-        Content::Json(json) => show_json(locator.selected(json), dialect, budget),
+        Content::Json(json) => format_json_for_reply(locator.selected_json(json), dialect, budget),
     }
 }
 
 /// Copies a value. A slice would keep its whole document in memory.
-fn copy(value: &[u8], budget: &dyn Budget) -> Result<Bytes, Error> {
+fn copy_within_budget(value: &[u8], budget: &dyn Budget) -> Result<Bytes, Error> {
     budget.spend(30 + value.len() / 4)?;
     Ok(Bytes::copy_from_slice(value))
 }
 
-/// Formats the values at a JSON path for a reply. [`load`] describes how the dialects differ.
-pub(crate) fn show_json(selected: &[Selected], dialect: u8, budget: &dyn Budget) -> Result<Option<Bytes>, Error> {
-    let scope = Scope::new(budget);
+/// Formats the values at a JSON path for a reply. [`load_return_value`] describes how the dialects differ.
+pub(crate) fn format_json_for_reply(
+    selected: &[SelectedJson],
+    dialect: u8,
+    budget: &dyn Budget,
+) -> Result<Option<Bytes>, Error> {
+    let scope = ScopedBudget::new(budget);
     let mut text = Vec::new();
     match selected {
         [] => return Ok(None),
@@ -56,35 +62,37 @@ pub(crate) fn show_json(selected: &[Selected], dialect: u8, budget: &dyn Budget)
             for value in selected {
                 let start = text.len();
                 text.push(if start == 0 { b'[' } else { b',' });
-                print(value, &mut text, budget)?;
+                write_json(value, &mut text, budget)?;
                 scope.hold(text.len() - start)?;
             }
             text.push(b']');
         }
-        [Selected::Parsed(Value::Null), ..] => return Ok(None),
-        [Selected::Parsed(Value::String(string)), ..] => return copy(string.as_bytes(), budget).map(Some),
-        [Selected::Parsed(Value::Bool(truth)), ..] => text.push(b'0' + u8::from(*truth)),
-        [Selected::Parsed(Value::Number(number)), ..] => text = format_number(number.as_f64()).into_bytes(),
-        [container, ..] => print(container, &mut text, budget)?,
+        [SelectedJson::Parsed(Value::Null), ..] => return Ok(None),
+        [SelectedJson::Parsed(Value::String(string)), ..] => {
+            return copy_within_budget(string.as_bytes(), budget).map(Some);
+        }
+        [SelectedJson::Parsed(Value::Bool(truth)), ..] => text.push(b'0' + u8::from(*truth)),
+        [SelectedJson::Parsed(Value::Number(number)), ..] => text = format_number(number.as_f64()).into_bytes(),
+        [container, ..] => write_json(container, &mut text, budget)?,
     }
     Ok(Some(text.into_boxed_slice().into()))
 }
 
-fn print(selected: &Selected, out: &mut Vec<u8>, budget: &dyn Budget) -> Result<(), Error> {
+fn write_json(selected: &SelectedJson, out: &mut Vec<u8>, budget: &dyn Budget) -> Result<(), Error> {
     match selected {
-        Selected::Parsed(value) => budget.spend(value.memory_bytes()).map(|()| value.print(out)),
-        Selected::Compact(text) => budget.spend(30 + text.len()).map(|()| out.extend_from_slice(text)),
+        SelectedJson::Parsed(value) => budget.spend(value.memory_bytes()).map(|()| value.print(out)),
+        SelectedJson::Compact(text) => budget.spend(30 + text.len()).map(|()| out.extend_from_slice(text)),
     }
 }
 
 /// The first element of a selected value, if that is an array with elements.
-pub(crate) fn first_element(selected: &Selected, budget: &dyn Budget) -> Result<Option<Selected>, Error> {
+pub(crate) fn first_element(selected: &SelectedJson, budget: &dyn Budget) -> Result<Option<SelectedJson>, Error> {
     Ok(match selected {
-        Selected::Parsed(value) => value.as_array().and_then(<[Value]>::first).cloned().map(Selected::Parsed),
-        Selected::Compact(text) if split::type_of(text) != Type::Array => None,
-        Selected::Compact(text) => match split::elements(text).next() {
-            Some(first) if split::type_of(first).is_container() => Some(Selected::Compact(text.slice_ref(first))),
-            Some(first) => Some(Selected::Parsed(Value::parse(first, &Scope::new(budget))?)),
+        SelectedJson::Parsed(value) => value.as_array().and_then(<[Value]>::first).cloned().map(SelectedJson::Parsed),
+        SelectedJson::Compact(text) if split::type_of(text) != Type::Array => None,
+        SelectedJson::Compact(text) => match split::elements(text).next() {
+            Some(first) if split::type_of(first).is_container() => Some(SelectedJson::Compact(text.slice_ref(first))),
+            Some(first) => Some(SelectedJson::Parsed(Value::parse(first, &ScopedBudget::new(budget))?)),
             None => None,
         },
     })
@@ -99,7 +107,7 @@ pub(crate) fn sort_value(
     let text = match document.content {
         Content::Hash(_) => field.locator.text(document, budget)?,
         Content::Json(json) => {
-            let selected = field.locator.select(json, budget)?;
+            let selected = field.locator.parsed_json_values(json, budget)?;
             let mut values = selected.iter().flat_map(|&value| value.as_array().unwrap_or(std::slice::from_ref(value)));
             match values.find(|value| !matches!(value, Value::Null)) {
                 Some(Value::Number(number)) => return Ok(Some(OwnedSortValue::Number(number.as_f64()))),
@@ -111,8 +119,8 @@ pub(crate) fn sort_value(
     let Some(text) = text else { return Ok(None) };
     budget.spend(30 + text.len())?;
     Ok(match field.kind {
-        Kind::Numeric => parse_float(text).map(OwnedSortValue::Number),
-        _ if field.sortable && !field.unnormalized => Some(OwnedSortValue::Text(folded(text).into())),
+        FieldKind::Numeric => parse_float(text).map(OwnedSortValue::Number),
+        _ if field.sortable && !field.unnormalized => Some(OwnedSortValue::Text(into_lowercase(text).into())),
         _ => Some(OwnedSortValue::Text(Bytes::copy_from_slice(text))),
     })
 }

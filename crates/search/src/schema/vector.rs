@@ -4,7 +4,7 @@
 use dstore_resp::Reply;
 use dstore_vectors::Metric;
 
-use crate::arguments::{Arguments, OptionError, keyword};
+use crate::arguments::{Arguments, OptionError, uppercase_keyword};
 use crate::error::{Error, excerpt, refuse};
 use crate::schema::distance::ScalarType;
 
@@ -46,16 +46,16 @@ impl Algorithm {
     }
 
     /// Reads the value of an option, if the algorithm has that option.
-    fn tuning(self, option: &str, args: &mut Arguments<'_>) -> Option<Result<Reply, OptionError>> {
+    fn parse_tuning_option(self, option: &str, args: &mut Arguments<'_>) -> Option<Result<Reply, OptionError>> {
         let integer = |number| Reply::Integer(number as i64);
         Some(match (self, option) {
-            (Algorithm::Flat | Algorithm::Hnsw, "INITIAL_CAP") => args.unsigned().map(integer),
+            (Algorithm::Flat | Algorithm::Hnsw, "INITIAL_CAP") => args.next_unsigned().map(integer),
             (Algorithm::Flat | Algorithm::Hnsw, "BLOCK_SIZE")
             | (Algorithm::Hnsw, "M" | "EF_CONSTRUCTION" | "EF_RUNTIME")
             | (Algorithm::Vamana, "GRAPH_MAX_DEGREE" | "CONSTRUCTION_WINDOW_SIZE" | "SEARCH_WINDOW_SIZE")
-            | (Algorithm::Vamana, "TRAINING_THRESHOLD" | "REDUCE") => args.positive().map(integer),
-            (Algorithm::Hnsw | Algorithm::Vamana, "EPSILON") => args.float().map(Reply::Double),
-            (Algorithm::Vamana, "COMPRESSION") => args.choice(&COMPRESSIONS, |name| name).map(Reply::Simple),
+            | (Algorithm::Vamana, "TRAINING_THRESHOLD" | "REDUCE") => args.next_positive().map(integer),
+            (Algorithm::Hnsw | Algorithm::Vamana, "EPSILON") => args.next_float().map(Reply::Double),
+            (Algorithm::Vamana, "COMPRESSION") => args.next_choice(&COMPRESSIONS, |name| name).map(Reply::Simple),
             _ => return None,
         })
     }
@@ -82,10 +82,11 @@ impl VectorOptions {
 
     pub(super) fn parse(args: &mut Arguments<'_>) -> Result<VectorOptions, Error> {
         let algorithms = [Algorithm::Flat, Algorithm::Hnsw, Algorithm::Vamana];
-        let algorithm =
-            args.choice(&algorithms, Algorithm::name).map_err(|bad| bad.of("vector similarity algorithm"))?;
+        let algorithm = args
+            .next_choice(&algorithms, Algorithm::name)
+            .map_err(|bad| bad.for_option("vector similarity algorithm"))?;
         let name = algorithm.name();
-        let count = args.unsigned().map_err(|bad| bad.of("vector similarity number of parameters"))?;
+        let count = args.next_unsigned().map_err(|bad| bad.for_option("vector similarity number of parameters"))?;
         if count % 2 == 1 {
             return refuse(format!(
                 "Bad number of arguments for vector similarity index: got {count} but expected even number as algorithm \
@@ -97,19 +98,19 @@ impl VectorOptions {
         let (mut effort, mut epsilon) = (DEFAULT_EF_RUNTIME, DEFAULT_EPSILON);
         for read in (0..count).step_by(2) {
             let Some(word) = args.next() else { return refuse(format!("Expected {count} parameters but got {read}")) };
-            let option = keyword(word);
+            let option = uppercase_keyword(word);
             let invalid = |bad: OptionError| {
-                bad.of(&format!(
+                bad.for_option(&format!(
                     "vector similarity {name} index {}",
                     option.trim_start_matches("DISTANCE_").to_lowercase()
                 ))
             };
             match option.as_str() {
-                "TYPE" => element = Some(args.choice(&ScalarType::ALL, ScalarType::name).map_err(invalid)?),
-                "DIM" => dimensions = Some(args.positive().map_err(invalid)?),
-                "DISTANCE_METRIC" => metric = Some(args.choice(&Metric::ALL, Metric::name).map_err(invalid)?),
+                "TYPE" => element = Some(args.next_choice(&ScalarType::ALL, ScalarType::name).map_err(invalid)?),
+                "DIM" => dimensions = Some(args.next_positive().map_err(invalid)?),
+                "DISTANCE_METRIC" => metric = Some(args.next_choice(&Metric::ALL, Metric::name).map_err(invalid)?),
                 _ => {
-                    let Some(value) = algorithm.tuning(&option, args).transpose().map_err(invalid)? else {
+                    let Some(value) = algorithm.parse_tuning_option(&option, args).transpose().map_err(invalid)? else {
                         return refuse(format!("Bad arguments for algorithm {name}: {}", excerpt(word)));
                     };
                     match (option.as_str(), &value) {

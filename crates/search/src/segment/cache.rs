@@ -27,7 +27,7 @@ pub(super) enum CacheKey {
     Page(u32),
     /// The concatenated pages of a multi-page chunk, by the number of the first page.
     Pages(u32),
-    /// Consecutive pages as one entry, by the number of the first page. See [`SegmentCache::bundle`].
+    /// Consecutive pages as one entry, by the number of the first page. See [`SegmentCache::bundle_pages`].
     PageBundle(u32),
     Footer,
     /// The rows whose keys a user may not read, by the digest of the user's ACL permissions.
@@ -41,49 +41,49 @@ pub(super) enum CacheKey {
 pub(super) type PageBundle = Vec<Vec<u8>>;
 
 /// A cached value with its size in bytes.
-type Item = (Arc<dyn Any + Send + Sync>, usize);
-type Items = Cache<(Digest, CacheKey), Item, BySize, FixedState>;
+type CacheEntry = (Arc<dyn Any + Send + Sync>, usize);
+type CacheEntries = Cache<(Digest, CacheKey), CacheEntry, SizeWeighter, FixedState>;
 
 #[derive(Clone)]
-struct BySize;
+struct SizeWeighter;
 
-impl Weighter<(Digest, CacheKey), Item> for BySize {
-    fn weight(&self, _: &(Digest, CacheKey), (_, bytes): &Item) -> u64 {
+impl Weighter<(Digest, CacheKey), CacheEntry> for SizeWeighter {
+    fn weight(&self, _: &(Digest, CacheKey), (_, bytes): &CacheEntry) -> u64 {
         (ENTRY_OVERHEAD_BYTES + bytes) as u64
     }
 }
 
 /// A cache of segment pages. Clones share it. The default value caches nothing.
 #[derive(Clone, Debug, Default)]
-pub struct SegmentCache(Option<Arc<Mutex<Items>>>);
+pub struct SegmentCache(Option<Arc<Mutex<CacheEntries>>>);
 
 impl SegmentCache {
     /// An empty cache of this size.
     pub fn new(bytes_max: usize) -> SegmentCache {
-        let items = Cache::with(bytes_max as u64, BySize, FixedState::default(), DefaultLifecycle::default());
+        let items = Cache::with(bytes_max as u64, SizeWeighter, FixedState::default(), DefaultLifecycle::default());
         SegmentCache(Some(Arc::new(Mutex::new(items))))
     }
 
     /// The memory that the cached entries use, in bytes.
-    pub fn bytes(&self) -> usize {
-        self.items().map_or(0, |items| items.weight() as usize)
+    pub fn used_bytes(&self) -> usize {
+        self.lock_entries().map_or(0, |items| items.weight() as usize)
     }
 
     /// Changes the cache's capacity.
     pub fn resize(&self, bytes_max: usize) {
-        if let Some(mut items) = self.items() {
+        if let Some(mut items) = self.lock_entries() {
             items.set_capacity(bytes_max as u64);
         }
     }
 
-    fn items(&self) -> Option<MutexGuard<'_, Items>> {
+    fn lock_entries(&self) -> Option<MutexGuard<'_, CacheEntries>> {
         Some(self.0.as_ref()?.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Combines these pages into one cache entry and returns it, so that a reader of many pages needs only one lookup. `None` if a page is not
     /// cached, or the bundle would be too large.
-    pub(super) fn bundle(&self, digest: Digest, numbers: Range<u32>) -> Option<Arc<PageBundle>> {
-        let (mut items, key) = (self.items()?, (digest, CacheKey::PageBundle(numbers.start)));
+    pub(super) fn bundle_pages(&self, digest: Digest, numbers: Range<u32>) -> Option<Arc<PageBundle>> {
+        let (mut items, key) = (self.lock_entries()?, (digest, CacheKey::PageBundle(numbers.start)));
         if let Some((bundle, _)) = items.get(&key) {
             return bundle.clone().downcast().ok();
         }
@@ -106,11 +106,11 @@ impl SegmentCache {
         key: (Digest, CacheKey),
         load: impl FnOnce() -> Result<(T, usize), Error>,
     ) -> Result<Arc<T>, Error> {
-        if let Some(found) = self.items().and_then(|items| items.get(&key)?.0.clone().downcast().ok()) {
+        if let Some(found) = self.lock_entries().and_then(|items| items.get(&key)?.0.clone().downcast().ok()) {
             return Ok(found);
         }
         let (loaded, bytes) = load().map(|(loaded, bytes)| (Arc::new(loaded), bytes))?;
-        if let Some(mut items) = self.items() {
+        if let Some(mut items) = self.lock_entries() {
             items.insert(key, (loaded.clone(), bytes));
         }
         Ok(loaded)
@@ -127,13 +127,13 @@ mod tests {
         let page = |number: u32| vec![number as u8; 1000];
         let load = |number| _ = cache.get_or_load((digest, CacheKey::Page(number)), || Ok((page(number), 1000)));
         [0, 1, 2, 4].into_iter().for_each(load);
-        assert_eq!(cache.bundle(digest, 2..5), None);
+        assert_eq!(cache.bundle_pages(digest, 2..5), None);
         load(3);
-        let before = cache.bytes();
-        assert_eq!(cache.bundle(digest, 0..5), None, "it is too large");
+        let before = cache.used_bytes();
+        assert_eq!(cache.bundle_pages(digest, 0..5), None, "it is too large");
         for _ in 0..2 {
-            assert_eq!(*cache.bundle(digest, 2..5).unwrap(), [2, 3, 4].map(page));
-            assert!((5000..=before).contains(&cache.bytes()));
+            assert_eq!(*cache.bundle_pages(digest, 2..5).unwrap(), [2, 3, 4].map(page));
+            assert!((5000..=before).contains(&cache.used_bytes()));
         }
     }
 }

@@ -1,4 +1,4 @@
-//! A [`File`] is an immutable sequence of byte strings (*chunks*). They are packed into *pages*, and the caller stores
+//! A [`FileMeta`] is an immutable sequence of byte strings (*chunks*). They are packed into *pages*, and the caller stores
 //! each page as one key-value record.
 //!
 //! A chunk spans several pages only if it would take its page beyond `PAGE_BYTES_MAX`. The last chunk is the footer,
@@ -12,17 +12,17 @@ use sha2::{Digest as _, Sha256};
 
 use super::cache::{CacheKey, Digest, SegmentCache};
 use crate::budget::Budget;
-use crate::error::{Error, damaged};
+use crate::error::{Error, damaged_segment_error};
 
 /// The target page size: a page is closed once it reaches it. A full table chunk is larger, so different tables rarely
 /// share a page.
-const PAGE_BYTES: usize = 6 << 10;
+const PAGE_TARGET_BYTES: usize = 6 << 10;
 const PAGE_BYTES_MAX: usize = 128 << 10;
 /// The cost of one cache lookup, in budget units.
 const CACHE_LOOKUP_COST: usize = 150;
 
 /// The storage from which the pages of segment files are read.
-pub trait Pages: Budget {
+pub trait PageSource: Budget {
     /// The cache in front of [`Pages::page`].
     fn cache(&self) -> &SegmentCache;
     /// Reads page `number` of a file; `None` if it is missing. `section` is the opaque value that the caller passed to
@@ -43,7 +43,7 @@ pub struct Page {
 
 /// The metadata of a finished segment file.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
-pub struct File {
+pub struct FileMeta {
     /// The file number, as chosen by the caller.
     #[prost(uint64, tag = 1)]
     pub number: u64,
@@ -59,9 +59,9 @@ pub struct File {
     digest: Bytes,
 }
 
-impl File {
+impl FileMeta {
     pub(super) fn digest(&self) -> Result<Digest, Error> {
-        self.digest.first_chunk().copied().ok_or_else(damaged)
+        self.digest.first_chunk().copied().ok_or_else(damaged_segment_error)
     }
 }
 
@@ -82,7 +82,7 @@ pub(crate) fn digest_of(hasher: Sha256) -> Digest {
 
 #[derive(Debug, Default)]
 pub(super) struct FileWriter {
-    file: File,
+    file: FileMeta,
     open: Vec<u8>,
     full: Vec<Page>,
     hasher: Sha256,
@@ -90,20 +90,20 @@ pub(super) struct FileWriter {
 
 impl FileWriter {
     pub(super) fn new(number: u64) -> FileWriter {
-        FileWriter { file: File { number, ..File::default() }, ..FileWriter::default() }
+        FileWriter { file: FileMeta { number, ..FileMeta::default() }, ..FileWriter::default() }
     }
 
     /// The size of all chunks so far.
-    pub(super) fn bytes(&self) -> usize {
+    pub(super) fn written_bytes(&self) -> usize {
         self.file.bytes as usize + self.open.len()
     }
 
     pub(super) fn append(&mut self, chunk: &[u8]) -> Extent {
-        self.append_within(chunk, PAGE_BYTES)
+        self.append_with_page_size(chunk, PAGE_TARGET_BYTES)
     }
 
     /// Like `append`, but closes the page once it reaches `page_bytes`.
-    pub(super) fn append_within(&mut self, mut chunk: &[u8], page_bytes: usize) -> Extent {
+    pub(super) fn append_with_page_size(&mut self, mut chunk: &[u8], page_bytes: usize) -> Extent {
         let extent = Extent { page: self.file.pages, start: self.open.len() as u32, len: chunk.len() as u32 };
         while !chunk.is_empty() {
             let (part, rest) = chunk.split_at(chunk.len().min(PAGE_BYTES_MAX - self.open.len()));
@@ -127,17 +127,17 @@ impl FileWriter {
     }
 
     /// Moves the full pages to `pages`.
-    pub(super) fn drain(&mut self, pages: &mut Vec<Page>) {
+    pub(super) fn drain_full_pages(&mut self, pages: &mut Vec<Page>) {
         pages.append(&mut self.full);
     }
 
-    pub(super) fn finish(mut self, footer: &[u8], pages: &mut Vec<Page>) -> File {
+    pub(super) fn finish(mut self, footer: &[u8], pages: &mut Vec<Page>) -> FileMeta {
         let footer = self.append(footer);
         if !self.open.is_empty() {
             self.end_page();
         }
-        self.drain(pages);
-        File { footer, digest: Bytes::copy_from_slice(&digest_of(self.hasher)), ..self.file }
+        self.drain_full_pages(pages);
+        FileMeta { footer, digest: Bytes::copy_from_slice(&digest_of(self.hasher)), ..self.file }
     }
 }
 
@@ -159,28 +159,29 @@ impl Deref for Chunk {
 
 #[derive(Clone, Copy)]
 pub(super) struct FileReader<'a> {
-    pub(super) pages: &'a dyn Pages,
+    pub(super) pages: &'a dyn PageSource,
     pub(super) section: usize,
-    pub(super) file: &'a File,
+    pub(super) file: &'a FileMeta,
 }
 
 impl FileReader<'_> {
     pub(super) fn read(self, Extent { page, start, len }: Extent) -> Result<Chunk, Error> {
         let span = start as usize..start as usize + len as usize;
         let is_divided = span.end > PAGE_BYTES_MAX;
-        let bytes = self.cached(if is_divided { CacheKey::Pages(page) } else { CacheKey::Page(page) }, || {
+        let bytes = self.get_or_load(if is_divided { CacheKey::Pages(page) } else { CacheKey::Page(page) }, || {
             let numbers = (page..=u32::MAX).take(span.end.div_ceil(PAGE_BYTES_MAX).max(1));
-            let pages =
-                numbers.map(|number| self.pages.page(self.section, self.file.number, number)?.ok_or_else(damaged));
+            let pages = numbers.map(|number| {
+                self.pages.page(self.section, self.file.number, number)?.ok_or_else(damaged_segment_error)
+            });
             let bytes = pages.collect::<Result<Vec<_>, _>>()?.concat();
             let size = bytes.len();
             Ok((bytes, size))
         })?;
-        if bytes.len() < span.end { Err(damaged()) } else { Ok(Chunk { page: Some(bytes), span }) }
+        if bytes.len() < span.end { Err(damaged_segment_error()) } else { Ok(Chunk { page: Some(bytes), span }) }
     }
 
     /// Returns a cached page or decoded structure of this file. On a miss, `load` supplies the value and its size.
-    pub(super) fn cached<T: Send + Sync + 'static>(
+    pub(super) fn get_or_load<T: Send + Sync + 'static>(
         self,
         part: CacheKey,
         load: impl FnOnce() -> Result<(T, usize), Error>,

@@ -16,20 +16,20 @@
 use dstore_numbers::{put_varint, take_varint_u32};
 use smallvec::SmallVec;
 
-use super::file::File;
+use super::file::FileMeta;
 use super::lists::StoredIvfGroup;
-use super::table::Table;
+use super::table::TableDirectory;
 use crate::collector::top_k::sortable_bits;
-use crate::error::{Error, damaged};
+use crate::error::{Error, damaged_segment_error};
 use crate::geo::Point;
 
 /// The format version. Increment it when the layout or any rule that turns documents into terms changes. Indexes are then rebuilt.
 pub(crate) const SEGMENT_FORMAT: u8 = 2;
 
-pub(crate) const TERMS: usize = 0;
-pub(crate) const POSTINGS: usize = 1;
-pub(crate) const KEYS: usize = 2;
-pub(crate) const NORMS: usize = 3;
+pub(crate) const TERMS_TABLE: usize = 0;
+pub(crate) const POSTINGS_TABLE: usize = 1;
+pub(crate) const KEYS_TABLE: usize = 2;
+pub(crate) const NORMS_TABLE: usize = 3;
 
 pub(crate) const fn sort_table(field: usize) -> usize {
     4 + 2 * field
@@ -40,17 +40,17 @@ pub(crate) const fn value_table(field: usize) -> usize {
 }
 
 /// The first byte of a field's value column in a row that has the field.
-pub(crate) const PRESENT: u8 = 1;
+pub(crate) const FIELD_PRESENT_MARKER: u8 = 1;
 
 /// A segment's metadata, which the caller persists.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct StoredSegment {
     /// The segment's main file, with its term dictionary, postings, columns and IVF lists.
     #[prost(message, required, tag = 1)]
-    pub tables: File,
+    pub tables: FileMeta,
     /// The file with the bitmap of live (*visible*) rows; `None` if all rows are live.
     #[prost(message, optional, tag = 2)]
-    pub mask: Option<File>,
+    pub mask: Option<FileMeta>,
     /// The number of rows, including deleted (*hidden*) ones.
     #[prost(uint32, tag = 3)]
     pub rows: u32,
@@ -64,7 +64,7 @@ pub struct StoredSegment {
 
 impl StoredSegment {
     /// The segment's files: its tables, and its live-row bitmap if it has one.
-    pub fn files(&self) -> impl Iterator<Item = &File> {
+    pub fn files(&self) -> impl Iterator<Item = &FileMeta> {
         [&self.tables].into_iter().chain(&self.mask)
     }
 }
@@ -73,7 +73,7 @@ impl StoredSegment {
 #[derive(Clone, prost::Message)]
 pub(super) struct Footer {
     #[prost(message, repeated, tag = 1)]
-    pub(super) tables: Vec<Table>,
+    pub(super) tables: Vec<TableDirectory>,
     /// A bit for each `TermKind` that occurs in the segment.
     #[prost(uint32, tag = 2)]
     pub(super) kinds: u32,
@@ -85,7 +85,7 @@ pub(crate) type Term = SmallVec<[u8; 32]>;
 
 /// A pseudo field position for [`TermKind::Failed`]: the document's indexed fields exceed the per-document limits. No schema has this position, so
 /// older versions ignore the term.
-pub(crate) const ALL_FIELDS: usize = 0x7fff;
+pub(crate) const WHOLE_DOCUMENT_PSEUDO_FIELD: usize = 0x7fff;
 
 /// The type of a term, stored as its first byte.
 #[derive(Clone, Copy, Debug)]
@@ -108,10 +108,10 @@ pub(crate) enum TermKind {
 
 impl TermKind {
     /// The length of a term's prefix: one byte for the kind, and two for the field.
-    pub(crate) const HEAD_BYTES: usize = 3;
+    pub(crate) const PREFIX_BYTES: usize = 3;
 
     /// Encodes a term of this kind. `field` is 0 for a kind that belongs to no field.
-    pub(crate) fn term(self, field: usize, value: &[u8]) -> Term {
+    pub(crate) fn encode_term(self, field: usize, value: &[u8]) -> Term {
         let [high, low] = (field as u16).to_be_bytes();
         let mut term = Term::from_slice(&[self as u8, high, low]);
         term.extend_from_slice(value);
@@ -119,17 +119,17 @@ impl TermKind {
     }
 
     /// Encodes a numeric term, such that byte order equals numeric order.
-    pub(crate) fn of_number(self, field: usize, number: f64) -> Term {
-        self.term(field, &sortable_bits(number).to_be_bytes())
+    pub(crate) fn encode_numeric_term(self, field: usize, number: f64) -> Term {
+        self.encode_term(field, &sortable_bits(number).to_be_bytes())
     }
 }
 
 /// An encoded term without its prefix of kind and field.
 pub(crate) fn term_value(term: &[u8]) -> &[u8] {
-    term.get(TermKind::HEAD_BYTES..).unwrap_or_default()
+    term.get(TermKind::PREFIX_BYTES..).unwrap_or_default()
 }
 
-pub(crate) fn numbers(items: &[u8]) -> impl Iterator<Item = f64> {
+pub(crate) fn decode_numbers(items: &[u8]) -> impl Iterator<Item = f64> {
     items.as_chunks().0.iter().copied().map(f64::from_le_bytes)
 }
 
@@ -137,8 +137,8 @@ pub(crate) fn encode_point(point: Point) -> impl Iterator<Item = u8> {
     [point.longitude, point.latitude].into_iter().flat_map(f64::to_le_bytes)
 }
 
-pub(crate) fn points(items: &[u8]) -> impl Iterator<Item = Point> {
-    let mut numbers = numbers(items);
+pub(crate) fn decode_points(items: &[u8]) -> impl Iterator<Item = Point> {
+    let mut numbers = decode_numbers(items);
     std::iter::from_fn(move || Some(Point { longitude: numbers.next()?, latitude: numbers.next()? }))
 }
 
@@ -188,7 +188,7 @@ impl SortValue<'_> {
     pub(crate) fn decode(stored: &[u8]) -> SortValue<'_> {
         match stored {
             [] => SortValue::Missing,
-            [0, number @ ..] => numbers(number).next().map_or(SortValue::Unknown, SortValue::Number),
+            [0, number @ ..] => decode_numbers(number).next().map_or(SortValue::Unknown, SortValue::Number),
             [1, text @ ..] => SortValue::Text(text),
             _ => SortValue::Unknown,
         }
@@ -221,8 +221,8 @@ impl PostingPayload<'_> {
         let Some(frequency) = take_varint_u32(&mut stored) else {
             return Ok(PostingPayload { frequency: 1, fields: 0, distances: &[] });
         };
-        let (&mask_len, rest) = stored.split_first().ok_or_else(damaged)?;
-        let (mask, distances) = rest.split_at_checked(mask_len.into()).ok_or_else(damaged)?;
+        let (&mask_len, rest) = stored.split_first().ok_or_else(damaged_segment_error)?;
+        let (mask, distances) = rest.split_at_checked(mask_len.into()).ok_or_else(damaged_segment_error)?;
         Ok(PostingPayload {
             frequency,
             fields: mask.iter().rfold(0, |fields, &byte| fields << 8 | u128::from(byte)),

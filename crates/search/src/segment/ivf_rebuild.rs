@@ -4,16 +4,16 @@
 //! at once, k-means on a sample first divides the vector space into *regions*, and each region gets its own IVF index
 //! (*group*). Dividing by row instead would give overlapping clusters, and a search would read twice as much.
 
-use dstore_vectors::{cluster, code_bytes, error_of, nearest_centroid};
+use dstore_vectors::{cluster_codes, code_bytes, nearest_centroid, quantization_error};
 
 use super::lists::{IvfField, IvfGroupWriter};
 use super::table::Column;
 use crate::error::Error;
 
 /// A merge aims to divide the vector space into at most this many regions, which it clusters separately. It trains them
-/// on up to `SAMPLE_ROWS` vectors each.
-const REGIONS_MAX: usize = 16;
-const SAMPLE_ROWS: usize = 1_000;
+/// on up to `TRAINING_SAMPLE_ROWS_MAX` vectors each.
+const CLUSTERING_REGIONS_MAX: usize = 16;
+const TRAINING_SAMPLE_ROWS_MAX: usize = 1_000;
 
 /// A live row of an input segment, with its row number before and after the merge.
 #[derive(Clone, Copy)]
@@ -33,7 +33,7 @@ pub(super) struct IvfRebuild {
     /// The centroids of the coarse regions that are clustered separately. `None` until computed; empty if all vectors
     /// fit in memory at once.
     regions: Option<Vec<Vec<u8>>>,
-    /// Where `next_group` resumes: the current region of the vector space, and the number of live rows already scanned
+    /// Where `next_codes_to_cluster` resumes: the current region of the vector space, and the number of live rows already scanned
     /// for it.
     region: usize,
     rows_read: usize,
@@ -45,7 +45,7 @@ impl IvfRebuild {
     }
 
     /// Adds the size of a kept row's codes to `codes_bytes`. `items` is the row's entry in the field's value column.
-    pub(super) fn count(&mut self, items: &[u8]) {
+    pub(super) fn add_row_code_bytes(&mut self, items: &[u8]) {
         self.codes_bytes += items.len().saturating_sub(1);
     }
 
@@ -56,22 +56,23 @@ impl IvfRebuild {
 
     /// Collects the next batch of 8-bit codes to cluster: those of the current region, up to the memory limit.
     /// `columns` is the field's value column in each input segment.
-    pub(super) fn next_group(
+    pub(super) fn next_codes_to_cluster(
         &mut self,
         rows: impl Iterator<Item = LiveRow> + Clone,
         columns: &mut [Column<'_>],
         step_bytes: usize,
     ) -> Result<IvfGroupWriter, Error> {
-        let regions = self.regions.take().map_or_else(|| self.find_regions(rows.clone(), columns, step_bytes), Ok)?;
+        let regions =
+            self.regions.take().map_or_else(|| self.train_region_centroids(rows.clone(), columns, step_bytes), Ok)?;
         let regions = Vec::from_iter(self.regions.insert(regions).iter().map(Vec::as_slice));
         let bytes_max = self.ivf_field.group_bytes_max(step_bytes);
         let mut group = IvfGroupWriter::new(self.ivf_field, self.codes_bytes.min(bytes_max));
         for LiveRow { input, row, new_row } in rows.skip(self.rows_read) {
-            if group.bytes() > bytes_max {
+            if group.buffered_bytes() > bytes_max {
                 return Ok(group);
             }
             let items = columns[input].get(row)?;
-            let first = self.ivf_field.codes(items).next();
+            let first = self.ivf_field.split_into_codes(items).next();
             if first.is_some_and(|code| regions.is_empty() || nearest_centroid(code, &regions) == self.region) {
                 group.push(new_row, items);
             }
@@ -82,23 +83,23 @@ impl IvfRebuild {
         Ok(group)
     }
 
-    fn find_regions(
+    fn train_region_centroids(
         &self,
         rows: impl Iterator<Item = LiveRow> + Clone,
         columns: &mut [Column<'_>],
         step_bytes: usize,
     ) -> Result<Vec<Vec<u8>>, Error> {
-        let count = self.codes_bytes.div_ceil(self.ivf_field.group_bytes_max(step_bytes)).min(REGIONS_MAX);
+        let count = self.codes_bytes.div_ceil(self.ivf_field.group_bytes_max(step_bytes)).min(CLUSTERING_REGIONS_MAX);
         if count == 1 {
             return Ok(Vec::new());
         }
         let bytes = code_bytes(self.ivf_field.dimensions);
-        let (wanted, mut sample) = ((step_bytes / bytes).clamp(count, count * SAMPLE_ROWS), Vec::new());
+        let (wanted, mut sample) = ((step_bytes / bytes).clamp(count, count * TRAINING_SAMPLE_ROWS_MAX), Vec::new());
         for LiveRow { input, row, .. } in rows.clone().step_by(rows.count().div_ceil(wanted)) {
-            let first = self.ivf_field.codes(columns[input].get(row)?).next();
-            sample.extend_from_slice(first.filter(|code| error_of(code).is_finite()).unwrap_or_default());
+            let first = self.ivf_field.split_into_codes(columns[input].get(row)?).next();
+            sample.extend_from_slice(first.filter(|code| quantization_error(code).is_finite()).unwrap_or_default());
         }
         let codes = Vec::from_iter(sample.chunks(bytes));
-        Ok(cluster(&codes, codes.len() / count).into_iter().map(|region| region.centroid).collect())
+        Ok(cluster_codes(&codes, codes.len() / count).into_iter().map(|region| region.centroid).collect())
     }
 }

@@ -6,17 +6,18 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use dstore_vectors::{
-    Cluster, ListWriter, Metric, centroid_index, cluster, code_bytes, error_of, list_ids, refinement_bytes,
+    Cluster, ListWriter, Metric, build_centroid_index, cluster_codes, code_bytes, list_ids, quantization_error,
+    refinement_bytes,
 };
 use roaring::RoaringBitmap;
 
 use super::cache::PageBundle;
 use super::file::{Chunk, Extent, FileReader, FileWriter};
 use super::postings::{encode_bitmap, read_bitmap};
-use crate::error::{Error, damaged};
+use crate::error::{Error, damaged_segment_error};
 
 /// The target length of an IVF list. Shorter lists quantize their vectors better, but leave more centroids to compare.
-const LIST_ENTRIES: usize = 128;
+const LIST_TARGET_ENTRIES: usize = 128;
 /// The page size for IVF lists. Nearby clusters are stored next to each other, and a search reads hundreds, so large pages save cache lookups.
 const LIST_PAGE_BYTES: usize = 96 << 10;
 /// The minimum number of IVF lists that clustering aims for, even with few vectors.
@@ -24,7 +25,7 @@ const LISTS_MIN: usize = 4;
 /// Limits on the vectors that are clustered in memory at once: their number, and the size of their codes as a multiple
 /// of the indexing batch size, `step_bytes`.
 const GROUP_VECTORS_MAX: usize = 1 << 17;
-const GROUP_STEPS_MAX: usize = 8;
+const GROUP_INDEXING_BATCHES_MAX: usize = 8;
 /// A segment has no IVF lists for a field whose 8-bit codes take at most `1 / IVF_THRESHOLD_DIVISOR` of an indexing batch. It is
 /// searched by brute force.
 const IVF_THRESHOLD_DIVISOR: usize = 32;
@@ -44,11 +45,11 @@ impl IvfField {
     }
 
     pub(super) fn group_bytes_max(self, step_bytes: usize) -> usize {
-        step_bytes.saturating_mul(GROUP_STEPS_MAX).clamp(1, GROUP_VECTORS_MAX * code_bytes(self.dimensions))
+        step_bytes.saturating_mul(GROUP_INDEXING_BATCHES_MAX).clamp(1, GROUP_VECTORS_MAX * code_bytes(self.dimensions))
     }
 
     /// The 8-bit codes in one row of the field's value column.
-    pub(super) fn codes(self, items: &[u8]) -> impl Iterator<Item = &[u8]> {
+    pub(super) fn split_into_codes(self, items: &[u8]) -> impl Iterator<Item = &[u8]> {
         items.get(1..).unwrap_or_default().chunks_exact(code_bytes(self.dimensions))
     }
 }
@@ -98,13 +99,13 @@ impl IvfGroupWriter {
         }
     }
 
-    pub(crate) fn bytes(&self) -> usize {
+    pub(crate) fn buffered_bytes(&self) -> usize {
         self.codes.len()
     }
 
     /// Adds the codes of a row. `items` is the row's entry in the field's value column.
     pub(crate) fn push(&mut self, row: u32, items: &[u8]) {
-        for code in self.ivf_field.codes(items) {
+        for code in self.ivf_field.split_into_codes(items) {
             self.codes.extend_from_slice(code);
             self.rows.push(row);
         }
@@ -114,28 +115,28 @@ impl IvfGroupWriter {
         let IvfField { field, dimensions, metric } = self.ivf_field;
         let (mut codes, mut rows, mut unquantized_rows) = (Vec::new(), Vec::new(), RoaringBitmap::new());
         for (code, row) in self.codes.chunks(code_bytes(dimensions)).zip(self.rows) {
-            if error_of(code).is_finite() {
+            if quantization_error(code).is_finite() {
                 codes.push(code);
                 rows.push(row);
             } else {
                 unquantized_rows.insert(row);
             }
         }
-        let clusters = cluster(&codes, LIST_ENTRIES.min(codes.len() / LISTS_MIN).max(2));
+        let clusters = cluster_codes(&codes, LIST_TARGET_ENTRIES.min(codes.len() / LISTS_MIN).max(2));
         let (mut centroids, mut lists, mut refinements) = (Vec::new(), Vec::new(), Vec::new());
         for Cluster { centroid, members } in clusters {
             let (mut writer, mut list) = (ListWriter::new(&centroid, metric), Vec::new());
             let mut own = Vec::with_capacity(members.len() * refinement_bytes(dimensions));
             for member in members {
-                writer.push_refined(rows[member as usize], codes[member as usize], &mut list, &mut own);
+                writer.push_with_refinement(rows[member as usize], codes[member as usize], &mut list, &mut own);
             }
-            lists.push(file.append_within(&list, LIST_PAGE_BYTES));
+            lists.push(file.append_with_page_size(&list, LIST_PAGE_BYTES));
             refinements.push(own);
             centroids.extend(centroid);
         }
         drop(self.codes);
         let centroid_index =
-            (!centroids.is_empty()).then(|| file.append(&centroid_index(&centroids, dimensions, metric)));
+            (!centroids.is_empty()).then(|| file.append(&build_centroid_index(&centroids, dimensions, metric)));
         let centroids = (!centroids.is_empty()).then(|| file.append(&centroids));
         let unquantized_rows = (!unquantized_rows.is_empty()).then(|| file.append(&encode_bitmap(unquantized_rows)));
         let refinements = refinements.into_iter().map(|own| file.append(&own)).collect();
@@ -160,12 +161,12 @@ pub(crate) struct IvfGroup<'a> {
 
 impl<'a> IvfGroup<'a> {
     /// The number of lists in the group.
-    pub(crate) fn lists(self) -> usize {
+    pub(crate) fn list_count(self) -> usize {
         self.stored.lists.len()
     }
 
     /// The 8-bit codes of the centroids, and the 1-bit index over these centroids.
-    pub(crate) fn centroids(self) -> Result<(Chunk, Chunk), Error> {
+    pub(crate) fn read_centroids_and_index(self) -> Result<(Chunk, Chunk), Error> {
         let Some((centroids, centroid_index)) = self.stored.centroids.zip(self.stored.centroid_index) else {
             return Ok(Default::default());
         };
@@ -176,16 +177,17 @@ impl<'a> IvfGroup<'a> {
         let (IvfGroup { file, .. }, extents) = (self, &self.stored.lists[..]);
         // The lists' pages are cached as one entry, except the first and the last page, which also hold other data.
         let pages = extents.first().zip(extents.last()).map_or(0..0, |(first, last)| first.page + 1..last.page);
-        let bundle = if pages.len() > 1 { file.pages.cache().bundle(file.file.digest()?, pages.clone()) } else { None };
+        let bundle =
+            if pages.len() > 1 { file.pages.cache().bundle_pages(file.file.digest()?, pages.clone()) } else { None };
         Ok(IvfListReader { file, extents, first_page: pages.start, bundle })
     }
 
     pub(crate) fn has_refinements(self) -> bool {
-        self.stored.refinements.len() == self.lists()
+        self.stored.refinements.len() == self.list_count()
     }
 
-    pub(crate) fn refinements(self, list: u32) -> Result<Chunk, Error> {
-        self.file.read(*self.stored.refinements.get(list as usize).ok_or_else(damaged)?)
+    pub(crate) fn read_refinements(self, list: u32) -> Result<Chunk, Error> {
+        self.file.read(*self.stored.refinements.get(list as usize).ok_or_else(damaged_segment_error)?)
     }
 
     pub(crate) fn unquantized_rows(self) -> Result<RoaringBitmap, Error> {
@@ -195,13 +197,15 @@ impl<'a> IvfGroup<'a> {
     }
 
     /// Reads every chunk of the group, to detect damage, and returns the rows that the group covers.
-    pub(super) fn rows(self) -> Result<RoaringBitmap, Error> {
+    pub(super) fn verify_and_collect_rows(self) -> Result<RoaringBitmap, Error> {
         let (mut rows, dimensions) = (self.unquantized_rows()?, self.stored.dimensions as usize);
         let lists = self.open_lists()?;
-        for number in 0..(self.centroids()?.0.len() / code_bytes(dimensions)) as u32 {
+        for number in 0..(self.read_centroids_and_index()?.0.len() / code_bytes(dimensions)) as u32 {
             let ids = Vec::from_iter(list_ids(&lists.get(number)?, dimensions));
-            if self.has_refinements() && self.refinements(number)?.len() != ids.len() * refinement_bytes(dimensions) {
-                return Err(damaged());
+            if self.has_refinements()
+                && self.read_refinements(number)?.len() != ids.len() * refinement_bytes(dimensions)
+            {
+                return Err(damaged_segment_error());
             }
             rows.extend(ids);
         }
@@ -226,12 +230,12 @@ pub(crate) enum IvfList<'a> {
 
 impl IvfListReader<'_> {
     pub(crate) fn get(&self, number: u32) -> Result<IvfList<'_>, Error> {
-        let extent = *self.extents.get(number as usize).ok_or_else(damaged)?;
-        self.bundled(extent)
+        let extent = *self.extents.get(number as usize).ok_or_else(damaged_segment_error)?;
+        self.slice_from_cached_pages(extent)
             .map_or_else(|| self.file.read(extent).map(IvfList::Single), |list| Ok(IvfList::Bundled(list)))
     }
 
-    fn bundled(&self, Extent { page, start, len }: Extent) -> Option<&[u8]> {
+    fn slice_from_cached_pages(&self, Extent { page, start, len }: Extent) -> Option<&[u8]> {
         let page = self.bundle.as_ref()?.get(page.checked_sub(self.first_page)? as usize)?;
         page.get(start as usize..)?.get(..len as usize)
     }
@@ -271,11 +275,17 @@ mod tests {
         }
         let nearest = |documents: &MemoryDocuments| {
             let args = [vec!["*=>[KNN 5 @v $v]".into()], words("NOCONTENT DIALECT 2 PARAMS 2 v ab")].concat();
-            format!("{:?}", search(&index, &args, ProtocolVersion::Resp2, &documents.of(&index)).unwrap())
+            format!("{:?}", search(&index, &args, ProtocolVersion::Resp2, &documents.index_view(&index)).unwrap())
         };
         let rows = |documents: &MemoryDocuments| {
-            let view = documents.of(&index);
-            view.segments().unwrap()[0].groups(0, &view).next().unwrap().rows().ok().map(|rows| rows.len())
+            let view = documents.index_view(&index);
+            view.segments().unwrap()[0]
+                .ivf_groups(0, &view)
+                .next()
+                .unwrap()
+                .verify_and_collect_rows()
+                .ok()
+                .map(|rows| rows.len())
         };
         let exact = nearest(&documents);
         documents = documents.with_segment(&index, |key| key[0] % 2 == 0).with_segment(&index, |_| true);

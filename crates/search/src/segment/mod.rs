@@ -32,11 +32,11 @@ mod writer;
 
 pub use cache::SegmentCache;
 pub(crate) use file::digest_of;
-pub use file::{File, Page, Pages};
+pub use file::{FileMeta, Page, PageSource};
 pub use format::StoredSegment;
 pub use lists::IvfField;
 pub(crate) use lists::{IvfGroup, IvfGroupWriter};
-pub use merge::Merge;
+pub use merge::SegmentMerger;
 pub use reader::Segment;
 pub(crate) use table::Column;
 pub(crate) use writer::SegmentWriter;

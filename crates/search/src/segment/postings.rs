@@ -15,10 +15,10 @@ use roaring::RoaringBitmap;
 
 use super::file::{Extent, FileReader, FileWriter};
 use super::table::Column;
-use crate::error::{Error, damaged};
+use crate::error::{Error, damaged_segment_error};
 
-const INLINE: u8 = 0;
-const OUT_OF_LINE: u8 = 1;
+const INLINE_POSTINGS_TAG: u8 = 0;
+const OUT_OF_LINE_POSTINGS_TAG: u8 = 1;
 /// The target size of a block of postings. A seek decodes half a block on average.
 const BLOCK_BYTES: usize = 256;
 
@@ -41,7 +41,7 @@ pub(super) fn encode_bitmap(mut rows: RoaringBitmap) -> Vec<u8> {
 
 pub(super) fn read_bitmap(file: FileReader<'_>, extent: Extent) -> Result<RoaringBitmap, Error> {
     file.pages.spend(extent.len as usize / 4)?;
-    RoaringBitmap::deserialize_from(&file.read(extent)?[..]).map_err(|_| damaged())
+    RoaringBitmap::deserialize_from(&file.read(extent)?[..]).map_err(|_| damaged_segment_error())
 }
 
 /// A block of delta-encoded postings, in ascending row order.
@@ -115,17 +115,17 @@ impl PostingsWriter {
     }
 
     /// Finishes the current term, and returns its entry for the postings table. `None` if the term has no postings.
-    pub(super) fn finish(&mut self, file: &mut FileWriter) -> Option<&[u8]> {
+    pub(super) fn finish_term(&mut self, file: &mut FileWriter) -> Option<&[u8]> {
         self.rows.first()?;
         self.entry.clear();
         if std::mem::take(&mut self.is_out_of_line) {
             self.end_block(file);
             let rows = RoaringBitmap::from_sorted_iter(self.rows.iter().copied()).expect("the rows ascend");
-            self.entry.push(OUT_OF_LINE);
+            self.entry.push(OUT_OF_LINE_POSTINGS_TAG);
             put_extent(&mut self.entry, file.append(&encode_bitmap(rows)));
             self.entry.append(&mut self.skips);
         } else {
-            self.entry.push(INLINE);
+            self.entry.push(INLINE_POSTINGS_TAG);
             self.entry.extend_from_slice(&self.block.bytes);
             self.block.clear();
         }
@@ -138,19 +138,21 @@ impl PostingsWriter {
 pub(crate) fn add_term_rows(entries: &mut Column<'_>, term: u32, rows: &mut RoaringBitmap) -> Result<(), Error> {
     let file = entries.file;
     match entries.get(term)? {
-        [INLINE, block @ ..] => {
+        [INLINE_POSTINGS_TAG, block @ ..] => {
             file.pages.spend(40 + 4 * block.len())?;
             rows.extend(postings_in(block).map(|(row, _)| row));
         }
-        [OUT_OF_LINE, links @ ..] => *rows |= read_bitmap(file, take_extent(&mut &links[..]).ok_or_else(damaged)?)?,
-        _ => return Err(damaged()),
+        [OUT_OF_LINE_POSTINGS_TAG, links @ ..] => {
+            *rows |= read_bitmap(file, take_extent(&mut &links[..]).ok_or_else(damaged_segment_error)?)?
+        }
+        _ => return Err(damaged_segment_error()),
     }
     Ok(())
 }
 
 /// A forward cursor over a term's postings. It copies its current block, so that many open cursors do not pin many
 /// pages in memory.
-pub(crate) struct Cursor<'a> {
+pub(crate) struct PostingsCursor<'a> {
     file: FileReader<'a>,
     /// The term's rows, if its postings are stored only as a bitmap.
     bitmap: Option<Box<roaring::bitmap::IntoIter>>,
@@ -162,43 +164,52 @@ pub(crate) struct Cursor<'a> {
     payload_len: usize,
 }
 
-impl<'a> Cursor<'a> {
+impl<'a> PostingsCursor<'a> {
     /// Creates an empty cursor for the postings table `entries`. `open` positions it on a term.
-    pub(crate) fn new(entries: &Column<'a>) -> Cursor<'a> {
+    pub(crate) fn new(entries: &Column<'a>) -> PostingsCursor<'a> {
         let (skips, block) = Default::default();
-        Cursor { file: entries.file, bitmap: None, skips, skips_read: 0, block, block_read: 0, row: 0, payload_len: 0 }
+        PostingsCursor {
+            file: entries.file,
+            bitmap: None,
+            skips,
+            skips_read: 0,
+            block,
+            block_read: 0,
+            row: 0,
+            payload_len: 0,
+        }
     }
 
     /// Positions the cursor before a term's first posting. Returns the cursor's memory size, not counting a bitmap.
-    pub(crate) fn open(&mut self, entries: &mut Column<'a>, term: u32) -> Result<usize, Error> {
+    pub(crate) fn open_term(&mut self, entries: &mut Column<'a>, term: u32) -> Result<usize, Error> {
         self.skips.clear();
         self.block.clear();
         (self.bitmap, self.skips_read, self.block_read, self.row, self.payload_len) = (None, 0, 0, 0, 0);
         match entries.get(term)?.split_first() {
-            Some((&INLINE, block)) => {
+            Some((&INLINE_POSTINGS_TAG, block)) => {
                 self.block.bytes.extend_from_slice(block);
                 self.block.last = u32::MAX;
             }
-            Some((&OUT_OF_LINE, mut links)) => {
-                let bitmap = take_extent(&mut links).ok_or_else(damaged)?;
+            Some((&OUT_OF_LINE_POSTINGS_TAG, mut links)) => {
+                let bitmap = take_extent(&mut links).ok_or_else(damaged_segment_error)?;
                 self.skips.extend_from_slice(links);
                 if links.is_empty() {
                     self.bitmap = Some(Box::new(read_bitmap(self.file, bitmap)?.into_iter()));
                 }
             }
-            _ => return Err(damaged()),
+            _ => return Err(damaged_segment_error()),
         }
-        Ok(size_of::<Cursor<'_>>() + self.skips.len() + BLOCK_BYTES)
+        Ok(size_of::<PostingsCursor<'_>>() + self.skips.len() + BLOCK_BYTES)
     }
 
     /// Moves to the next posting whose row is at least `least`, and returns that row.
     #[inline]
-    pub(crate) fn advance(&mut self, least: u32) -> Result<Option<u32>, Error> {
+    pub(crate) fn advance_to_row(&mut self, least: u32) -> Result<Option<u32>, Error> {
         if let Some(rows) = &mut self.bitmap {
             rows.advance_to(least);
             return Ok(rows.next());
         }
-        if (self.block_read == self.block.bytes.len() || self.block.last < least) && !self.load(least)? {
+        if (self.block_read == self.block.bytes.len() || self.block.last < least) && !self.load_block_for_row(least)? {
             return Ok(None);
         }
         let mut rest = &self.block.bytes[self.block_read..];
@@ -212,10 +223,10 @@ impl<'a> Cursor<'a> {
     }
 
     /// Uses the skip list to load the next block whose last row is at least `least`. Returns false if there is none.
-    fn load(&mut self, least: u32) -> Result<bool, Error> {
+    fn load_block_for_row(&mut self, least: u32) -> Result<bool, Error> {
         let mut rest = &self.skips[self.skips_read..];
         while let Some(last) = take_varint_u32(&mut rest) {
-            let extent = take_extent(&mut rest).ok_or_else(damaged)?;
+            let extent = take_extent(&mut rest).ok_or_else(damaged_segment_error)?;
             if last >= least {
                 self.file.read(extent)?[..].clone_into(&mut self.block.bytes);
                 (self.skips_read, self.block.last, self.block_read, self.row) =

@@ -1,4 +1,4 @@
-//! A [`Table`] is an array of byte strings, stored in chunks like the blocks of an SSTable. It supports access by row
+//! A [`TableDirectory`] is an array of byte strings, stored in chunks like the blocks of an SSTable. It supports access by row
 //! number and, if sorted, binary search.
 //!
 //! ```text
@@ -9,7 +9,7 @@
 use std::ops::Range;
 
 use super::file::{Chunk, Extent, FileReader, FileWriter};
-use crate::error::{Error, damaged};
+use crate::error::{Error, damaged_segment_error};
 
 /// The target size of a table's chunk: it is closed once it reaches this size.
 const CHUNK_BYTES: usize = 8 << 10;
@@ -17,7 +17,7 @@ const VARIABLE_WIDTH: u16 = u16::MAX;
 
 /// The directory of a table: parallel vectors with one entry per chunk.
 #[derive(Clone, prost::Message)]
-pub(super) struct Table {
+pub(super) struct TableDirectory {
     /// The exclusive end row of each chunk.
     #[prost(uint32, repeated, tag = 1)]
     ends: Vec<u32>,
@@ -29,15 +29,15 @@ pub(super) struct Table {
     separators: Vec<Vec<u8>>,
 }
 
-impl Table {
-    pub(super) fn rows(&self) -> u32 {
+impl TableDirectory {
+    pub(super) fn row_count(&self) -> u32 {
         self.ends.last().copied().unwrap_or(0)
     }
 }
 
 #[derive(Debug, Default)]
 pub(super) struct TableWriter {
-    table: Table,
+    table: TableDirectory,
     starts: Vec<u16>,
     strings: Vec<u8>,
     /// The last string of the previous chunk, for computing the next separator key. `None` if the table is unsorted.
@@ -70,11 +70,11 @@ impl TableWriter {
         let mut chunk = if is_even { width as u16 } else { VARIABLE_WIDTH }.to_le_bytes().to_vec();
         chunk.extend(self.starts.drain(..).filter(|_| !is_even).flat_map(u16::to_le_bytes));
         chunk.append(&mut self.strings);
-        self.table.ends.push(self.table.rows() + rows as u32);
+        self.table.ends.push(self.table.row_count() + rows as u32);
         self.table.extents.push(file.append(&chunk));
     }
 
-    pub(super) fn finish(mut self, file: &mut FileWriter) -> Table {
+    pub(super) fn finish(mut self, file: &mut FileWriter) -> TableDirectory {
         if !self.starts.is_empty() {
             self.end_chunk(file);
         }
@@ -85,31 +85,31 @@ impl TableWriter {
 /// A random-access reader of a table. It keeps the last chunk that it loaded, so reading nearby rows is cheap.
 pub(crate) struct Column<'a> {
     pub(super) file: FileReader<'a>,
-    table: &'a Table,
+    table: &'a TableDirectory,
     chunk: Chunk,
     /// The rows in `chunk`.
     rows: Range<u32>,
 }
 
 impl<'a> Column<'a> {
-    pub(super) fn new(file: FileReader<'a>, table: &'a Table) -> Column<'a> {
+    pub(super) fn new(file: FileReader<'a>, table: &'a TableDirectory) -> Column<'a> {
         Column { file, table, chunk: Chunk::default(), rows: 0..0 }
     }
 
-    pub(crate) fn rows(&self) -> u32 {
-        self.table.rows()
+    pub(crate) fn row_count(&self) -> u32 {
+        self.table.row_count()
     }
 
     #[inline]
     pub(crate) fn get(&mut self, row: u32) -> Result<&[u8], Error> {
         if !self.rows.contains(&row) {
-            self.load(self.table.ends.partition_point(|&end| end <= row))?;
+            self.load_chunk(self.table.ends.partition_point(|&end| end <= row))?;
         }
-        self.in_chunk(row).ok_or_else(damaged)
+        self.get_from_loaded_chunk(row).ok_or_else(damaged_segment_error)
     }
 
     #[inline]
-    fn in_chunk(&self, row: u32) -> Option<&[u8]> {
+    fn get_from_loaded_chunk(&self, row: u32) -> Option<&[u8]> {
         let ((width, rest), at) = (self.chunk.split_first_chunk()?, row.checked_sub(self.rows.start)? as usize);
         let number = |bytes: &[u8; 2]| usize::from(u16::from_le_bytes(*bytes));
         if *width != VARIABLE_WIDTH.to_le_bytes() {
@@ -120,9 +120,9 @@ impl<'a> Column<'a> {
         strings.get(start(at)?..start(at + 1).unwrap_or(strings.len()))
     }
 
-    fn load(&mut self, chunk: usize) -> Result<(), Error> {
-        let Table { ends, extents, .. } = self.table;
-        let (&end, &extent) = ends.get(chunk).zip(extents.get(chunk)).ok_or_else(damaged)?;
+    fn load_chunk(&mut self, chunk: usize) -> Result<(), Error> {
+        let TableDirectory { ends, extents, .. } = self.table;
+        let (&end, &extent) = ends.get(chunk).zip(extents.get(chunk)).ok_or_else(damaged_segment_error)?;
         if end != self.rows.end {
             self.chunk = self.file.read(extent)?;
             self.rows = chunk.checked_sub(1).map_or(0, |before| ends[before])..end;
@@ -131,11 +131,11 @@ impl<'a> Column<'a> {
     }
 
     /// The first row whose value is greater than or equal to `string`. The table must be sorted.
-    pub(crate) fn seek(&mut self, string: &[u8]) -> Result<u32, Error> {
+    pub(crate) fn lower_bound(&mut self, string: &[u8]) -> Result<u32, Error> {
         self.file.pages.spend(200 + string.len())?;
         let behind = self.table.separators.partition_point(|separator| separator[..] <= *string);
         let Some(chunk) = behind.checked_sub(1) else { return Ok(0) };
-        self.load(chunk)?;
+        self.load_chunk(chunk)?;
         let Range { mut start, mut end } = self.rows;
         while start < end {
             let middle = start.midpoint(end);
@@ -146,13 +146,13 @@ impl<'a> Column<'a> {
 
     /// The row whose value equals `string`, if any. The table must be sorted.
     pub(crate) fn find(&mut self, string: &[u8]) -> Result<Option<u32>, Error> {
-        let row = self.seek(string)?;
+        let row = self.lower_bound(string)?;
         Ok((self.rows.contains(&row) && self.get(row)? == string).then_some(row))
     }
 
     /// The range of rows from the value `first` through all values with the prefix `last`. The table must be sorted.
-    pub(crate) fn between(&mut self, first: &[u8], last: &[u8]) -> Result<Range<u32>, Error> {
+    pub(crate) fn rows_between_prefixes(&mut self, first: &[u8], last: &[u8]) -> Result<Range<u32>, Error> {
         let behind = last.iter().rposition(|&byte| byte < u8::MAX).map(|at| [&last[..at], &[last[at] + 1]].concat());
-        Ok(self.seek(first)?..behind.map_or(Ok(self.rows()), |behind| self.seek(&behind))?)
+        Ok(self.lower_bound(first)?..behind.map_or(Ok(self.row_count()), |behind| self.lower_bound(&behind))?)
     }
 }

@@ -3,7 +3,7 @@
 use prost::Message as _;
 
 use super::file::{FileWriter, Page};
-use super::format::{Footer, KEYS, POSTINGS, StoredSegment, TERMS};
+use super::format::{Footer, KEYS_TABLE, POSTINGS_TABLE, StoredSegment, TERMS_TABLE};
 use super::lists::{IvfGroupWriter, StoredIvfGroup};
 use super::postings::PostingsWriter;
 use super::reader::Segment;
@@ -20,7 +20,7 @@ pub(crate) struct SegmentWriter {
 
 impl SegmentWriter {
     pub(crate) fn new(file: u64, tables: usize) -> SegmentWriter {
-        let tables = (0..tables).map(|table| TableWriter::new(matches!(table, TERMS | KEYS))).collect();
+        let tables = (0..tables).map(|table| TableWriter::new(matches!(table, TERMS_TABLE | KEYS_TABLE))).collect();
         SegmentWriter {
             file: FileWriter::new(file),
             tables,
@@ -31,12 +31,12 @@ impl SegmentWriter {
     }
 
     /// The number of bytes written so far.
-    pub(crate) fn bytes(&self) -> usize {
-        self.file.bytes()
+    pub(crate) fn bytes_written(&self) -> usize {
+        self.file.written_bytes()
     }
 
     /// Appends the next row's value to the table (column) numbered `table`.
-    pub(crate) fn push(&mut self, table: usize, string: &[u8]) {
+    pub(crate) fn push_column_value(&mut self, table: usize, string: &[u8]) {
         self.tables[table].push(string, &mut self.file);
     }
 
@@ -48,9 +48,9 @@ impl SegmentWriter {
 
     /// Stores the postings added since the last call under `term`. A term without postings is omitted.
     pub(crate) fn end_term(&mut self, term: &[u8]) {
-        if let Some(entry) = self.postings.finish(&mut self.file) {
-            self.tables[POSTINGS].push(entry, &mut self.file);
-            self.tables[TERMS].push(term, &mut self.file);
+        if let Some(entry) = self.postings.finish_term(&mut self.file) {
+            self.tables[POSTINGS_TABLE].push(entry, &mut self.file);
+            self.tables[TERMS_TABLE].push(term, &mut self.file);
             self.kinds |= 1 << term[0];
         }
     }
@@ -63,7 +63,8 @@ impl SegmentWriter {
     /// Completes the segment, and appends its remaining pages to `pages`. `length` is the sum of the documents' lengths.
     pub(crate) fn finish(mut self, length: u64, pages: &mut Vec<Page>) -> Segment {
         let tables = Vec::from_iter(self.tables.into_iter().map(|table| table.finish(&mut self.file)));
-        let (rows, footer) = (tables[KEYS].rows(), Footer { tables, kinds: self.kinds, groups: self.groups });
+        let (rows, footer) =
+            (tables[KEYS_TABLE].row_count(), Footer { tables, kinds: self.kinds, groups: self.groups });
         let tables = self.file.finish(&footer.encode_to_vec(), pages);
         Segment::without_deletions(
             StoredSegment { tables, mask: None, rows, visible_rows: rows, length },

@@ -24,7 +24,7 @@ impl Default for Language {
 }
 
 impl Language {
-    pub(crate) fn named(name: &[u8]) -> Option<Language> {
+    pub(crate) fn from_name(name: &[u8]) -> Option<Language> {
         Algorithm::all()
             .iter()
             .copied()
@@ -35,7 +35,7 @@ impl Language {
 
     /// Parses the value of a LANGUAGE option. `unknown` is the error message for an unsupported language.
     pub(crate) fn parse(name: &[u8], unknown: &str) -> Result<Language, Error> {
-        Language::named(name).map_or_else(|| refuse(unknown), Ok)
+        Language::from_name(name).map_or_else(|| refuse(unknown), Ok)
     }
 
     pub(crate) fn name(self) -> &'static str {
@@ -48,7 +48,7 @@ impl Language {
     }
 
     /// An id of the language for in-memory use. It must not be persisted.
-    pub(crate) fn number(self) -> u8 {
+    pub(crate) fn in_memory_id(self) -> u8 {
         match self {
             Language::Stemmed(algorithm) => algorithm as u8,
             Language::Chinese => u8::MAX,

@@ -14,11 +14,11 @@ pub(crate) use chinese::is_han;
 pub(crate) use language::{Language, phonetic_code};
 pub(crate) use pattern::{PATTERN_BYTES_MAX, Pattern, PatternKind};
 
-pub(crate) const STEM_MARK: u8 = b'+';
+pub(crate) const STEM_TERM_PREFIX: u8 = b'+';
 pub(crate) const PHONETIC_MARK: u8 = b'<';
-pub(crate) const SYNONYM_MARK: u8 = b'~';
+pub(crate) const SYNONYM_TERM_PREFIX: u8 = b'~';
 
-pub(crate) fn marked(mark: u8, text: &[u8]) -> Vec<u8> {
+pub(crate) fn prefixed_term(mark: u8, text: &[u8]) -> Vec<u8> {
     [&[mark], text].concat()
 }
 
@@ -39,7 +39,7 @@ pub(crate) fn is_separator(byte: u8) -> bool {
 }
 
 /// The byte ranges of a text's words. Chinese bigrams overlap.
-pub(crate) fn words(text: &[u8], language: Language) -> impl Iterator<Item = Range<usize>> {
+pub(crate) fn word_ranges(text: &[u8], language: Language) -> impl Iterator<Item = Range<usize>> {
     let (mut parts, mut part) = (split_at_separators(text), 0..0);
     std::iter::from_fn(move || {
         if language != Language::Chinese {
@@ -77,11 +77,11 @@ pub(crate) fn normalize(word: &[u8], out: &mut Vec<u8>) {
             out.push(byte);
         }
     }
-    fold(out);
+    lowercase_in_place(out);
 }
 
 /// Changes a text to lower case: by Unicode's rules if it is UTF-8, or else by those of ASCII.
-pub(crate) fn fold(text: &mut Vec<u8>) {
+pub(crate) fn lowercase_in_place(text: &mut Vec<u8>) {
     if !text.is_ascii()
         && let Ok(unicode) = str::from_utf8(text)
     {
@@ -91,9 +91,9 @@ pub(crate) fn fold(text: &mut Vec<u8>) {
     }
 }
 
-pub(crate) fn folded(text: impl Into<Vec<u8>>) -> Vec<u8> {
+pub(crate) fn into_lowercase(text: impl Into<Vec<u8>>) -> Vec<u8> {
     let mut text = text.into();
-    fold(&mut text);
+    lowercase_in_place(&mut text);
     text
 }
 

@@ -32,7 +32,7 @@ impl Pattern {
     }
 
     /// The prefix that all matching terms share; may be empty.
-    pub(crate) fn prefix(&self) -> &[u8] {
+    pub(crate) fn literal_prefix(&self) -> &[u8] {
         match self.kind {
             PatternKind::Exact | PatternKind::Prefix => &self.text,
             PatternKind::Wildcard => self.text.split(|byte| b"*?\\".contains(byte)).next().unwrap_or_default(),
@@ -70,20 +70,20 @@ impl Pattern {
 
 /// Glob matching. After a mismatch it backtracks only to the last `*`, so the time is at most the product of the lengths.
 fn wildcard_matches(mut pattern: &[u8], mut text: &[u8], budget: &dyn Budget) -> Result<bool, Error> {
-    fn after_character(text: &[u8]) -> &[u8] {
+    fn skip_utf8_char(text: &[u8]) -> &[u8] {
         &text[1 + text[1..].iter().take(3).take_while(|&&byte| byte & 0xC0 == 0x80).count()..]
     }
     let mut after_star: Option<(&[u8], &[u8])> = None;
     while let Some(next) = text.first() {
         (pattern, text) = match pattern {
             [b'*', rest @ ..] => *after_star.insert((rest, text)),
-            [b'?', rest @ ..] => (rest, after_character(text)),
+            [b'?', rest @ ..] => (rest, skip_utf8_char(text)),
             [b'\\', byte, rest @ ..] if byte == next => (rest, &text[1..]),
             [byte, rest @ ..] if byte == next && *byte != b'\\' => (rest, &text[1..]),
             _ => match after_star {
                 Some((rest, start)) => {
                     budget.spend(5 + start.len() - text.len())?;
-                    *after_star.insert((rest, after_character(start)))
+                    *after_star.insert((rest, skip_utf8_char(start)))
                 }
                 None => return Ok(false),
             },

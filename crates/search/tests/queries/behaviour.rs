@@ -47,7 +47,7 @@ fn a_field_of_another_type_is_an_error_from_dialect_2_on() {
 #[test]
 fn a_value_of_the_wrong_type_keeps_its_document_out() {
     let fixture = Fixture::with("SCHEMA t NUMERIC", &["1", "one"]);
-    assert_eq!(indexed_keys(&fixture.index, &fixture.documents.of(&fixture.index)), Ok(words("a")));
+    assert_eq!(indexed_keys(&fixture.index, &fixture.documents.index_view(&fixture.index)), Ok(words("a")));
     assert!(fixture.run(info, "", "").contains("error=Invalid numeric value: 'one' last indexing error key=b"));
 }
 

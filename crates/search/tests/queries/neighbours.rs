@@ -63,7 +63,7 @@ impl Space {
         args.extend(words("DIALECT 2 NOCONTENT LIMIT 0 9000 PARAMS 2 v"));
         args.push(blob(self.element, origin));
         let (Fixture { index, documents, .. }, command) = (&self.fixture, if is_profiled { profile } else { search });
-        command(index, &args, ProtocolVersion::Resp2, &documents.of(index))
+        command(index, &args, ProtocolVersion::Resp2, &documents.index_view(index))
             .map_or_else(|error| error.to_string(), |it| show(&it))
     }
 
@@ -139,7 +139,7 @@ fn a_hybrid_search_reads_the_lists_that_its_options_ask_for() {
         let mut args = words(&format!("HYBRID QUERY SEARCH @n<9 VSIM @v $v {clauses} PARAMS 2 v"));
         args.push(blob(space.element, &point(QUERIES.start)));
         let Fixture { index, documents, .. } = &space.fixture;
-        let reply = show(&profile(index, &args, ProtocolVersion::Resp2, &documents.of(index)).unwrap());
+        let reply = show(&profile(index, &args, ProtocolVersion::Resp2, &documents.index_view(index)).unwrap());
         assert!(reply.contains(&format!("Lists scanned={} ", space.lists(query))), "{clauses}: {reply}");
     }
 }

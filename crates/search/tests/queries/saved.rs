@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use dstore_rdb::ModuleParts;
 use dstore_resp::{Decoded, Reply, ReplyDecoder, ReplyLimits};
-use dstore_search::{Error, IndexDefinition, check_savable, described_commands, save_indexes, saved_commands};
+use dstore_search::{Error, IndexDefinition, check_savable, commands_from_ft_info, commands_from_rdb, save_indexes};
 
 use crate::support::words;
 
@@ -38,13 +38,13 @@ fn save(commands: impl IntoIterator<Item = Vec<Bytes>>) -> Result<Vec<u8>, Error
 }
 
 fn read(saved: &[u8]) -> Option<Vec<Vec<Bytes>>> {
-    saved_commands(ModuleParts::new(saved, 1 << 20).ok()?)
+    commands_from_rdb(ModuleParts::new(saved, 1 << 20).ok()?)
 }
 
 fn describe(replies: &str) -> Option<Vec<Vec<Bytes>>> {
     let decoded = ReplyDecoder::new(ReplyLimits::default()).decode((replies.replace(' ', "\r\n") + "\r\n").as_bytes());
     let Ok(Decoded::Message(Reply::Array(replies), _)) = decoded else { panic!("{replies}") };
-    described_commands(&replies[0], &replies[1])
+    commands_from_ft_info(&replies[0], &replies[1])
 }
 
 #[test]

@@ -51,7 +51,7 @@ impl Fixture {
     pub(crate) fn run(&self, command: Command, first: &str, options: &str) -> String {
         let args = [vec![first.to_owned().into()], words(options)].concat();
         let run = |documents: &MemoryDocuments| {
-            let documents = documents.within(&self.index, self.work_max, self.bytes_max);
+            let documents = documents.index_view_with_budget(&self.index, self.work_max, self.bytes_max);
             command(&self.index, &args, ProtocolVersion::Resp2, &documents)
         };
         let reply = run(&self.documents);

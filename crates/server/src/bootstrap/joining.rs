@@ -75,7 +75,7 @@ pub fn join(
         incarnation: dir.incarnation().0,
         peer_address: own.to_string(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
-        level: dstore_node::LEVEL,
+        level: dstore_node::LEVEL_MAX,
         key: Bytes::copy_from_slice(&dir.key().public().0),
         token: invitation.map_or_else(Bytes::new, |(token, _)| Bytes::copy_from_slice(token.reveal())),
     };

@@ -21,7 +21,7 @@ impl World {
 
     /// Restarts one node after the other with the new program.
     pub(super) fn upgrade(&mut self) {
-        self.settings.limits.level_max = dstore_node::LEVEL;
+        self.settings.limits.level_max = dstore_node::LEVEL_MAX;
         let mut at = self.now;
         for machine in self.present() {
             let restart = Fault::Crash { machine, death: Death::Kill, at: None };

@@ -5,20 +5,20 @@ use std::collections::HashMap;
 use crate::error::StoreError;
 use crate::files::{DirEntry, StorageBackend};
 
-pub(super) const LOG: &str = "log";
-pub(super) const POINTS: &str = "points";
+pub(super) const LOG_DIR: &str = "log";
+pub(super) const RESTORE_POINTS_DIR: &str = "points";
 
-pub(super) fn directory(cluster: &str, range: u64) -> String {
-    format!("{LOG}/{cluster}/{range}")
+pub(super) fn range_log_directory(cluster: &str, range: u64) -> String {
+    format!("{LOG_DIR}/{cluster}/{range}")
 }
 
-pub(super) fn points_directory(cluster: &str) -> String {
-    format!("{POINTS}/{cluster}")
+pub(super) fn restore_points_directory(cluster: &str) -> String {
+    format!("{RESTORE_POINTS_DIR}/{cluster}")
 }
 
 /// The log index and the time at which an archive file ends.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct FileEnd {
+pub(super) struct LogFileEnd {
     /// The index of the file's last entry. In a file without entries, it equals `LogFile::after`.
     pub(super) last: u64,
     /// The entries up to `last` contain every write that was acknowledged until this time.
@@ -26,8 +26,8 @@ pub(super) struct FileEnd {
 }
 
 /// Builds the name of a log file. The name of an immutable file includes its `end`.
-pub(super) fn name(directory: &str, after: u64, writer: u64, end: Option<FileEnd>) -> String {
-    let end = end.map(|FileEnd { last, covered_ms }| format!("-{last:020}-{covered_ms:013}")).unwrap_or_default();
+pub(super) fn log_file_name(directory: &str, after: u64, writer: u64, end: Option<LogFileEnd>) -> String {
+    let end = end.map(|LogFileEnd { last, covered_ms }| format!("-{last:020}-{covered_ms:013}")).unwrap_or_default();
     format!("{directory}/{after:020}-{writer:016x}{end}")
 }
 
@@ -38,7 +38,7 @@ pub(super) struct LogFile {
     pub(super) after: u64,
     pub(super) writer: u64,
     /// The end position in the file's name. None for an appendable file, whose name has no end.
-    pub(super) end: Option<FileEnd>,
+    pub(super) end: Option<LogFileEnd>,
     /// The log index just before the first entry of the same writer's next file, if there is such a file.
     pub(super) next_after: Option<u64>,
     pub(super) listed: DirEntry,
@@ -49,7 +49,7 @@ impl LogFile {
         let (after, writer, end) = match listed.file_name().split('-').collect::<Vec<_>>()[..] {
             [after, writer] => (after, writer, None),
             [after, writer, last, ms] => {
-                (after, writer, Some(FileEnd { last: last.parse().ok()?, covered_ms: ms.parse().ok()? }))
+                (after, writer, Some(LogFileEnd { last: last.parse().ok()?, covered_ms: ms.parse().ok()? }))
             }
             _ => return None,
         };

@@ -35,12 +35,12 @@ mod tests {
 
     use dstore_storage::snapshot::Records;
 
-    use super::file::{FileEnd, LOG};
+    use super::file::{LOG_DIR, LogFileEnd};
     use super::*;
     use crate::error::StoreError;
     use crate::files::{AccessMode, StorageBackend};
     use crate::location::StoreLocation;
-    use crate::manifest::{FORMAT, Manifest, RangeBackup};
+    use crate::manifest::{FORMAT_SINGLE_RANGE, Manifest, RangeBackup};
     use crate::store::Store;
 
     fn open(path: &Path) -> (Store, Arc<dyn StorageBackend>) {
@@ -57,7 +57,13 @@ mod tests {
 
     fn backup(index: u64) -> Manifest {
         let range = RangeBackup { range: 1, index, ..RangeBackup::default() };
-        Manifest { format: FORMAT, began_ms: 0, cluster: "c".to_owned(), ranges: vec![range], ..Manifest::default() }
+        Manifest {
+            format: FORMAT_SINGLE_RANGE,
+            began_ms: 0,
+            cluster: "c".to_owned(),
+            ranges: vec![range],
+            ..Manifest::default()
+        }
     }
 
     /// Reads the archive after `index`. Returns the covered time and the indexes of the entries.
@@ -102,7 +108,7 @@ mod tests {
         let (store, files) = open(scratch.path());
         let mut archive = ArchiveWriter::new(files.clone(), "c", 1, 0);
         archive.append(2, 100, &entries(1..3)).unwrap();
-        let file = files.list_recursive(LOG).unwrap().remove(0);
+        let file = files.list_recursive(LOG_DIR).unwrap().remove(0);
         let (path, bytes) = (files.display_path(&file.name), file.bytes as usize);
         archive.append(4, 200, &entries(3..5)).unwrap();
         let whole = fs::read(&path).unwrap();
@@ -120,7 +126,7 @@ mod tests {
         let (store, files) = open(scratch.path());
         let mut archive = ArchiveWriter::new(files.clone(), "c", 1, 0);
         archive.append(2, 100, &entries(1..3)).unwrap();
-        let file = files.list_recursive(LOG).unwrap().remove(0);
+        let file = files.list_recursive(LOG_DIR).unwrap().remove(0);
         archive.append(4, 200, &entries(3..5)).unwrap();
         let path = files.display_path(&file.name);
         let whole = fs::read(&path).unwrap();
@@ -135,7 +141,7 @@ mod tests {
 
     /// Writes an immutable log file, named as in a bucket. Returns its name.
     fn upload(files: &dyn StorageBackend, writer: u64, (after, last, covered_ms): (u64, u64, u64)) -> String {
-        let name = file::name("log/c/1", after, writer, Some(FileEnd { last, covered_ms }));
+        let name = file::log_file_name("log/c/1", after, writer, Some(LogFileEnd { last, covered_ms }));
         files.write(&name, frame::encode(covered_ms, &entries(after + 1..last + 1)).unwrap()).unwrap();
         name
     }
@@ -147,13 +153,13 @@ mod tests {
         let names = [(0, 2, 100), (2, 4, 200), (4, 6, 300)].map(|file| upload(&*files, 1, file));
         upload(&*files, 2, (8, 9, 500));
         let backups = [backup(0), backup(8), backup(20)];
-        assert_eq!(store.archived_until(&backups).unwrap(), [300, 500, 0]);
+        assert_eq!(store.archived_until_ms(&backups).unwrap(), [300, 500, 0]);
         assert_eq!(store.verify_logs(&backups).unwrap(), 4);
         assert!(matches!(store.verify_logs(&backups[..1]), Err(StoreError::NotArchived { last: 6, .. })));
         files.write(&names[1], Vec::new()).unwrap();
         assert!(matches!(read(&store, 0), Err(StoreError::Damaged { .. })));
         files.remove(&names[1]).unwrap();
-        assert_eq!(store.archived_until(&backups).unwrap(), [100, 500, 0]);
+        assert_eq!(store.archived_until_ms(&backups).unwrap(), [100, 500, 0]);
         assert!(matches!(store.verify_logs(&backups), Err(StoreError::NotArchived { last: 2, .. })));
     }
 
@@ -165,7 +171,7 @@ mod tests {
             upload(&*files, 1, file);
         }
         store.prune_log(&[backup(2)]).unwrap();
-        assert_eq!(files.list_recursive(LOG).unwrap().len(), 2);
+        assert_eq!(files.list_recursive(LOG_DIR).unwrap().len(), 2);
         assert_eq!(read(&store, 2).unwrap(), (500, vec!["3".to_owned()]));
         store.prune_log(&[backup(3)]).unwrap();
         assert_eq!(read(&store, 3).unwrap(), (500, vec![]));
@@ -182,13 +188,13 @@ mod tests {
         }
         let backups = [backup(3), backup(5)];
         store.prune_log(&backups).unwrap();
-        assert_eq!(files.list_recursive(LOG).unwrap().len(), 5, "all may still grow");
-        for file in files.list_recursive(LOG).unwrap() {
+        assert_eq!(files.list_recursive(LOG_DIR).unwrap().len(), 5, "all may still grow");
+        for file in files.list_recursive(LOG_DIR).unwrap() {
             let file = fs::File::options().append(true).open(files.display_path(&file.name)).unwrap();
             file.set_modified(SystemTime::now() - Duration::from_secs(7200)).unwrap();
         }
         store.prune_log(&backups).unwrap();
-        assert_eq!(files.list_recursive(LOG).unwrap().len(), 2);
+        assert_eq!(files.list_recursive(LOG_DIR).unwrap().len(), 2);
         assert_eq!(read(&store, 3).unwrap().1, ["4", "5", "6"]);
         assert!(read(&store, 1).is_err());
     }

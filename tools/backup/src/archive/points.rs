@@ -30,19 +30,19 @@ use dstore_storage::RangeId;
 use dstore_storage::layout::Stamp;
 use dstore_storage::snapshot::Records;
 
-use super::file::{FileEnd, LogFile, POINTS, points_directory};
+use super::file::{LogFile, LogFileEnd, RESTORE_POINTS_DIR, restore_points_directory};
 use super::read::is_abandoned;
 use super::{ArchiveWriter, frame};
 use crate::compression::FILE_BYTES_MAX;
 use crate::error::StoreError;
 use crate::files::StorageBackend;
 use crate::manifest::{Manifest, RangeBackup};
-use crate::point::{LogIndexes, RestorePoint, advance};
+use crate::point::{LogIndexes, RestorePoint, advance_log_indexes};
 use crate::store::Store;
 use crate::transactions::{TransactionResolution, TransactionTracker};
 
-const POINT_KEY: &[u8] = b"point";
-const DETAILS_KEY: &[u8] = &[u8::MAX; 16];
+const RESTORE_POINT_KEY: &[u8] = b"point";
+const RESTORE_POINT_DETAILS_KEY: &[u8] = &[u8::MAX; 16];
 
 /// Buffered entries are written as a frame when they reach this size, or with the next restore point.
 const FRAME_BYTES: usize = 1 << 20;
@@ -52,7 +52,7 @@ fn next_frame_number(previous: u64, at_ms: u64) -> u64 {
 }
 
 /// A lower bound on the times of the file's restore points.
-fn earliest_ms(file: &LogFile) -> u64 {
+fn earliest_restore_point_ms(file: &LogFile) -> u64 {
     Stamp::from_u64(file.after).ms()
 }
 
@@ -68,7 +68,7 @@ pub(crate) struct MultiRangeWriter {
 impl MultiRangeWriter {
     /// Starts a multi-range archive at the log positions of a backup.
     pub(crate) fn begin(files: Arc<dyn StorageBackend>, backup: &Manifest) -> Result<MultiRangeWriter, StoreError> {
-        MultiRangeWriter::begin_at(files, &backup.cluster, &backup.point())
+        MultiRangeWriter::begin_at(files, &backup.cluster, &backup.restore_point())
     }
 
     /// Starts a multi-range archive at a complete restore point, which becomes its first frame.
@@ -77,30 +77,34 @@ impl MultiRangeWriter {
         cluster: &str,
         point: &RestorePoint,
     ) -> Result<MultiRangeWriter, StoreError> {
-        let archive = ArchiveWriter::multi_range(files, cluster, next_frame_number(0, point.at_ms));
+        let archive = ArchiveWriter::new_multi_range(files, cluster, next_frame_number(0, point.at_ms));
         let mut sequence = MultiRangeWriter { archive, records: Vec::new() };
-        sequence.add_point(point)?;
+        sequence.add_restore_point(point)?;
         Ok(sequence)
     }
 
     pub(crate) fn add_entry(&mut self, (range, index): (u64, u64), payload: &[u8]) -> Result<(), StoreError> {
         Records::push(&mut self.records, [range, index].map(u64::to_be_bytes).as_flattened(), payload);
-        if self.records.len() >= FRAME_BYTES { self.write(self.archive.covered_ms()) } else { Ok(()) }
+        if self.records.len() >= FRAME_BYTES { self.write_frame(self.archive.appended_until_ms()) } else { Ok(()) }
     }
 
     /// Writes the buffered entries and `point` as one frame. The restore point must not be earlier than the previous
     /// point.
-    pub(crate) fn add_point(&mut self, point: &RestorePoint) -> Result<(), StoreError> {
-        Records::push(&mut self.records, DETAILS_KEY, &point.encode_details());
+    pub(crate) fn add_restore_point(&mut self, point: &RestorePoint) -> Result<(), StoreError> {
+        Records::push(&mut self.records, RESTORE_POINT_DETAILS_KEY, &point.encode_with_terms_and_lag());
         if point.is_complete() {
-            Records::push(&mut self.records, POINT_KEY, &point.encode());
-            self.archive.expect_complete(point.at_ms);
+            Records::push(&mut self.records, RESTORE_POINT_KEY, &point.encode());
+            self.archive.set_next_complete_point_ms(point.at_ms);
         }
-        self.write(point.at_ms)
+        self.write_frame(point.at_ms)
     }
 
-    fn write(&mut self, at_ms: u64) -> Result<(), StoreError> {
-        self.archive.append(next_frame_number(self.archive.last(), at_ms), at_ms, &std::mem::take(&mut self.records))
+    fn write_frame(&mut self, at_ms: u64) -> Result<(), StoreError> {
+        self.archive.append(
+            next_frame_number(self.archive.last_index(), at_ms),
+            at_ms,
+            &std::mem::take(&mut self.records),
+        )
     }
 }
 
@@ -144,22 +148,22 @@ impl ReplayPlan {
     /// The time of the replay plan's last restore point, in milliseconds since the Unix epoch; none if there is only
     /// the backup.
     pub fn end_ms(&self) -> Option<u64> {
-        self.end().map(|end| end.at_ms)
+        self.last_restore_point().map(|end| end.at_ms)
     }
 
     /// The time of the replay plan's last complete restore point; none if no complete point follows the backup.
-    pub fn complete_ms(&self) -> Option<u64> {
-        self.last_complete().map(|point| point.at_ms)
+    pub fn last_complete_point_ms(&self) -> Option<u64> {
+        self.last_complete_point().map(|point| point.at_ms)
     }
 
-    pub(crate) fn last_complete(&self) -> Option<&RestorePoint> {
+    pub(crate) fn last_complete_point(&self) -> Option<&RestorePoint> {
         self.segments.iter().map(|segment| &segment.end).rfind(|end| end.is_complete())
     }
 
     /// Advances a manifest's log positions to this plan's last complete restore point, so that the next replay begins
     /// there. The manifest loses its chunks, and serves only as a cursor.
-    pub(crate) fn advance(&self, position: &mut Manifest) {
-        let Some(point) = self.last_complete() else { return };
+    pub(crate) fn advance_manifest_positions(&self, position: &mut Manifest) {
+        let Some(point) = self.last_complete_point() else { return };
         let stamp = Stamp::from_ms(point.at_ms.min(Stamp::MS_MAX)).as_u64();
         let range = |(&range, &index)| RangeBackup {
             range,
@@ -172,13 +176,13 @@ impl ReplayPlan {
     }
 
     /// The restore point at which the replay plan ends.
-    pub fn end(&self) -> Option<&RestorePoint> {
+    pub fn last_restore_point(&self) -> Option<&RestorePoint> {
         self.segments.last().map(|segment| &segment.end)
     }
 }
 
 /// Groups files into *runs*: consecutive files of one writer. A run ends where the names show that a file is missing.
-fn contiguous_runs(files: &[LogFile]) -> Vec<Vec<LogFile>> {
+fn contiguous_file_runs(files: &[LogFile]) -> Vec<Vec<LogFile>> {
     let mut writers: BTreeMap<u64, Vec<LogFile>> = BTreeMap::new();
     files.iter().for_each(|file| writers.entry(file.writer).or_default().push(file.clone()));
     let follows = |file: &LogFile, next: &LogFile| file.end.is_none_or(|end| end.last == next.after);
@@ -192,16 +196,16 @@ impl Store {
     ///
     /// The archive cannot be read, or it has a gap before that time.
     pub fn plan_replay(&self, backup: &Manifest, until_ms: u64) -> Result<ReplayPlan, StoreError> {
-        let route = self.route_until_gap(backup, until_ms)?;
+        let route = self.plan_replay_until_gap(backup, until_ms)?;
         let Some(next) = &route.gap else { return Ok(route) };
         // The gap may be spurious. A writer's first restore point has the time of the last write before its backup,
         // which may lie between two restore points of another writer. Plan beyond `until_ms` to see whether that writer
         // covers the time.
-        if self.route_until_gap(backup, u64::MAX)?.end_ms().is_some_and(|end_ms| end_ms >= until_ms) {
+        if self.plan_replay_until_gap(backup, u64::MAX)?.end_ms().is_some_and(|end_ms| end_ms >= until_ms) {
             return Ok(route);
         }
-        let end_ms = route.end_ms().unwrap_or(0).max(backup.state_ms());
-        Err(StoreError::Interrupted { end_ms, path: self.files().display_path(next) })
+        let end_ms = route.end_ms().unwrap_or(0).max(backup.snapshot_time_ms());
+        Err(StoreError::Interrupted { end_ms, path: self.backend().display_path(next) })
     }
 
     /// As [`Store::plan_replay`], but a gap in the archive ends the plan instead of causing an error.
@@ -209,18 +213,19 @@ impl Store {
     /// # Errors
     ///
     /// The archive cannot be read.
-    pub fn route_until_gap(&self, backup: &Manifest, until_ms: u64) -> Result<ReplayPlan, StoreError> {
-        let mut files = LogFile::list(self.files(), &points_directory(&backup.cluster))?;
-        files.retain(|file| earliest_ms(file) <= until_ms);
-        let (mut route, mut reached, mut runs) = (ReplayPlan::default(), backup.point(), contiguous_runs(&files));
+    pub fn plan_replay_until_gap(&self, backup: &Manifest, until_ms: u64) -> Result<ReplayPlan, StoreError> {
+        let mut files = LogFile::list(self.backend(), &restore_points_directory(&backup.cluster))?;
+        files.retain(|file| earliest_restore_point_ms(file) <= until_ms);
+        let (mut route, mut reached, mut runs) =
+            (ReplayPlan::default(), backup.restore_point(), contiguous_file_runs(&files));
         let mut partial_ends = Vec::new();
         loop {
-            let (mut segments, now_ms) = (Vec::new(), reached.at_ms.max(backup.state_ms()));
+            let (mut segments, now_ms) = (Vec::new(), reached.at_ms.max(backup.snapshot_time_ms()));
             route.gap = None;
             // Each restart of the archiver adds a series of files. A series that cannot extend the plan now cannot
             // extend it later, so it is dropped.
             for run in std::mem::take(&mut runs) {
-                match self.find_segment(&run, (&reached, now_ms), until_ms, &mut partial_ends)? {
+                match self.find_replay_segment(&run, (&reached, now_ms), until_ms, &mut partial_ends)? {
                     PlanExtension::Nothing => continue,
                     PlanExtension::ReplaySegment(segment) => segments.push((runs.len(), segment)),
                     PlanExtension::AfterGap => route.gap = Some(run[0].listed.name.clone()),
@@ -232,10 +237,10 @@ impl Store {
             reached = segment.end.clone();
             route.segments.push(segment);
         }
-        let now_ms = reached.at_ms.max(backup.state_ms());
+        let now_ms = reached.at_ms.max(backup.snapshot_time_ms());
         partial_ends.sort_by_key(|last| last.end.at_ms);
         while let Some(last) = partial_ends.pop().filter(|last| last.end.at_ms > now_ms) {
-            if let PlanExtension::ReplaySegment(segment) = self.trim_segment(last, (&reached, now_ms))? {
+            if let PlanExtension::ReplaySegment(segment) = self.trim_replay_segment_start(last, (&reached, now_ms))? {
                 route.segments.push(segment);
                 break;
             }
@@ -245,7 +250,7 @@ impl Store {
 
     /// Finds the segment of `run` that leads from `state`, which is current at `now_ms`, to the last complete restore
     /// point up to `until_ms`. If a partial restore point follows, its segment is pushed to `partial_ends`.
-    fn find_segment(
+    fn find_replay_segment(
         &self,
         run: &[LogFile],
         (state, now_ms): (&RestorePoint, u64),
@@ -254,7 +259,7 @@ impl Store {
     ) -> Result<PlanExtension, StoreError> {
         if run.last().and_then(|file| file.end).is_some_and(|end| end.covered_ms <= state.at_ms) {
             return Ok(PlanExtension::Nothing);
-        } else if earliest_ms(&run[0]) > now_ms {
+        } else if earliest_restore_point_ms(&run[0]) > now_ms {
             return Ok(PlanExtension::AfterGap);
         }
         let up_to = |(last, to, end): (usize, u64, RestorePoint)| ReplaySegment {
@@ -263,24 +268,25 @@ impl Store {
             to,
             end,
         };
-        let mut last = self.last_point_in(run, |point| point.at_ms <= until_ms)?.map(up_to);
+        let mut last = self.find_last_restore_point(run, |point| point.at_ms <= until_ms)?.map(up_to);
         if let Some(partial) = last.take_if(|last| !last.end.is_complete() && last.end.at_ms > state.at_ms) {
-            last =
-                self.last_point_in(&partial.files, |point| point.is_complete() && point.at_ms <= until_ms)?.map(up_to);
+            last = self
+                .find_last_restore_point(&partial.files, |point| point.is_complete() && point.at_ms <= until_ms)?
+                .map(up_to);
             partial_ends.push(partial);
         }
         last.filter(|last| last.end.at_ms > state.at_ms)
-            .map_or(Ok(PlanExtension::Nothing), |last| self.trim_segment(last, (state, now_ms)))
+            .map_or(Ok(PlanExtension::Nothing), |last| self.trim_replay_segment_start(last, (state, now_ms)))
     }
 
     /// Trims the start of a replay segment so that it continues from `state`, the log positions reached at `now_ms`.
-    fn trim_segment(
+    fn trim_replay_segment_start(
         &self,
         ReplaySegment { files, to, end, .. }: ReplaySegment,
         (state, now_ms): (&RestorePoint, u64),
     ) -> Result<PlanExtension, StoreError> {
         if end.diverges_from(state) {
-            return Ok(if end.replaces(state) && end.at_ms > now_ms {
+            return Ok(if end.supersedes_after_recovery(state) && end.at_ms > now_ms {
                 PlanExtension::AfterGap
             } else {
                 PlanExtension::Nothing
@@ -302,11 +308,11 @@ impl Store {
         run: &[LogFile],
         (state, now_ms): (&RestorePoint, u64),
     ) -> Result<Option<(usize, u64)>, StoreError> {
-        let earlier = &run[..run.partition_point(|file| earliest_ms(file) <= now_ms)];
-        let start = self.last_point_in(earlier, |point| {
+        let earlier = &run[..run.partition_point(|file| earliest_restore_point_ms(file) <= now_ms)];
+        let start = self.find_last_restore_point(earlier, |point| {
             point.is_complete()
                 && point.at_ms <= now_ms
-                && point.is_within(&state.indexes)
+                && point.is_at_or_before(&state.indexes)
                 && !point.diverges_from(state)
         })?;
         Ok(start.map(|(file, number, _)| (file, number)))
@@ -314,14 +320,14 @@ impl Store {
 
     /// Finds the last restore point in `run` for which `fits` is true. Returns its file's position, its frame number
     /// and the point.
-    fn last_point_in(
+    fn find_last_restore_point(
         &self,
         run: &[LogFile],
         fits: impl Fn(&RestorePoint) -> bool,
     ) -> Result<Option<(usize, u64, RestorePoint)>, StoreError> {
         for (at, file) in run.iter().enumerate().rev() {
             let mut found = None;
-            self.for_each_frame(file, &self.fetch(file, FILE_BYTES_MAX)?, |frame| {
+            self.for_each_multi_range_frame(file, &self.read_log_file(file, FILE_BYTES_MAX)?, |frame| {
                 found = frame.point.filter(&fits).map(|point| (at, frame.number, point)).or(found.take());
                 Ok::<_, StoreError>(ControlFlow::Continue(()))
             })?;
@@ -342,16 +348,16 @@ impl Store {
         (backup, route): (&Manifest, &ReplayPlan),
         mut take: impl FnMut(RangeId, Entry) -> Result<(), E>,
     ) -> Result<(), E> {
-        self.replay_indexed((backup, route), |(range, _), entry| take(RangeId(range), entry))
+        self.replay_with_log_positions((backup, route), |(range, _), entry| take(RangeId(range), entry))
     }
 
     /// As [`Store::replay`], with the range and the index of each entry.
-    pub(crate) fn replay_indexed<E: From<StoreError>>(
+    pub(crate) fn replay_with_log_positions<E: From<StoreError>>(
         &self,
         (backup, route): (&Manifest, &ReplayPlan),
         mut take: impl FnMut((u64, u64), Entry) -> Result<(), E>,
     ) -> Result<(), E> {
-        self.replay_segments(&backup.point(), &route.segments, |at, _, entry| {
+        self.replay_segments(&backup.restore_point(), &route.segments, |at, _, entry| {
             entry.map_or(Ok(()), |entry| take(at, entry))
         })
         .map(drop)
@@ -369,17 +375,24 @@ impl Store {
     ) -> Result<Option<TransactionResolution>, StoreError> {
         let Some((last, earlier)) = route.segments.split_last() else { return Ok(None) };
         let Some(behind) = &last.end.behind else { return Ok(None) };
-        let complete = earlier.last().map_or_else(|| backup.point(), |segment| segment.end.clone());
+        let complete = earlier.last().map_or_else(|| backup.restore_point(), |segment| segment.end.clone());
         let mut transactions = TransactionTracker::default();
         let reached = self.replay_last_segment(&complete, route, |(range, _), _, entry| {
             let Some(entry) = entry else { return Ok(()) };
-            transactions.note(range, &entry).map_err(|why| self.damaged(&points_directory(&backup.cluster), why))
+            transactions
+                .track_entry(range, &entry)
+                .map_err(|why| self.damaged_file_error(&restore_points_directory(&backup.cluster), why))
         })?;
-        let complete_ms = complete.at_ms.max(backup.state_ms());
+        let complete_ms = complete.at_ms.max(backup.snapshot_time_ms());
         // A range of the backup that the archiver never saw counts as lagging too.
         let unseen = reached.into_keys().filter(|range| !last.end.indexes.contains_key(range));
         let behind = behind.iter().map(|(range, end_ms)| (*range, complete_ms.max(*end_ms)));
-        Ok(Some(transactions.settle(complete_ms, behind.chain(unseen.map(|range| (range, complete_ms))).collect())))
+        Ok(Some(
+            transactions.resolve_open_transactions(
+                complete_ms,
+                behind.chain(unseen.map(|range| (range, complete_ms))).collect(),
+            ),
+        ))
     }
 
     /// Replays only the plan's last segment: passes each entry's range, index, payload and decoded form to `take`.
@@ -402,9 +415,9 @@ impl Store {
         let mut reached = start.indexes.clone();
         let starts = std::iter::once(start).chain(segments.iter().map(|segment| &segment.end));
         for (ReplaySegment { files, from, to, end }, start) in segments.iter().zip(starts) {
-            self.each_file(files, |file, content| {
-                let damaged = |why: String| E::from(self.damaged(&file.listed.name, why));
-                self.for_each_frame(file, &content, |frame| {
+            self.for_each_log_file(files, |file, content| {
+                let damaged = |why: String| E::from(self.damaged_file_error(&file.listed.name, why));
+                self.for_each_multi_range_frame(file, &content, |frame| {
                     if frame.point.is_some_and(|point| point.diverges_from(start)) {
                         return Err(damaged("a recovered range has another log in it than in the backup".to_owned()));
                     }
@@ -415,7 +428,7 @@ impl Store {
                         }
                         let entry = (!payload.is_empty()).then(|| Entry::decode(&payload)).transpose();
                         let entry = entry.map_err(|error| damaged(error.to_string()))?;
-                        advance(&mut reached, (range, index), entry.as_ref()).map_err(damaged)?;
+                        advance_log_indexes(&mut reached, (range, index), entry.as_ref()).map_err(damaged)?;
                         take((range, index), &payload, entry)?;
                     }
                     Ok::<_, E>(if frame.number < *to { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
@@ -423,9 +436,9 @@ impl Store {
                 Ok::<_, E>(ControlFlow::Continue(()))
             })?;
             // The replay must have reached `end`. It may be beyond `end`, if the backup itself is newer.
-            if !end.is_within(&reached) {
+            if !end.is_at_or_before(&reached) {
                 let name = files.last().map_or("", |file| &file.listed.name);
-                return Err(self.damaged(name, "entries before its point are missing".to_owned()).into());
+                return Err(self.damaged_file_error(name, "entries before its point are missing".to_owned()).into());
             }
         }
         Ok(reached)
@@ -435,18 +448,19 @@ impl Store {
     /// number of files.
     pub(super) fn verify_multi_range_archives(&self, backups: &[Manifest]) -> Result<usize, StoreError> {
         let mut count = 0;
-        for directory in self.files().list(POINTS)?.iter().filter(|listed| listed.is_directory) {
-            let files = LogFile::list(self.files(), &directory.name)?;
-            self.each_file(&files, |file, content| {
-                self.for_each_frame::<StoreError>(file, &content, |_| Ok(ControlFlow::Continue(())))
+        for directory in self.backend().list(RESTORE_POINTS_DIR)?.iter().filter(|listed| listed.is_directory) {
+            let files = LogFile::list(self.backend(), &directory.name)?;
+            self.for_each_log_file(&files, |file, content| {
+                self.for_each_multi_range_frame::<StoreError>(file, &content, |_| Ok(ControlFlow::Continue(())))
                     .map(ControlFlow::Continue)
             })?;
-            let own = backups
-                .iter()
-                .filter(|backup| backup.uses_restore_points() && points_directory(&backup.cluster) == directory.name);
-            let oldest_ms = own.map(Manifest::state_ms).min().unwrap_or(u64::MAX);
-            for run in contiguous_runs(&files).iter().filter(|run| run[0].after > next_frame_number(0, oldest_ms)) {
-                self.check_is_first(&run[0])?;
+            let own = backups.iter().filter(|backup| {
+                backup.uses_restore_points() && restore_points_directory(&backup.cluster) == directory.name
+            });
+            let oldest_ms = own.map(Manifest::snapshot_time_ms).min().unwrap_or(u64::MAX);
+            for run in contiguous_file_runs(&files).iter().filter(|run| run[0].after > next_frame_number(0, oldest_ms))
+            {
+                self.check_is_writers_first_file(&run[0])?;
             }
             count += files.len();
         }
@@ -454,7 +468,7 @@ impl Store {
             let mut later = backups[at + 1..].iter().filter(|later| later.cluster == backup.cluster);
             // A gap between two runs of the archiver is not corruption, since the later run begins with a new backup.
             let route = match later.next() {
-                Some(next) => self.route_until_gap(backup, next.state_ms())?,
+                Some(next) => self.plan_replay_until_gap(backup, next.snapshot_time_ms())?,
                 None => self.plan_replay(backup, u64::MAX)?,
             };
             self.replay::<StoreError>((backup, &route), |_, _| Ok(()))?;
@@ -464,21 +478,22 @@ impl Store {
 
     /// Fails unless a file is the first of its writer: only a first file begins with a restore point of the time in its
     /// name.
-    fn check_is_first(&self, file: &LogFile) -> Result<(), StoreError> {
-        self.for_each_frame(file, &self.fetch(file, FILE_BYTES_MAX)?, |frame| match frame.point {
-            Some(point) if point.at_ms == earliest_ms(file) => Ok(ControlFlow::Break(())),
-            _ => Err(self.damaged(&file.listed.name, "the file before it is missing".to_owned())),
+    fn check_is_writers_first_file(&self, file: &LogFile) -> Result<(), StoreError> {
+        self.for_each_multi_range_frame(file, &self.read_log_file(file, FILE_BYTES_MAX)?, |frame| match frame.point {
+            Some(point) if point.at_ms == earliest_restore_point_ms(file) => Ok(ControlFlow::Break(())),
+            _ => Err(self.damaged_file_error(&file.listed.name, "the file before it is missing".to_owned())),
         })
     }
 
     /// Removes the files that no backup of their cluster needs.
     pub(super) fn prune_multi_range_archives(&self, backups: &[Manifest]) -> Result<(), StoreError> {
-        for directory in self.files().list(POINTS)?.iter().filter(|listed| listed.is_directory) {
+        for directory in self.backend().list(RESTORE_POINTS_DIR)?.iter().filter(|listed| listed.is_directory) {
             let is_own = |backup: &&Manifest| {
-                backup.uses_restore_points() && points_directory(&backup.cluster) == directory.name
+                backup.uses_restore_points() && restore_points_directory(&backup.cluster) == directory.name
             };
-            for run in contiguous_runs(&LogFile::list(self.files(), &directory.name)?) {
-                let needed = backups.iter().filter(is_own).map(|backup| self.first_needed(&run, backup));
+            for run in contiguous_file_runs(&LogFile::list(self.backend(), &directory.name)?) {
+                let needed =
+                    backups.iter().filter(is_own).map(|backup| self.count_obsolete_leading_files(&run, backup));
                 let needed = match needed.collect::<Result<Vec<usize>, _>>() {
                     // A damaged archive must not prevent the removal of backups.
                     Err(StoreError::Damaged { .. }) => 0,
@@ -487,7 +502,7 @@ impl Store {
                 let may_grow = |file: &LogFile| (file.end, file.next_after) == (None, None) && !is_abandoned(file);
                 for file in run[..needed].iter().filter(|file| !may_grow(file)) {
                     self.check_lock()?;
-                    self.files().remove(&file.listed.name)?;
+                    self.backend().remove(&file.listed.name)?;
                 }
             }
         }
@@ -495,12 +510,14 @@ impl Store {
     }
 
     /// Counts the leading files of one writer's series, `run`, that a restore from `backup` does not need.
-    fn first_needed(&self, run: &[LogFile], backup: &Manifest) -> Result<usize, StoreError> {
-        let state @ RestorePoint { at_ms, .. } = &backup.point();
+    fn count_obsolete_leading_files(&self, run: &[LogFile], backup: &Manifest) -> Result<usize, StoreError> {
+        let state @ RestorePoint { at_ms, .. } = &backup.restore_point();
         let Some(last) = run.last() else { return Ok(0) };
         // In a bucket, only the age of the last file shows that its writer has stopped.
         let has_writer_stopped = is_abandoned(&LogFile { end: None, ..last.clone() });
-        if has_writer_stopped && self.last_point_in(run, |_| true)?.is_none_or(|(_, _, end)| end.at_ms < *at_ms) {
+        if has_writer_stopped
+            && self.find_last_restore_point(run, |_| true)?.is_none_or(|(_, _, end)| end.at_ms < *at_ms)
+        {
             return Ok(run.len());
         }
         // Search from the backup's last write, not its start time: a replay that ends between the two needs earlier
@@ -509,16 +526,16 @@ impl Store {
     }
 
     /// Checks the frames of a file, and passes them to `take` until it breaks.
-    fn for_each_frame<E: From<StoreError>>(
+    fn for_each_multi_range_frame<E: From<StoreError>>(
         &self,
         file: &LogFile,
         mut content: &[u8],
         mut take: impl FnMut(Frame) -> Result<ControlFlow<()>, E>,
     ) -> Result<(), E> {
-        let damaged = |why: String| E::from(self.damaged(&file.listed.name, why));
-        let mut end = FileEnd { last: file.after, covered_ms: 0 };
-        while let Some((at_ms, records)) = frame::next(&mut content).map_err(damaged)? {
-            end = FileEnd { last: next_frame_number(end.last, at_ms), covered_ms: at_ms };
+        let damaged = |why: String| E::from(self.damaged_file_error(&file.listed.name, why));
+        let mut end = LogFileEnd { last: file.after, covered_ms: 0 };
+        while let Some((at_ms, records)) = frame::decode_next(&mut content).map_err(damaged)? {
+            end = LogFileEnd { last: next_frame_number(end.last, at_ms), covered_ms: at_ms };
             if take(Frame::decode(end, &records.into()).map_err(damaged)?)?.is_break() {
                 return Ok(());
             }
@@ -534,21 +551,22 @@ impl Store {
 }
 
 impl Frame {
-    fn decode(FileEnd { last: number, covered_ms }: FileEnd, records: &Bytes) -> Result<Frame, String> {
+    fn decode(LogFileEnd { last: number, covered_ms }: LogFileEnd, records: &Bytes) -> Result<Frame, String> {
         let mut frame = Frame { number, entries: Vec::new(), point: None };
         for (key, value) in Records::parse(records)? {
             match key.as_chunks::<8>() {
-                _ if frame.point.as_ref().is_some_and(|point| point.is_complete() || key != POINT_KEY) => {
+                _ if frame.point.as_ref().is_some_and(|point| point.is_complete() || key != RESTORE_POINT_KEY) => {
                     return Err("a frame goes on behind its point".to_owned());
                 }
-                _ if key == DETAILS_KEY => {
-                    frame.point = Some(RestorePoint::decode_details(covered_ms, value).ok_or("a point is malformed")?)
+                _ if key == RESTORE_POINT_DETAILS_KEY => {
+                    frame.point =
+                        Some(RestorePoint::decode_with_terms_and_lag(covered_ms, value).ok_or("a point is malformed")?)
                 }
                 (&[range, index], []) => {
                     frame.entries.push(([range, index].map(u64::from_be_bytes).into(), records.slice_ref(value)))
                 }
                 _ => {
-                    let point = RestorePoint::decode(covered_ms, value).filter(|_| key == POINT_KEY);
+                    let point = RestorePoint::decode(covered_ms, value).filter(|_| key == RESTORE_POINT_KEY);
                     let terms = frame.point.take().unwrap_or_default().terms;
                     frame.point =
                         Some(RestorePoint { terms, ..point.ok_or("a record is neither an entry nor a point")? });

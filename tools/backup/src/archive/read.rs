@@ -9,7 +9,7 @@ use bytes::Bytes;
 use dstore_range::Entry;
 use dstore_storage::snapshot::Records;
 
-use super::file::{FileEnd, LOG, LogFile, directory};
+use super::file::{LOG_DIR, LogFile, LogFileEnd, range_log_directory};
 use super::frame;
 use crate::compression::FILE_BYTES_MAX;
 use crate::error::StoreError;
@@ -20,39 +20,39 @@ use crate::read_ahead::read_files_in_order;
 use crate::store::Store;
 
 /// An archiver writes every few seconds. After this time without a write, it counts as stopped.
-const ABANDONED_AFTER_MS: u64 = 60 * 60_000;
+const FILE_ABANDONED_AFTER_MS: u64 = 60 * 60_000;
 
 /// Whether `file` is the last appendable file of an archiver that has stopped writing. File names do not give such a
 /// file's end index.
 pub(super) fn is_abandoned(file: &LogFile) -> bool {
-    (file.end, file.next_after) == (None, None) && file.listed.changed_ms + ABANDONED_AFTER_MS < now_ms()
+    (file.end, file.next_after) == (None, None) && file.listed.changed_ms + FILE_ABANDONED_AFTER_MS < now_ms()
 }
 
 /// How far the archived log after a backup extends without a gap.
-struct Coverage<'a> {
-    end: FileEnd,
+struct GaplessLogExtent<'a> {
+    end: LogFileEnd,
     /// The file after the first gap, and whether its writer has files before the gap too.
     gap: Option<(&'a LogFile, bool)>,
 }
 
-fn coverage<'a>(files: &'a [LogFile], ends: &[FileEnd], index: u64) -> Coverage<'a> {
-    let (mut end, mut writers) = (FileEnd { last: index, covered_ms: 0 }, HashSet::new());
+fn gapless_log_extent<'a>(files: &'a [LogFile], ends: &[LogFileEnd], index: u64) -> GaplessLogExtent<'a> {
+    let (mut end, mut writers) = (LogFileEnd { last: index, covered_ms: 0 }, HashSet::new());
     for (file, own) in files.iter().zip(ends).filter(|(_, own)| own.last >= index) {
         let has_earlier = !writers.insert(file.writer);
         if file.after > end.last {
-            return Coverage { end, gap: Some((file, has_earlier)) };
+            return GaplessLogExtent { end, gap: Some((file, has_earlier)) };
         }
-        end = FileEnd { last: end.last.max(own.last), covered_ms: end.covered_ms.max(own.covered_ms) };
+        end = LogFileEnd { last: end.last.max(own.last), covered_ms: end.covered_ms.max(own.covered_ms) };
     }
-    Coverage { end, gap: None }
+    GaplessLogExtent { end, gap: None }
 }
 
 /// The log indexes of the single-range backups, grouped by the directory of their archived log.
-fn backup_indexes(backups: &[Manifest]) -> BTreeMap<String, Vec<u64>> {
+fn backup_log_indexes_by_dir(backups: &[Manifest]) -> BTreeMap<String, Vec<u64>> {
     let mut found: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for backup in backups.iter().filter(|backup| !backup.uses_restore_points()) {
         for range in &backup.ranges {
-            found.entry(directory(&backup.cluster, range.range)).or_default().push(range.index);
+            found.entry(range_log_directory(&backup.cluster, range.range)).or_default().push(range.index);
         }
     }
     found
@@ -71,13 +71,13 @@ impl Store {
         until_ms: u64,
         mut take: impl FnMut(&[u8]) -> Result<ControlFlow<()>, E>,
     ) -> Result<u64, E> {
-        let files = self.files_after((manifest, range))?;
-        let mut end = FileEnd { last: range.index, covered_ms: 0 };
-        self.each_file(&files, |file, content| {
+        let files = self.log_files_after_backup((manifest, range))?;
+        let mut end = LogFileEnd { last: range.index, covered_ms: 0 };
+        self.for_each_log_file(&files, |file, content| {
             if file.after > end.last {
                 return Err(E::from(self.gap_error(end, file)));
             }
-            let flow = self.each_frame(file, &content, |covered_ms, entries| {
+            let flow = self.for_each_log_frame(file, &content, |covered_ms, entries| {
                 end.covered_ms = end.covered_ms.max(covered_ms);
                 for (index, payload) in entries {
                     // Two processes may have archived the same entries.
@@ -101,20 +101,20 @@ impl Store {
     /// # Errors
     ///
     /// The log cannot be read.
-    pub fn archived_until(&self, backups: &[Manifest]) -> Result<Vec<u64>, StoreError> {
+    pub fn archived_until_ms(&self, backups: &[Manifest]) -> Result<Vec<u64>, StoreError> {
         let mut until = BTreeMap::new();
-        for (directory, indexes) in backup_indexes(backups) {
-            let files = LogFile::list(self.files(), &directory)?;
-            let ends = self.ends_of(&files)?;
+        for (directory, indexes) in backup_log_indexes_by_dir(backups) {
+            let files = LogFile::list(self.backend(), &directory)?;
+            let ends = self.log_file_ends(&files)?;
             for index in indexes {
-                until.insert((directory.clone(), index), coverage(&files, &ends, index).end.covered_ms);
+                until.insert((directory.clone(), index), gapless_log_extent(&files, &ends, index).end.covered_ms);
             }
         }
         let of = |backup: &Manifest| {
             if backup.uses_restore_points() {
-                return Ok(self.route_until_gap(backup, u64::MAX)?.complete_ms().unwrap_or(0));
+                return Ok(self.plan_replay_until_gap(backup, u64::MAX)?.last_complete_point_ms().unwrap_or(0));
             }
-            let found = |range: &RangeBackup| until[&(directory(&backup.cluster, range.range), range.index)];
+            let found = |range: &RangeBackup| until[&(range_log_directory(&backup.cluster, range.range), range.index)];
             Ok(backup.ranges.iter().map(found).min().unwrap_or(0))
         };
         backups.iter().map(of).collect()
@@ -123,10 +123,10 @@ impl Store {
     /// The last state of all ranges that the archive after a backup reaches without a gap; none if nothing is archived.
     pub(crate) fn archive_end(&self, backup: &Manifest) -> Result<Option<RestorePoint>, StoreError> {
         let Some(range) = backup.ranges.first().filter(|_| !backup.uses_restore_points()) else {
-            return Ok(self.route_until_gap(backup, u64::MAX)?.last_complete().cloned());
+            return Ok(self.plan_replay_until_gap(backup, u64::MAX)?.last_complete_point().cloned());
         };
-        let files = self.files_after((backup, range))?;
-        let FileEnd { last, covered_ms } = coverage(&files, &self.ends_of(&files)?, range.index).end;
+        let files = self.log_files_after_backup((backup, range))?;
+        let LogFileEnd { last, covered_ms } = gapless_log_extent(&files, &self.log_file_ends(&files)?, range.index).end;
         Ok((covered_ms > 0).then(|| RestorePoint {
             at_ms: covered_ms,
             indexes: [(range.range, last)].into(),
@@ -135,21 +135,27 @@ impl Store {
     }
 
     /// The last index and the last timestamp that the archive of an unsplit cluster's range reaches without a gap.
-    pub(crate) fn last_entry(&self, backup @ (_, range): (&Manifest, &RangeBackup)) -> Result<(u64, u64), StoreError> {
-        let files = self.files_after(backup)?;
-        let ends = self.ends_of(&files)?;
-        let last = coverage(&files, &ends, range.index).end.last;
+    pub(crate) fn last_index_and_timestamp(
+        &self,
+        backup @ (_, range): (&Manifest, &RangeBackup),
+    ) -> Result<(u64, u64), StoreError> {
+        let files = self.log_files_after_backup(backup)?;
+        let ends = self.log_file_ends(&files)?;
+        let last = gapless_log_extent(&files, &ends, range.index).end.last;
         let (mut stamped, mut stamp) = (range.index, range.stamp);
         for (file, end) in files.iter().zip(&ends).rev() {
             if file.after >= last || end.last <= stamped.max(file.after) {
                 continue;
             }
-            _ = self.each_frame(file, &self.fetch(file, FILE_BYTES_MAX)?, |_, entries| {
+            _ = self.for_each_log_frame(file, &self.read_log_file(file, FILE_BYTES_MAX)?, |_, entries| {
                 let later =
                     entries.filter(|(index, payload)| (stamped + 1..=last).contains(index) && !payload.is_empty());
                 if let Some((index, payload)) = later.last() {
                     let entry = Entry::decode(&Bytes::copy_from_slice(payload));
-                    stamp = entry.map_err(|why| self.damaged(&file.listed.name, why.to_string()))?.last_stamp.as_u64();
+                    stamp = entry
+                        .map_err(|why| self.damaged_file_error(&file.listed.name, why.to_string()))?
+                        .last_stamp
+                        .as_u64();
                     stamped = index;
                 }
                 Ok::<_, StoreError>(ControlFlow::Continue(()))
@@ -159,35 +165,36 @@ impl Store {
     }
 
     /// Lists the archive files that a replay after a single-range backup may need.
-    fn files_after(&self, (backup, range): (&Manifest, &RangeBackup)) -> Result<Vec<LogFile>, StoreError> {
-        let mut files = LogFile::list(self.files(), &directory(&backup.cluster, range.range))?;
+    fn log_files_after_backup(&self, (backup, range): (&Manifest, &RangeBackup)) -> Result<Vec<LogFile>, StoreError> {
+        let mut files = LogFile::list(self.backend(), &range_log_directory(&backup.cluster, range.range))?;
         files.retain(|file| !file.is_obsolete(range.index));
         Ok(files)
     }
 
     /// The end of each file. A file is read only if the file names do not give its end.
-    fn ends_of(&self, files: &[LogFile]) -> Result<Vec<FileEnd>, StoreError> {
-        let end = |file: &LogFile| match file.end.or(file.next_after.map(|last| FileEnd { last, covered_ms: 0 })) {
+    fn log_file_ends(&self, files: &[LogFile]) -> Result<Vec<LogFileEnd>, StoreError> {
+        let end = |file: &LogFile| match file.end.or(file.next_after.map(|last| LogFileEnd { last, covered_ms: 0 })) {
             Some(end) => Ok(end),
-            None => self.end_of(file, &self.fetch(file, FILE_BYTES_MAX)?),
+            None => self.scan_log_file_end(file, &self.read_log_file(file, FILE_BYTES_MAX)?),
         };
         files.iter().map(end).collect()
     }
 
     /// Reads all files of the archived logs, and checks that none is missing after these backups. Returns the number of files.
     pub(crate) fn verify_logs(&self, backups: &[Manifest]) -> Result<usize, StoreError> {
-        let (mut indexes, mut count) = (backup_indexes(backups), 0);
+        let (mut indexes, mut count) = (backup_log_indexes_by_dir(backups), 0);
         for directory in self.log_directories()? {
-            let (files, mut ends) = (LogFile::list(self.files(), &directory)?, Vec::new());
-            self.each_file(&files, |file, content| {
-                ends.push(self.end_of(file, &content)?);
+            let (files, mut ends) = (LogFile::list(self.backend(), &directory)?, Vec::new());
+            self.for_each_log_file(&files, |file, content| {
+                ends.push(self.scan_log_file_end(file, &content)?);
                 Ok::<_, StoreError>(ControlFlow::Continue(()))
             })?;
             let indexes = indexes.remove(&directory).unwrap_or_default();
             for index in &indexes {
                 // A gap between two runs of the archiver is not corruption, since the later run begins with a new
                 // backup.
-                if let Coverage { end, gap: Some((file, is_within_run)) } = coverage(&files, &ends, *index)
+                if let GaplessLogExtent { end, gap: Some((file, is_within_run)) } =
+                    gapless_log_extent(&files, &ends, *index)
                     && (is_within_run || indexes.iter().all(|index| *index < file.after))
                 {
                     return Err(self.gap_error(end, file));
@@ -205,16 +212,17 @@ impl Store {
 
     /// Removes archived entries that no backup needs.
     pub(crate) fn prune_log(&self, backups: &[Manifest]) -> Result<(), StoreError> {
-        let mut indexes = backup_indexes(backups);
+        let mut indexes = backup_log_indexes_by_dir(backups);
         for directory in self.log_directories()? {
             // The log of a cluster without a backup is not needed.
             let index = indexes.remove(&directory).into_iter().flatten().min().unwrap_or(u64::MAX);
-            for file in LogFile::list(self.files(), &directory)? {
+            for file in LogFile::list(self.backend(), &directory)? {
                 if file.is_obsolete(index)
-                    || is_abandoned(&file) && self.end_of(&file, &self.fetch(&file, FILE_BYTES_MAX)?)?.last < index
+                    || is_abandoned(&file)
+                        && self.scan_log_file_end(&file, &self.read_log_file(&file, FILE_BYTES_MAX)?)?.last < index
                 {
                     self.check_lock()?;
-                    self.files().remove(&file.listed.name)?;
+                    self.backend().remove(&file.listed.name)?;
                 }
             }
         }
@@ -222,51 +230,51 @@ impl Store {
     }
 
     fn log_directories(&self) -> Result<Vec<String>, StoreError> {
-        let below = |name: &str| Ok(self.files().list(name)?.into_iter().filter(|listed| listed.is_directory));
+        let below = |name: &str| Ok(self.backend().list(name)?.into_iter().filter(|listed| listed.is_directory));
         let mut found = Vec::new();
-        for cluster in below(LOG)? {
+        for cluster in below(LOG_DIR)? {
             found.extend(below(&cluster.name)?.map(|range| range.name));
         }
         Ok(found)
     }
 
-    fn gap_error(&self, FileEnd { last, covered_ms }: FileEnd, next: &LogFile) -> StoreError {
+    fn gap_error(&self, LogFileEnd { last, covered_ms }: LogFileEnd, next: &LogFile) -> StoreError {
         StoreError::NotArchived {
             last,
             covered_ms,
             after: next.after,
-            path: self.files().display_path(&next.listed.name),
+            path: self.backend().display_path(&next.listed.name),
         }
     }
 
     /// Reads an archive file. Fails if the file is missing, or shorter than in the directory listing.
-    pub(super) fn fetch(&self, file: &LogFile, bytes_max: u64) -> Result<Vec<u8>, StoreError> {
+    pub(super) fn read_log_file(&self, file: &LogFile, bytes_max: u64) -> Result<Vec<u8>, StoreError> {
         let (name, bytes) = (&file.listed.name, file.listed.bytes);
         let content = self.read_file(name, if file.end.is_some() { bytes.min(bytes_max) } else { bytes_max })?;
         if (content.len() as u64) < bytes {
-            return Err(self.damaged(name, format!("only {} of its {bytes} bytes were read", content.len())));
+            return Err(self.damaged_file_error(name, format!("only {} of its {bytes} bytes were read", content.len())));
         }
         Ok(content)
     }
 
-    pub(super) fn each_file<E: From<StoreError>>(
+    pub(super) fn for_each_log_file<E: From<StoreError>>(
         &self,
         files: &[LogFile],
         take: impl FnMut(&LogFile, Vec<u8>) -> Result<ControlFlow<()>, E>,
     ) -> Result<(), E> {
-        read_files_in_order(files, FILE_BYTES_MAX, |file, bytes_max| self.fetch(file, bytes_max), take)
+        read_files_in_order(files, FILE_BYTES_MAX, |file, bytes_max| self.read_log_file(file, bytes_max), take)
     }
 
     /// Checks the frames of a file, and passes the time and the entries of each to `take`. Returns the file's end, unless `take` breaks.
-    fn each_frame<E: From<StoreError>>(
+    fn for_each_log_frame<E: From<StoreError>>(
         &self,
         file: &LogFile,
         mut content: &[u8],
         mut take: impl FnMut(u64, &mut dyn Iterator<Item = (u64, &[u8])>) -> Result<ControlFlow<()>, E>,
-    ) -> Result<ControlFlow<(), FileEnd>, E> {
-        let damaged = |why: String| E::from(self.damaged(&file.listed.name, why));
-        let mut end = FileEnd { last: file.after, covered_ms: 0 };
-        while let Some((covered_ms, entries)) = frame::next(&mut content).map_err(damaged)? {
+    ) -> Result<ControlFlow<(), LogFileEnd>, E> {
+        let damaged = |why: String| E::from(self.damaged_file_error(&file.listed.name, why));
+        let mut end = LogFileEnd { last: file.after, covered_ms: 0 };
+        while let Some((covered_ms, entries)) = frame::decode_next(&mut content).map_err(damaged)? {
             let first = end.last.saturating_add(1);
             for (key, _) in Records::parse(&entries).map_err(damaged)? {
                 let next = end.last.checked_add(1).filter(|next| key == next.to_be_bytes());
@@ -284,8 +292,8 @@ impl Store {
         Ok(ControlFlow::Continue(end))
     }
 
-    fn end_of(&self, file: &LogFile, content: &[u8]) -> Result<FileEnd, StoreError> {
-        let flow = self.each_frame(file, content, |_, _| Ok::<_, StoreError>(ControlFlow::Continue(())))?;
+    fn scan_log_file_end(&self, file: &LogFile, content: &[u8]) -> Result<LogFileEnd, StoreError> {
+        let flow = self.for_each_log_frame(file, content, |_, _| Ok::<_, StoreError>(ControlFlow::Continue(())))?;
         Ok(flow.continue_value().expect("nothing breaks"))
     }
 }

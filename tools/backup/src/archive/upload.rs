@@ -34,7 +34,7 @@ struct Upload {
 }
 
 impl Upload {
-    fn bytes(&self) -> usize {
+    fn memory_bytes(&self) -> usize {
         size_of::<Upload>() + self.name.capacity() + self.content.capacity()
     }
 }
@@ -62,7 +62,7 @@ impl UploadQueue {
                     thread::sleep(RETRY_INTERVAL);
                 }
                 let mut stored = lock(&stored);
-                let backlog_bytes = stored.backlog_bytes - upload.bytes();
+                let backlog_bytes = stored.backlog_bytes - upload.memory_bytes();
                 *stored = UploadStatus { covered_ms: upload.covered_ms, backlog_bytes, ..UploadStatus::default() };
             }
         });
@@ -73,7 +73,7 @@ impl UploadQueue {
     pub(super) fn push(&self, name: String, mut content: Vec<u8>, covered_ms: u64) {
         content.shrink_to_fit();
         let upload = Upload { name, content, covered_ms };
-        lock(&self.stored).backlog_bytes += upload.bytes();
+        lock(&self.stored).backlog_bytes += upload.memory_bytes();
         self.queue.send(upload).expect("the thread runs as long as the queue exists");
     }
 

@@ -5,15 +5,15 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::file::{FileEnd, directory, name, points_directory};
+use super::file::{LogFileEnd, log_file_name, range_log_directory, restore_points_directory};
 use super::frame;
 use super::upload::{UploadQueue, UploadStatus};
-use crate::error::{StoreError, at};
+use crate::error::{StoreError, io_error_context};
 use crate::files::{StorageBackend, random_id};
 
 /// A file is rotated when it reaches this size.
-const FILE_BYTES: usize = 4 << 20;
-/// After this time, a file is uploaded even if it is below `FILE_BYTES`. Uploads are batched because each request costs money.
+const FILE_ROTATION_BYTES: usize = 4 << 20;
+/// After this time, a file is uploaded even if it is below `FILE_ROTATION_BYTES`. Uploads are batched because each request costs money.
 const UPLOAD_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The writer of an archived log. It syncs each frame to a directory, or batches frames into files for a bucket.
@@ -25,16 +25,16 @@ pub(crate) struct ArchiveWriter {
     /// The current file: the index before its first entry, its size and its end.
     after: u64,
     bytes: usize,
-    end: FileEnd,
+    end: LogFileEnd,
     /// With several ranges: the time of the last complete restore point. Later frames lack the writes of some ranges.
     complete_ms: Option<u64>,
     /// The frames that await upload to a bucket. None for a local directory, where each frame is written at once.
-    batch: Option<Batch>,
+    batch: Option<UploadBatch>,
 }
 
 /// The frames for the next file in a bucket.
 #[derive(Debug)]
-struct Batch {
+struct UploadBatch {
     frames: Vec<u8>,
     due: Instant,
     uploads: UploadQueue,
@@ -43,38 +43,39 @@ struct Batch {
 impl ArchiveWriter {
     /// Creates a writer for a range's entries after the index `after`. Nothing is written yet.
     pub(crate) fn new(files: Arc<dyn StorageBackend>, cluster: &str, range: u64, after: u64) -> ArchiveWriter {
-        ArchiveWriter::in_directory(files, directory(cluster, range), after)
+        ArchiveWriter::in_directory(files, range_log_directory(cluster, range), after)
     }
 
     /// Creates a writer for a multi-range archive. Its positions, such as `after`, are frame numbers instead of log
     /// indexes.
-    pub(super) fn multi_range(files: Arc<dyn StorageBackend>, cluster: &str, after: u64) -> ArchiveWriter {
-        ArchiveWriter::in_directory(files, points_directory(cluster), after)
+    pub(super) fn new_multi_range(files: Arc<dyn StorageBackend>, cluster: &str, after: u64) -> ArchiveWriter {
+        ArchiveWriter::in_directory(files, restore_points_directory(cluster), after)
     }
 
     fn in_directory(files: Arc<dyn StorageBackend>, directory: String, after: u64) -> ArchiveWriter {
-        let batch = || Batch { frames: Vec::new(), due: Instant::now(), uploads: UploadQueue::start(files.clone()) };
-        let (batch, end) = ((!files.supports_append()).then(batch), FileEnd { last: after, covered_ms: 0 });
+        let batch =
+            || UploadBatch { frames: Vec::new(), due: Instant::now(), uploads: UploadQueue::start(files.clone()) };
+        let (batch, end) = ((!files.supports_append()).then(batch), LogFileEnd { last: after, covered_ms: 0 });
         ArchiveWriter { files, directory, writer: random_id(), after, bytes: 0, end, complete_ms: None, batch }
     }
 
     /// The index of the last appended entry.
-    pub(crate) fn last(&self) -> u64 {
+    pub(crate) fn last_index(&self) -> u64 {
         self.end.last
     }
 
     /// The time until which all acknowledged writes are appended, though perhaps not uploaded yet.
-    pub(crate) fn covered_ms(&self) -> u64 {
+    pub(crate) fn appended_until_ms(&self) -> u64 {
         self.end.covered_ms
     }
 
     /// The time until which the writes of all ranges are appended.
-    pub(crate) fn complete_ms(&self) -> u64 {
+    pub(crate) fn all_ranges_appended_until_ms(&self) -> u64 {
         self.complete_ms.unwrap_or(u64::MAX).min(self.end.covered_ms)
     }
 
     /// Notes that the next frame has a complete restore point of the time `at_ms`.
-    pub(super) fn expect_complete(&mut self, at_ms: u64) {
+    pub(super) fn set_next_complete_point_ms(&mut self, at_ms: u64) {
         self.complete_ms = Some(at_ms);
     }
 
@@ -82,14 +83,16 @@ impl ArchiveWriter {
     pub(crate) fn append(&mut self, last: u64, covered_ms: u64, entries: &[u8]) -> Result<(), StoreError> {
         // Keep the archive's time monotonic despite clock skew between nodes.
         let covered_ms = covered_ms.max(self.end.covered_ms);
-        let frame =
-            frame::encode(covered_ms, entries).map_err(at("write", &self.files.display_path(&self.directory)))?;
+        let frame = frame::encode(covered_ms, entries)
+            .map_err(io_error_context("write", &self.files.display_path(&self.directory)))?;
         match &mut self.batch {
             Some(batch) => batch.frames.extend_from_slice(&frame),
-            None => self.files.append(&name(&self.directory, self.after, self.writer, None), &frame, &|_| {})?,
+            None => {
+                self.files.append(&log_file_name(&self.directory, self.after, self.writer, None), &frame, &|_| {})?
+            }
         }
-        (self.bytes, self.end) = (self.bytes + frame.len(), FileEnd { last, covered_ms });
-        if self.bytes >= FILE_BYTES {
+        (self.bytes, self.end) = (self.bytes + frame.len(), LogFileEnd { last, covered_ms });
+        if self.bytes >= FILE_ROTATION_BYTES {
             self.flush();
             (self.after, self.bytes) = (last, 0);
         }
@@ -97,15 +100,15 @@ impl ArchiveWriter {
     }
 
     /// Whether it is time for [`ArchiveWriter::flush`].
-    pub(crate) fn is_due(&self) -> bool {
+    pub(crate) fn is_flush_due(&self) -> bool {
         self.batch.as_ref().is_some_and(|batch| Instant::now() >= batch.due)
     }
 
     /// Queues the buffered frames for upload, as one file. Does nothing for a directory.
     pub(crate) fn flush(&mut self) {
-        let complete_ms = self.complete_ms();
+        let complete_ms = self.all_ranges_appended_until_ms();
         let Some(batch) = self.batch.as_mut().filter(|batch| !batch.frames.is_empty()) else { return };
-        let name = name(&self.directory, self.after, self.writer, Some(self.end));
+        let name = log_file_name(&self.directory, self.after, self.writer, Some(self.end));
         batch.uploads.push(name, std::mem::take(&mut batch.frames), complete_ms);
         batch.due = Instant::now() + UPLOAD_INTERVAL;
         (self.after, self.bytes) = (self.end.last, 0);
@@ -114,7 +117,7 @@ impl ArchiveWriter {
     pub(crate) fn upload_status(&self) -> UploadStatus {
         match &self.batch {
             Some(batch) => batch.uploads.upload_status(),
-            None => UploadStatus { covered_ms: self.complete_ms(), ..UploadStatus::default() },
+            None => UploadStatus { covered_ms: self.all_ranges_appended_until_ms(), ..UploadStatus::default() },
         }
     }
 }

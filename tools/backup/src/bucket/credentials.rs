@@ -1,4 +1,4 @@
-//! [`Credentials`] caches the S3 credentials, and renews them before they expire. A failed renewal never discards valid
+//! [`CredentialCache`] caches the S3 credentials, and renews them before they expire. A failed renewal never discards valid
 //! credentials.
 //!
 //! The cache in `reqsign`'s signer does not suit a long-running process: it fails a request when a renewal fails, and
@@ -20,13 +20,13 @@ const SIGNING_MARGIN: Duration = Duration::from_secs(10);
 
 /// A cache of the current S3 credentials, which renews them before they expire and after a refusal.
 #[derive(Debug, Default)]
-pub(super) struct Credentials {
+pub(super) struct CredentialCache {
     current: Option<Credential>,
     renewed_at: Timestamp,
     is_refused: bool,
 }
 
-impl Credentials {
+impl CredentialCache {
     /// The credentials to sign with. If `find` fails, the current ones serve until they expire.
     pub(super) fn get(
         &mut self,
@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     /// The access key id in use at `second`, if the provider returns the key id and expiry in `source`.
-    fn key(credentials: &mut Credentials, second: i64, source: Option<(&str, Option<i64>)>) -> Option<String> {
+    fn key(credentials: &mut CredentialCache, second: i64, source: Option<(&str, Option<i64>)>) -> Option<String> {
         let at = |second| Timestamp::from_second(second).unwrap();
         let found = source.map(|(id, expires)| Credential {
             access_key_id: id.to_owned(),
@@ -74,7 +74,7 @@ mod tests {
 
     #[test]
     fn temporary_credentials_are_renewed_in_time_and_outlast_failed_renewals() {
-        let (credentials, next) = (&mut Credentials::default(), Some(("b", Some(2000))));
+        let (credentials, next) = (&mut CredentialCache::default(), Some(("b", Some(2000))));
         assert_eq!(key(credentials, 0, Some(("a", Some(1000)))).unwrap(), "a");
         assert_eq!(key(credentials, 600, next).unwrap(), "a");
         assert_eq!(key(credentials, 800, None).unwrap(), "a");
@@ -86,7 +86,7 @@ mod tests {
 
     #[test]
     fn refused_keys_are_read_again() {
-        let credentials = &mut Credentials::default();
+        let credentials = &mut CredentialCache::default();
         assert_eq!(key(credentials, 0, Some(("a", None))).unwrap(), "a");
         assert_eq!(key(credentials, 9000, Some(("b", None))).unwrap(), "a");
         credentials.handle_refusal();

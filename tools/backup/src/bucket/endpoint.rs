@@ -19,15 +19,15 @@ pub(super) struct Endpoint {
 }
 
 /// Percent-encodes a segment of a path, or a value in a query.
-pub(super) fn encode(text: &str) -> String {
+pub(super) fn percent_encode(text: &str) -> String {
     utf8_percent_encode(text, &AWS_URI_ENCODE_SET).to_string()
 }
 
 impl Endpoint {
-    pub(super) fn find(context: &Context, bucket: &str) -> anyhow::Result<Endpoint> {
+    pub(super) fn resolve(context: &Context, bucket: &str) -> anyhow::Result<Endpoint> {
         ensure!(!bucket.is_empty(), "the name of a bucket is needed: s3://BUCKET/PREFIX");
         let profile = block_on(SharedConfig::new().load(context)).context("~/.aws/config or ~/.aws/credentials")?;
-        let (bucket, region) = (encode(bucket), profile.region().unwrap_or("us-east-1").to_owned());
+        let (bucket, region) = (percent_encode(bucket), profile.region().unwrap_or("us-east-1").to_owned());
         let service = context.env_var("AWS_ENDPOINT_URL_S3").or_else(|| context.env_var("AWS_ENDPOINT_URL"));
         let service = service.or_else(|| services_endpoint_url(context, &profile));
         let domain = if region.starts_with("cn-") { "amazonaws.com.cn" } else { "amazonaws.com" };
@@ -62,7 +62,7 @@ fn services_endpoint_url(context: &Context, profile: &Profile) -> Option<String>
 
 #[cfg(test)]
 mod tests {
-    use super::super::host::context;
+    use super::super::host::signing_context;
     use super::*;
 
     #[test]
@@ -76,7 +76,7 @@ mod tests {
         let find = |bucket, variables: &[(&str, &str)]| {
             let variables = [variables, &[("AWS_CONFIG_FILE", file.path().to_str().unwrap())]].concat();
             let variables = variables.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned()));
-            Endpoint::find(&context(variables.collect()), bucket).map(|found| found.url)
+            Endpoint::resolve(&signing_context(variables.collect()), bucket).map(|found| found.url)
         };
         assert_eq!(find("b", &[]).unwrap(), "https://b.s3.eu-west-1.amazonaws.com");
         assert_eq!(find("a.b", &[("AWS_REGION", "cn-north-1")]).unwrap(), "https://s3.cn-north-1.amazonaws.com.cn/a.b");
@@ -91,6 +91,6 @@ mod tests {
 
     #[test]
     fn what_is_no_letter_is_encoded() {
-        assert_eq!(encode("a/b c+ü~"), "a%2Fb%20c%2B%C3%BC~");
+        assert_eq!(percent_encode("a/b c+ü~"), "a%2Fb%20c%2B%C3%BC~");
     }
 }

@@ -16,30 +16,34 @@ use sha1::{Digest, Sha1};
 use sha2::Sha256;
 use ureq::http::{Request, Response};
 
-use super::http::{Http, MESSAGE_BYTES_MAX};
-use crate::hash::hash;
+use super::http::{HttpClient, SMALL_RESPONSE_BYTES_MAX};
+use crate::hash::sha256;
 
 /// Maximum bytes read from a profile or token file.
 const FILE_BYTES_MAX: u64 = 16 << 20;
 
 #[derive(Debug)]
-struct Host;
+struct ReqsignHostAdapter;
 
 /// The environment variables of this process. An empty variable counts as unset.
-pub(super) fn variables() -> HashMap<String, String> {
+pub(super) fn non_empty_env_vars() -> HashMap<String, String> {
     let all = env::vars_os().filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
     all.map(|(name, value)| (name, value.trim().to_owned())).filter(|(_, value)| !value.is_empty()).collect()
 }
 
 /// A `reqsign` context with these environment variables. It has no HTTP client yet: the client's CAs are read from the profile first.
-pub(super) fn context(variables: HashMap<String, String>) -> Context {
+pub(super) fn signing_context(variables: HashMap<String, String>) -> Context {
     let env = StaticEnv { home_dir: variables.get("HOME").map(Into::into), envs: variables };
-    Context::new().with_env(env).with_file_read(Host).with_command_execute(Host).with_crypto(Host)
+    Context::new()
+        .with_env(env)
+        .with_file_read(ReqsignHostAdapter)
+        .with_command_execute(ReqsignHostAdapter)
+        .with_crypto(ReqsignHostAdapter)
 }
 
 /// Strips a BOM, CRs and comments from an AWS configuration file. If the file has profiles, also strips stray lines and
 /// needless indentation, which `reqsign` would parse as continuation lines.
-fn normalize(text: &str) -> String {
+fn normalize_aws_config(text: &str) -> String {
     let mut out = String::new();
     // The indentation of a line such as `s3 =`, while its nested settings follow.
     let mut parent = None;
@@ -61,32 +65,32 @@ fn normalize(text: &str) -> String {
     out
 }
 
-impl FileRead for Host {
+impl FileRead for ReqsignHostAdapter {
     async fn file_read(&self, path: &str) -> Result<Vec<u8>> {
         let mut bytes = Vec::new();
         File::open(path)?.take(FILE_BYTES_MAX).read_to_end(&mut bytes)?;
-        Ok(normalize(&String::from_utf8_lossy(&bytes)).into_bytes())
+        Ok(normalize_aws_config(&String::from_utf8_lossy(&bytes)).into_bytes())
     }
 }
 
-impl CommandExecute for Host {
+impl CommandExecute for ReqsignHostAdapter {
     async fn command_execute(&self, program: &str, arguments: &[&str]) -> Result<CommandOutput> {
         let mut child = Command::new(program).args(arguments).stdout(Stdio::piped()).spawn()?;
         let mut stdout = Vec::new();
-        let read = child.stdout.take().expect("it is piped").take(MESSAGE_BYTES_MAX).read_to_end(&mut stdout);
+        let read = child.stdout.take().expect("it is piped").take(SMALL_RESPONSE_BYTES_MAX).read_to_end(&mut stdout);
         let status = child.wait()?.code().unwrap_or(-1);
         read?;
         Ok(CommandOutput { status, stdout, stderr: Vec::new() })
     }
 }
 
-impl CryptoProvider for Host {
+impl CryptoProvider for ReqsignHostAdapter {
     fn sha1(&self, input: &[u8]) -> Result<[u8; 20]> {
         Ok(Sha1::digest(input).into())
     }
 
     fn sha256(&self, input: &[u8]) -> Result<[u8; 32]> {
-        Ok(hash(input))
+        Ok(sha256(input))
     }
 
     fn hmac_sha1(&self, key: &[u8], input: &[u8]) -> Result<[u8; 20]> {
@@ -100,10 +104,10 @@ impl CryptoProvider for Host {
     }
 }
 
-impl HttpSend for Http {
+impl HttpSend for HttpClient {
     async fn http_send(&self, request: Request<Bytes>) -> Result<Response<Bytes>> {
         let (head, body) = request.into_parts();
-        let answer = self.send(Request::from_parts(head, &body[..]), MESSAGE_BYTES_MAX)?;
+        let answer = self.send(Request::from_parts(head, &body[..]), SMALL_RESPONSE_BYTES_MAX)?;
         // Trim whitespace: `reqsign` puts a returned token or role name into its next request.
         Ok(answer.map(|body| Bytes::copy_from_slice(body.trim_ascii())))
     }

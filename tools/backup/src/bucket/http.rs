@@ -1,4 +1,4 @@
-//! [`Http`]: the blocking HTTP client for S3 and the credential services. Every request has a timeout, and every
+//! [`HttpClient`]: the blocking HTTP client for S3 and the credential services. Every request has a timeout, and every
 //! response a size limit.
 
 use std::io::{self, ErrorKind, Read};
@@ -15,7 +15,7 @@ use crate::compression::check_size;
 /// Maximum number of concurrent background requests, and of idle connections to a host.
 pub(super) const CONCURRENT_REQUESTS_MAX: usize = 8;
 /// Maximum size of an answer that is neither a file nor a listing: an error, or credentials.
-pub(super) const MESSAGE_BYTES_MAX: u64 = 64 << 10;
+pub(super) const SMALL_RESPONSE_BYTES_MAX: u64 = 64 << 10;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout of a single socket read or write.
 const SOCKET_TIMEOUT: Duration = Duration::from_secs(30);
@@ -29,7 +29,7 @@ pub(super) type HttpResponse = Response<Vec<u8>>;
 
 /// A blocking HTTP client with a connection pool. Can be used from several threads.
 #[derive(Clone, Debug)]
-pub(super) struct Http {
+pub(super) struct HttpClient {
     agent: Agent,
     timeout: Duration,
     uses_proxy: bool,
@@ -69,9 +69,9 @@ fn io_error(error: ureq::Error) -> io::Error {
     }
 }
 
-impl Http {
+impl HttpClient {
     /// Trusts the CAs in the file `ca_bundle`; without it, those that this machine trusts.
-    pub(super) fn new(ca_bundle: Option<&str>) -> io::Result<Http> {
+    pub(super) fn new(ca_bundle: Option<&str>) -> io::Result<HttpClient> {
         #[expect(deprecated, reason = "it has no post-quantum key exchange; providers that do take minutes to compile")]
         let provider = Arc::new(ring::default_provider());
         let tls =
@@ -86,12 +86,12 @@ impl Http {
             .timeout_connect(Some(CONNECT_TIMEOUT))
             .timeout_per_read(Some(SOCKET_TIMEOUT))
             .timeout_per_write(Some(SOCKET_TIMEOUT));
-        Ok(Http { agent: agent.build().new_agent(), timeout: REQUEST_TIMEOUT, uses_proxy: true })
+        Ok(HttpClient { agent: agent.build().new_agent(), timeout: REQUEST_TIMEOUT, uses_proxy: true })
     }
 
     /// A client for the EC2 or ECS metadata service. It uses no proxy, which would see the credentials or fetch those of its own machine.
-    pub(super) fn for_metadata_service(&self) -> Http {
-        Http { agent: self.agent.clone(), timeout: METADATA_SERVICE_TIMEOUT, uses_proxy: false }
+    pub(super) fn for_metadata_service(&self) -> HttpClient {
+        HttpClient { agent: self.agent.clone(), timeout: METADATA_SERVICE_TIMEOUT, uses_proxy: false }
     }
 
     /// Sends a request once. A successful answer of more than `bytes_max` is [`ErrorKind::FileTooLarge`]; a long error body is truncated.
@@ -101,7 +101,7 @@ impl Http {
         let (head, body) = request.run().map_err(io_error)?.into_parts();
         let is_success = head.status.is_success();
         // Even with a success status, the body may be an error document that is larger than the expected file.
-        let bytes_max = if is_success { bytes_max.max(MESSAGE_BYTES_MAX) } else { MESSAGE_BYTES_MAX };
+        let bytes_max = if is_success { bytes_max.max(SMALL_RESPONSE_BYTES_MAX) } else { SMALL_RESPONSE_BYTES_MAX };
         let check = |bytes| if is_success { check_size(bytes, bytes_max) } else { Ok(()) };
         check(body.content_length().unwrap_or(0))?;
         let mut bytes = Vec::new();

@@ -32,7 +32,7 @@ use std::time::Duration;
 
 use self::http::CONCURRENT_REQUESTS_MAX;
 use self::remote::S3Client;
-use crate::error::{StoreError, at};
+use crate::error::{StoreError, io_error_context};
 use crate::files::{AccessMode, DirEntry, StorageBackend, StoreLock, lock, now_ms, random_id};
 
 /// The directory of leases: one file for each process that adds or removes files. The process renews its lease by
@@ -74,7 +74,7 @@ impl Bucket {
     }
 
     /// Runs a request on another thread, as soon as fewer than [`CONCURRENT_REQUESTS_MAX`] run.
-    fn start(
+    fn spawn_request(
         &self,
         request: impl FnOnce(&S3Client) -> Result<(), StoreError> + Send + 'static,
     ) -> Result<(), StoreError> {
@@ -101,7 +101,7 @@ impl InFlightRequests {
         match state.failure.take() {
             Some(failure) => Err(failure),
             None if state.has_failed => {
-                Err(at("use", Path::new("the bucket"))(io::Error::other("an earlier request has failed")))
+                Err(io_error_context("use", Path::new("the bucket"))(io::Error::other("an earlier request has failed")))
             }
             None => Ok(()),
         }
@@ -132,7 +132,7 @@ impl StorageBackend for Bucket {
             known.insert(name.to_owned());
         }
         let name = name.to_owned();
-        self.start(move |remote| remote.put(&name, &bytes, &|_| {}))
+        self.spawn_request(move |remote| remote.put(&name, &bytes, &|_| {}))
     }
 
     fn sync(&self, _: &BTreeSet<String>) -> Result<(), StoreError> {
@@ -163,7 +163,7 @@ impl StorageBackend for Bucket {
 
     fn remove(&self, name: &str) -> Result<(), StoreError> {
         let name = name.to_owned();
-        self.start(move |remote| remote.delete(&name))
+        self.spawn_request(move |remote| remote.delete(&name))
     }
 
     /// Writes this process's lease file before listing the others. So if two processes race, at least one sees the
@@ -215,9 +215,10 @@ impl BucketLease {
         let thread = thread::spawn(move || {
             while over.recv_timeout(LEASE_RENEWAL_INTERVAL) == Err(RecvTimeoutError::Timeout) {
                 let begun_ms = now_ms();
-                if !is_unexpired(renewed.load(Ordering::Relaxed)) {
+                if !is_lease_unexpired(renewed.load(Ordering::Relaxed)) {
                     renewed.store(u64::MAX, Ordering::Relaxed);
-                } else if remote.put(&name, &[], &|_| {}).is_ok() && is_unexpired(renewed.load(Ordering::Relaxed)) {
+                } else if remote.put(&name, &[], &|_| {}).is_ok() && is_lease_unexpired(renewed.load(Ordering::Relaxed))
+                {
                     renewed.store(begun_ms, Ordering::Relaxed);
                 }
             }
@@ -229,13 +230,13 @@ impl BucketLease {
 }
 
 /// Whether a lease that was renewed at `renewed_ms` has not expired, so that other processes still respect it.
-fn is_unexpired(renewed_ms: u64) -> bool {
+fn is_lease_unexpired(renewed_ms: u64) -> bool {
     renewed_ms.saturating_add(LEASE_TTL_MS) > now_ms() && renewed_ms != u64::MAX
 }
 
 impl StoreLock for BucketLease {
     fn is_held(&self) -> bool {
-        is_unexpired(self.renewed_ms.load(Ordering::Relaxed))
+        is_lease_unexpired(self.renewed_ms.load(Ordering::Relaxed))
     }
 }
 

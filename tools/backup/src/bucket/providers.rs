@@ -1,4 +1,4 @@
-//! [`Providers`]: asks `reqsign`'s credential providers, in order: variables, profile, web identity, container, machine.
+//! [`CredentialProviderChain`]: asks `reqsign`'s credential providers, in order: variables, profile, web identity, container, machine.
 //!
 //! The first source that is configured decides. `reqsign`'s default chain goes on after an error, which hides the cause and may sign with the role of
 //! the machine instead.
@@ -15,19 +15,19 @@ use reqsign_aws_v4::{
 };
 use reqsign_core::{Context, Error, ProvideCredential, Signer};
 
-use super::http::Http;
+use super::http::HttpClient;
 
 /// Maximum length of a chain of `source_profile`s. A longer one is a cycle.
-const PROFILES_MAX: usize = 8;
-const SESSION_NAME: &str = "dstore";
-const NOT_FOUND: &str =
+const PROFILE_CHAIN_DEPTH_MAX: usize = 8;
+const ROLE_SESSION_NAME: &str = "dstore";
+const NO_CREDENTIALS_MESSAGE: &str =
     "no credentials were found: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or give this machine a role";
 
 /// The result of one credential provider. None if that provider is not configured.
 type ProviderResult = anyhow::Result<Option<Credential>>;
 
 /// The chain of AWS credential providers.
-pub(super) struct Providers {
+pub(super) struct CredentialProviderChain {
     context: Context,
     /// The context for the EC2 and ECS metadata services, which are never reached through a proxy.
     local: Context,
@@ -39,15 +39,15 @@ fn query_provider(context: &Context, provider: &impl ProvideCredential<Credentia
     Ok((|| block_on(provider.provide_credential(context))).retry(backoff).when(Error::is_retryable).call()?)
 }
 
-impl Providers {
-    pub(super) fn new(context: &Context, http: &Http, region: &str) -> Providers {
+impl CredentialProviderChain {
+    pub(super) fn new(context: &Context, http: &HttpClient, region: &str) -> CredentialProviderChain {
         let [context, local] =
             [http.clone(), http.for_metadata_service()].map(|http| context.clone().with_http_send(http));
-        Providers { context, local, region: region.to_owned() }
+        CredentialProviderChain { context, local, region: region.to_owned() }
     }
 
     /// Reads or fetches credentials anew.
-    pub(super) fn find(&self) -> anyhow::Result<Credential> {
+    pub(super) fn load_credentials(&self) -> anyhow::Result<Credential> {
         let sources = [
             Self::env_credentials,
             Self::selected_profile_credentials,
@@ -55,7 +55,8 @@ impl Providers {
             Self::ecs_credentials,
             Self::ec2_credentials,
         ];
-        let mut found = sources.iter().find_map(|source| source(self).transpose()).context(NOT_FOUND)??;
+        let mut found =
+            sources.iter().find_map(|source| source(self).transpose()).context(NO_CREDENTIALS_MESSAGE)??;
         found.session_token.take_if(|token| token.is_empty());
         Ok(found)
     }
@@ -73,26 +74,28 @@ impl Providers {
     }
 
     fn profile_credentials(&self, name: &str, depth: usize) -> ProviderResult {
-        ensure!(depth < PROFILES_MAX, "source_profile leads in a circle");
+        ensure!(depth < PROFILE_CHAIN_DEPTH_MAX, "source_profile leads in a circle");
         let profile = block_on(SharedConfig::new().with_profile(name).load(&self.context))?;
-        let Some(role) = profile.get("role_arn") else { return self.without_role(&profile) };
+        let Some(role) = profile.get("role_arn") else { return self.direct_profile_credentials(&profile) };
         if let Some(file) = profile.get("web_identity_token_file") {
-            return self.exchange_token(role, file, profile.get("role_session_name"));
+            return self.assume_role_with_web_identity(role, file, profile.get("role_session_name"));
         }
         let source = match (profile.get("source_profile"), profile.get("credential_source")) {
-            (Some(source), _) if source == name => self.without_role(&profile),
+            (Some(source), _) if source == name => self.direct_profile_credentials(&profile),
             (Some(source), _) => self.profile_credentials(source, depth + 1),
             (None, Some("Environment")) => self.env_credentials(),
             (None, Some("EcsContainer")) => self.ecs_credentials(),
             (None, Some("Ec2InstanceMetadata")) => self.ec2_credentials(),
             (None, Some(other)) => bail!("credential_source {other} is unknown"),
             // Some login tools note the role beside the keys that they have fetched for it.
-            (None, None) => return self.without_role(&profile)?.context("role_arn needs a source_profile").map(Some),
+            (None, None) => {
+                return self.direct_profile_credentials(&profile)?.context("role_arn needs a source_profile").map(Some);
+            }
         };
         self.assume_role(role, &profile, &source?.context("the source of its role has no credentials")?)
     }
 
-    fn without_role(&self, profile: &Profile) -> ProviderResult {
+    fn direct_profile_credentials(&self, profile: &Profile) -> ProviderResult {
         let name = profile.name();
         if profile.get("aws_access_key_id").is_some_and(|id| !id.is_empty()) {
             query_provider(&self.context, &ProfileCredentialProvider::new().with_profile(name))
@@ -113,7 +116,7 @@ impl Providers {
         }
         let signer = Signer::new(self.context.clone(), keys, RequestSigner::new("sts", &self.region));
         let mut provider = AssumeRoleCredentialProvider::new(role.to_owned(), signer)
-            .with_role_session_name(profile.get("role_session_name").unwrap_or(SESSION_NAME).to_owned())
+            .with_role_session_name(profile.get("role_session_name").unwrap_or(ROLE_SESSION_NAME).to_owned())
             .with_region(self.region.clone())
             .with_regional_sts_endpoint();
         if let Some(id) = profile.get("external_id") {
@@ -125,12 +128,12 @@ impl Providers {
     fn web_identity_credentials(&self) -> ProviderResult {
         let Some(file) = self.context.env_var("AWS_WEB_IDENTITY_TOKEN_FILE") else { return Ok(None) };
         let role = self.context.env_var("AWS_ROLE_ARN").context("AWS_WEB_IDENTITY_TOKEN_FILE needs AWS_ROLE_ARN")?;
-        self.exchange_token(&role, &file, self.context.env_var("AWS_ROLE_SESSION_NAME").as_deref())
+        self.assume_role_with_web_identity(&role, &file, self.context.env_var("AWS_ROLE_SESSION_NAME").as_deref())
     }
 
-    fn exchange_token(&self, role: &str, file: &str, session: Option<&str>) -> ProviderResult {
+    fn assume_role_with_web_identity(&self, role: &str, file: &str, session: Option<&str>) -> ProviderResult {
         let provider = AssumeRoleWithWebIdentityCredentialProvider::with_config(role.to_owned(), file.into())
-            .with_role_session_name(session.unwrap_or(SESSION_NAME).to_owned())
+            .with_role_session_name(session.unwrap_or(ROLE_SESSION_NAME).to_owned())
             .with_region(self.region.clone())
             .with_regional_sts_endpoint();
         query_provider(&self.context, &provider).with_context(|| format!("the web identity in {file}"))
@@ -153,6 +156,6 @@ impl Providers {
         if let Some(url) = self.local.env_var("AWS_EC2_METADATA_SERVICE_ENDPOINT") {
             provider = provider.with_endpoint(url.trim_end_matches('/'));
         }
-        query_provider(&self.local, &provider).context(NOT_FOUND)
+        query_provider(&self.local, &provider).context(NO_CREDENTIALS_MESSAGE)
     }
 }

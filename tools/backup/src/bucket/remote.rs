@@ -18,15 +18,15 @@ use reqsign_core::time::Timestamp;
 use reqsign_core::{Context, SignRequest};
 use ureq::http::{Method, Request};
 
-use super::credentials::Credentials;
-use super::endpoint::{Endpoint, encode};
+use super::credentials::CredentialCache;
+use super::endpoint::{Endpoint, percent_encode};
 use super::host;
-use super::http::{Http, HttpResponse};
-use super::providers::Providers;
-use super::xml::{Listing, PAGE_BYTES_MAX, Page, S3Error};
-use crate::error::{StoreError, at};
+use super::http::{HttpClient, HttpResponse};
+use super::providers::CredentialProviderChain;
+use super::xml::{ListObjectsPage, Listing, PAGE_BYTES_MAX, S3Error};
+use crate::error::{StoreError, io_error_context};
 use crate::files::{DirEntry, lock};
-use crate::hash::{hash, to_hex};
+use crate::hash::{sha256, to_hex};
 
 /// A failing request is retried for at most this time.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -42,26 +42,26 @@ const TRANSIENT_CODES: [&str; 5] =
 
 /// Why an attempt has failed.
 #[derive(Debug)]
-struct Failure {
+struct RequestFailure {
     error: io::Error,
     is_transient: bool,
 }
 
-impl Failure {
-    fn transient(why: &str) -> Failure {
-        Failure { error: io::Error::other(why), is_transient: true }
+impl RequestFailure {
+    fn transient(why: &str) -> RequestFailure {
+        RequestFailure { error: io::Error::other(why), is_transient: true }
     }
 }
 
 /// A blocking S3 client for one bucket and prefix. Can be used from several threads.
 pub(super) struct S3Client {
-    http: Http,
+    http: HttpClient,
     endpoint: Endpoint,
     bucket: String,
     prefix: String,
     context: Context,
-    providers: Providers,
-    credentials: Mutex<Credentials>,
+    providers: CredentialProviderChain,
+    credentials: Mutex<CredentialCache>,
     backoff: ExponentialBuilder,
     /// Whether the service has answered yet. Until then, a wrong address or key is likelier than an outage, and is reported at once.
     is_reached: AtomicBool,
@@ -76,14 +76,14 @@ impl std::fmt::Debug for S3Client {
 
 impl S3Client {
     pub(super) fn new(bucket: &str, prefix: &str) -> anyhow::Result<S3Client> {
-        let context = host::context(host::variables());
-        let endpoint = Endpoint::find(&context, bucket)?;
-        let http = Http::new(endpoint.ca_bundle.as_deref())?;
+        let context = host::signing_context(host::non_empty_env_vars());
+        let endpoint = Endpoint::resolve(&context, bucket)?;
+        let http = HttpClient::new(endpoint.ca_bundle.as_deref())?;
         let attempts = context.env_var("AWS_MAX_ATTEMPTS").map_or(Ok(usize::MAX), |text| text.parse());
         let retries = attempts.context("AWS_MAX_ATTEMPTS")?.saturating_sub(1);
         let backoff = ExponentialBuilder::new().with_min_delay(BACKOFF_MIN).with_max_delay(BACKOFF_MAX);
         Ok(S3Client {
-            providers: Providers::new(&context, &http, &endpoint.region),
+            providers: CredentialProviderChain::new(&context, &http, &endpoint.region),
             http,
             endpoint,
             bucket: bucket.to_owned(),
@@ -105,7 +105,7 @@ impl S3Client {
         self.retry(("read", name), &|_| {}, || self.get_once(name, bytes_max))
     }
 
-    fn get_once(&self, name: &str, bytes_max: u64) -> Result<Option<Vec<u8>>, Failure> {
+    fn get_once(&self, name: &str, bytes_max: u64) -> Result<Option<Vec<u8>>, RequestFailure> {
         Ok(none_if_missing(self.send(Method::GET, &self.url(name), &[], bytes_max))?.map(HttpResponse::into_body))
     }
 
@@ -118,7 +118,7 @@ impl S3Client {
             if is_confirmed || self.get_once(name, bytes.len() as u64)?.as_deref() == Some(bytes) {
                 return Ok(());
             }
-            Err(Failure::transient("the service has accepted the file, but does not have it"))
+            Err(RequestFailure::transient("the service has accepted the file, but does not have it"))
         })
     }
 
@@ -126,10 +126,10 @@ impl S3Client {
         self.retry(("remove", name), &|_| {}, || {
             // The removal must be certain: a surviving manifest would lose its chunks. S3 confirms with 204.
             let is_confirmed = self.send(Method::DELETE, &self.url(name), &[], 0).map(|answer| answer.status() == 204);
-            if none_if_missing(is_confirmed)? == Some(true) || self.page(name, "")?.lacks(name) {
+            if none_if_missing(is_confirmed)? == Some(true) || self.fetch_listing_page(name, "")?.lacks_file(name) {
                 return Ok(());
             }
-            Err(Failure::transient("the service has kept the file"))
+            Err(RequestFailure::transient("the service has kept the file"))
         })
     }
 
@@ -139,32 +139,36 @@ impl S3Client {
         let delimiter = if is_flat { "delimiter=%2F&" } else { "" };
         let (mut listing, mut query) = (Listing::default(), delimiter.to_owned());
         loop {
-            let page = self.retry(("read", directory), &|_| {}, || self.page(&beginning, &query))?;
-            match listing.add(page).map_err(io::Error::other).map_err(at("read", &self.display_path(directory)))? {
-                Some(token) => query = format!("continuation-token={}&{delimiter}", encode(&token)),
+            let page = self.retry(("read", directory), &|_| {}, || self.fetch_listing_page(&beginning, &query))?;
+            match listing
+                .add(page)
+                .map_err(io::Error::other)
+                .map_err(io_error_context("read", &self.display_path(directory)))?
+            {
+                Some(token) => query = format!("continuation-token={}&{delimiter}", percent_encode(&token)),
                 None => return Ok(listing.finish()),
             }
         }
     }
 
-    fn page(&self, beginning: &str, query: &str) -> Result<Page, Failure> {
-        let (url, prefix) = (&self.endpoint.url, encode(&format!("{}{beginning}", self.prefix)));
+    fn fetch_listing_page(&self, beginning: &str, query: &str) -> Result<ListObjectsPage, RequestFailure> {
+        let (url, prefix) = (&self.endpoint.url, percent_encode(&format!("{}{beginning}", self.prefix)));
         // A virtual-hosted URL, whose host names the bucket, has no path yet.
         let root = if url.matches('/').count() == 2 { "/" } else { "" };
         let answer =
             self.send(Method::GET, &format!("{url}{root}?{query}list-type=2&prefix={prefix}"), &[], PAGE_BYTES_MAX)?;
-        Page::parse(answer.body(), &self.prefix, beginning).map_err(Failure::transient)
+        ListObjectsPage::parse(answer.body(), &self.prefix, beginning).map_err(RequestFailure::transient)
     }
 
     fn url(&self, name: &str) -> String {
-        format!("{}/{}", self.endpoint.url, encode(&format!("{}{name}", self.prefix)).replace("%2F", "/"))
+        format!("{}/{}", self.endpoint.url, percent_encode(&format!("{}{name}", self.prefix)).replace("%2F", "/"))
     }
 
     fn retry<T>(
         &self,
         (verb, name): (&'static str, &str),
         warn: &dyn Fn(String),
-        attempt: impl FnMut() -> Result<T, Failure>,
+        attempt: impl FnMut() -> Result<T, RequestFailure>,
     ) -> Result<T, StoreError> {
         let (began, path) = (Instant::now(), self.display_path(name));
         let result = attempt
@@ -172,7 +176,7 @@ impl S3Client {
             .when(|failure| failure.is_transient && began.elapsed() < RETRY_TIMEOUT)
             .notify(|failure, _| warn(format!("cannot {verb} {}: {}", path.display(), failure.error)))
             .call();
-        result.map_err(|Failure { error, is_transient }| {
+        result.map_err(|RequestFailure { error, is_transient }| {
             if is_transient {
                 StoreError::Unavailable { verb, path, error }
             } else {
@@ -182,7 +186,7 @@ impl S3Client {
     }
 
     /// Sends a request once. A missing file is [`ErrorKind::NotFound`].
-    fn send(&self, method: Method, url: &str, body: &[u8], bytes_max: u64) -> Result<HttpResponse, Failure> {
+    fn send(&self, method: Method, url: &str, body: &[u8], bytes_max: u64) -> Result<HttpResponse, RequestFailure> {
         use ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, FileTooLarge, TimedOut, UnexpectedEof};
         let was_reached = self.is_reached.load(Ordering::Relaxed);
         let request = self.sign(method, url, body).map_err(|error| io::Error::other(format!("{error:#}")));
@@ -196,29 +200,34 @@ impl S3Client {
             if matches!(error.kind(), BrokenPipe | ConnectionReset) {
                 lock(&self.credentials).handle_refusal();
             }
-            Failure { error, is_transient }
+            RequestFailure { error, is_transient }
         })?;
         self.is_reached.store(true, Ordering::Relaxed);
         match S3Error::parse(answer.body()) {
             None if answer.status().is_success() => Ok(answer),
-            refusal => Err(self.failure(&answer, refusal.unwrap_or_default(), was_reached)),
+            refusal => Err(self.classify_error_response(&answer, refusal.unwrap_or_default(), was_reached)),
         }
     }
 
     fn sign<'a>(&self, method: Method, url: &str, body: &'a [u8]) -> anyhow::Result<Request<&'a [u8]>> {
-        let mut request = Request::builder().uri(url).header("x-amz-content-sha256", to_hex(&hash(body)));
+        let mut request = Request::builder().uri(url).header("x-amz-content-sha256", to_hex(&sha256(body)));
         if method == Method::PUT {
             // Object Lock demands a checksum. More services support `Content-MD5` than `x-amz-checksum-*`.
             request = request.header("content-md5", base64_encode(&Md5::digest(body)));
         }
         let (mut head, body) = request.method(method).body(body)?.into_parts();
-        let credential = lock(&self.credentials).get(Timestamp::now(), || self.providers.find())?;
+        let credential = lock(&self.credentials).get(Timestamp::now(), || self.providers.load_credentials())?;
         let signer = RequestSigner::new("s3", &self.endpoint.region);
         block_on(signer.sign_request(&self.context, &mut head, Some(&credential), None))?;
         Ok(Request::from_parts(head, body))
     }
 
-    fn failure(&self, answer: &HttpResponse, S3Error { code, message }: S3Error, was_reached: bool) -> Failure {
+    fn classify_error_response(
+        &self,
+        answer: &HttpResponse,
+        S3Error { code, message }: S3Error,
+        was_reached: bool,
+    ) -> RequestFailure {
         let (status, is_about_key) = (answer.status().as_u16(), CREDENTIAL_ERROR_CODES.contains(&&code[..]));
         if is_about_key || matches!(status, 401 | 403) {
             lock(&self.credentials).handle_refusal();
@@ -233,12 +242,15 @@ impl S3Client {
             _ => String::new(),
         };
         let kind = if status == 404 && code != "NoSuchBucket" { ErrorKind::NotFound } else { ErrorKind::Other };
-        Failure { error: io::Error::new(kind, format!("{status} {code} {message}{advice}").trim_end()), is_transient }
+        RequestFailure {
+            error: io::Error::new(kind, format!("{status} {code} {message}{advice}").trim_end()),
+            is_transient,
+        }
     }
 }
 
 /// Turns a `NotFound` failure into None.
-fn none_if_missing<T>(result: Result<T, Failure>) -> Result<Option<T>, Failure> {
+fn none_if_missing<T>(result: Result<T, RequestFailure>) -> Result<Option<T>, RequestFailure> {
     match result {
         Err(failure) if failure.error.kind() == ErrorKind::NotFound => Ok(None),
         result => result.map(Some),

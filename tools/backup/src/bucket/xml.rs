@@ -7,9 +7,9 @@ use std::collections::HashSet;
 use dstore_storage::date::parse_time;
 use roxmltree::{Document, Node, ParsingOptions};
 
-use super::http::MESSAGE_BYTES_MAX;
+use super::http::SMALL_RESPONSE_BYTES_MAX;
 use crate::files::{DirEntry, now_ms};
-use crate::hash::hash;
+use crate::hash::sha256;
 
 /// Maximum size of a page, which has up to a thousand names of up to 1 KiB.
 pub(super) const PAGE_BYTES_MAX: u64 = 4 << 20;
@@ -20,7 +20,7 @@ const LISTING_BYTES_MAX: usize = 512 << 20;
 /// Maximum number of pages. Some may be empty, where a bucket has many delete markers.
 const PAGES_MAX: usize = 20_000;
 /// The code and the message of an S3 error are each truncated to this length.
-const TEXT_CHARS_MAX: usize = 500;
+const ERROR_TEXT_CHARS_MAX: usize = 500;
 
 fn parse(body: &[u8]) -> Option<Document<'_>> {
     // Amazon sends spaces to keep a connection open while it works.
@@ -29,7 +29,7 @@ fn parse(body: &[u8]) -> Option<Document<'_>> {
 }
 
 /// The text of an element's child.
-fn text<'a>(element: Node<'a, '_>, name: &str) -> Option<&'a str> {
+fn child_text<'a>(element: Node<'a, '_>, name: &str) -> Option<&'a str> {
     element.children().find(|child| child.tag_name().name() == name)?.text()
 }
 
@@ -43,10 +43,15 @@ pub(super) struct S3Error {
 impl S3Error {
     /// Parses an error document; none for any other body. No file of a store is XML, so a file is never mistaken for an error.
     pub(super) fn parse(body: &[u8]) -> Option<S3Error> {
-        let document = Some(body).filter(|body| body.len() as u64 <= MESSAGE_BYTES_MAX).and_then(parse)?;
+        let document = Some(body).filter(|body| body.len() as u64 <= SMALL_RESPONSE_BYTES_MAX).and_then(parse)?;
         let root = Some(document.root_element()).filter(|root| root.tag_name().name() == "Error")?;
         let part = |name| {
-            text(root, name).unwrap_or_default().chars().filter(|c| !c.is_control()).take(TEXT_CHARS_MAX).collect()
+            child_text(root, name)
+                .unwrap_or_default()
+                .chars()
+                .filter(|c| !c.is_control())
+                .take(ERROR_TEXT_CHARS_MAX)
+                .collect()
         };
         Some(S3Error { code: part("Code"), message: part("Message") })
     }
@@ -54,15 +59,15 @@ impl S3Error {
 
 /// One answer to `ListObjectsV2`.
 #[derive(Debug)]
-pub(super) struct Page {
+pub(super) struct ListObjectsPage {
     files: Vec<DirEntry>,
     /// The continuation token.
     next: Option<String>,
 }
 
-impl Page {
+impl ListObjectsPage {
     /// Parses a page of the names that begin with `prefix` and then `beginning`. Strips `prefix` from each name.
-    pub(super) fn parse(body: &[u8], prefix: &str, beginning: &str) -> Result<Page, &'static str> {
+    pub(super) fn parse(body: &[u8], prefix: &str, beginning: &str) -> Result<ListObjectsPage, &'static str> {
         let document = parse(body).filter(|document| document.root_element().tag_name().name().starts_with("List"));
         let document = document.ok_or("the answer is no listing")?;
         let (root, mut files) = (document.root_element(), Vec::new());
@@ -75,7 +80,7 @@ impl Page {
                 "CommonPrefixes" => ("Prefix", true),
                 _ => continue,
             };
-            let name = text(element, tag).and_then(|name| name.strip_prefix(prefix));
+            let name = child_text(element, tag).and_then(|name| name.strip_prefix(prefix));
             let name = name.filter(|name| name.starts_with(beginning)).ok_or("the service lists other files")?;
             // Consoles and copying tools make empty objects that stand for folders.
             if name.is_empty() || !is_directory && name.ends_with('/') {
@@ -83,20 +88,20 @@ impl Page {
             }
             files.push(DirEntry {
                 name: name.trim_end_matches('/').to_owned(),
-                bytes: text(element, "Size").and_then(|size| size.parse().ok()).unwrap_or(0),
+                bytes: child_text(element, "Size").and_then(|size| size.parse().ok()).unwrap_or(0),
                 is_directory,
-                is_cold: matches!(text(element, "StorageClass"), Some("GLACIER" | "DEEP_ARCHIVE")),
-                changed_ms: text(element, "LastModified").and_then(parse_time).unwrap_or_else(now_ms),
+                is_cold: matches!(child_text(element, "StorageClass"), Some("GLACIER" | "DEEP_ARCHIVE")),
+                changed_ms: child_text(element, "LastModified").and_then(parse_time).unwrap_or_else(now_ms),
             });
         }
-        let next = text(root, "NextContinuationToken").map(str::to_owned);
-        if next.is_none() && text(root, "IsTruncated") == Some("true") {
+        let next = child_text(root, "NextContinuationToken").map(str::to_owned);
+        if next.is_none() && child_text(root, "IsTruncated") == Some("true") {
             return Err("the service lists only some of the files");
         }
-        Ok(Page { files, next })
+        Ok(ListObjectsPage { files, next })
     }
 
-    pub(super) fn lacks(&self, name: &str) -> bool {
+    pub(super) fn lacks_file(&self, name: &str) -> bool {
         self.files.iter().all(|file| file.name != name)
     }
 }
@@ -113,10 +118,10 @@ pub(super) struct Listing {
 
 impl Listing {
     /// Adds a page. Returns the token for the next one, if there is one.
-    pub(super) fn add(&mut self, page: Page) -> Result<Option<String>, &'static str> {
+    pub(super) fn add(&mut self, page: ListObjectsPage) -> Result<Option<String>, &'static str> {
         let first = page.files.iter().find(|file| !file.is_directory);
-        let repeats = first.is_some_and(|file| !self.firsts.insert(hash(file.name.as_bytes())))
-            || page.next.as_ref().is_some_and(|token| !self.tokens.insert(hash(token.as_bytes())));
+        let repeats = first.is_some_and(|file| !self.firsts.insert(sha256(file.name.as_bytes())))
+            || page.next.as_ref().is_some_and(|token| !self.tokens.insert(sha256(token.as_bytes())));
         if repeats || self.tokens.len() > PAGES_MAX {
             return Err("the service's listing does not end");
         }
@@ -139,14 +144,14 @@ impl Listing {
 mod tests {
     use super::*;
 
-    fn page(content: &str) -> Result<Page, &'static str> {
-        Page::parse(format!("<ListBucketResult>{content}</ListBucketResult>").as_bytes(), "p/", "log/")
+    fn page(content: &str) -> Result<ListObjectsPage, &'static str> {
+        ListObjectsPage::parse(format!("<ListBucketResult>{content}</ListBucketResult>").as_bytes(), "p/", "log/")
     }
 
     #[test]
     fn only_a_whole_listing_of_the_right_files_is_one() {
         for body in ["", "<html/>", "<Error/>", "<ListAllMyBucketsResult/>", "<ListBucketResult><Contents>"] {
-            assert!(Page::parse(body.as_bytes(), "", "").is_err(), "{body}");
+            assert!(ListObjectsPage::parse(body.as_bytes(), "", "").is_err(), "{body}");
         }
         for content in ["<IsTruncated>true</IsTruncated>", "<Contents/>", "<Contents><Key>p/FORMAT</Key></Contents>"] {
             assert!(page(content).is_err(), "{content}");
@@ -159,8 +164,9 @@ mod tests {
     #[test]
     fn a_listing_is_bounded() {
         let mut listing = Listing::default();
-        let refused =
-            (0..).find(|token: &usize| listing.add(Page { files: Vec::new(), next: Some(token.to_string()) }).is_err());
+        let refused = (0..).find(|token: &usize| {
+            listing.add(ListObjectsPage { files: Vec::new(), next: Some(token.to_string()) }).is_err()
+        });
         assert_eq!(refused, Some(PAGES_MAX));
         let mut full = Listing { bytes: LISTING_BYTES_MAX, ..Listing::default() };
         assert!(full.add(page("<Contents><Key>p/log/a</Key></Contents>").unwrap()).is_err());

@@ -9,32 +9,35 @@ use std::time::{Duration, Instant};
 use anyhow::{bail, ensure};
 use dstore_import::Client;
 
-use super::{ArchiverControl, BACKLOG_BYTES_MAX, FOLLOW_INTERVAL, IDLE_FRAME_MS, WrongCluster, node_time_ms};
+use super::{
+    ArchiverControl, IDLE_FRAME_INTERVAL_MS, LOG_POLL_INTERVAL, UPLOAD_BACKLOG_BYTES_MAX, WrongCluster, node_time_ms,
+};
 use crate::archive::ArchiveWriter;
 use crate::connection::is_permanent;
 use crate::follow_ranges::MultiRangeArchiver;
 use crate::log_source::{
-    DIVERGED, GONE, LogEnd, NodeLogs, NotYetApplied, check_not_rewritten, commit_position, is_error_reply,
+    LOG_DIVERGED_ERROR_CODE, LOG_GONE_ERROR_CODE, LogEnd, NodeLogSource, NotYetApplied, check_log_not_rewritten,
+    fetch_commit_position, is_error_reply,
 };
 use crate::point::RestorePoint;
 use crate::standby::SpareConnections;
-use crate::take::{BackupSession, CATCH_UP_TIMEOUT, Progress, point};
+use crate::take::{BackupSession, CATCH_UP_TIMEOUT, Progress, request_restore_point};
 
 /// Taking a restore point may block writers. So the pause after a point is this multiple of its duration, up to
-/// `POINT_PAUSE_MAX`.
-const POINT_PAUSE_FACTOR: u32 = 10;
-const POINT_PAUSE_MAX: Duration = Duration::from_secs(2);
+/// `RESTORE_POINT_PAUSE_MAX`.
+const RESTORE_POINT_PAUSE_FACTOR: u32 = 10;
+const RESTORE_POINT_PAUSE_MAX: Duration = Duration::from_secs(2);
 /// Partial restore points begin when complete points have failed for this time. That is enough for an election, or for
 /// a change to another node.
 const PARTIAL_POINT_DELAY: Duration = Duration::from_secs(2);
 /// While a range has no leader, a complete restore point is tried at this interval. After a failure the archiver
 /// changes to another node, which may reach more ranges.
-const POINT_RETRY_INTERVAL: Duration = Duration::from_secs(30);
+const RESTORE_POINT_RETRY_INTERVAL: Duration = Duration::from_secs(30);
 /// Losing and recovering a range takes at least this time. If two complete restore points are closer in time, idle logs
 /// need no divergence check.
-const RECOVERY_TIME_MIN: Duration = Duration::from_secs(3);
+const RANGE_RECOVERY_TIME_MIN: Duration = Duration::from_secs(3);
 /// Interval at which the archiver looks for new nodes.
-const DISCOVERY_INTERVAL: Duration = Duration::from_secs(30);
+const NODE_DISCOVERY_INTERVAL: Duration = Duration::from_secs(30);
 /// Tolerated clock skew: a restore point may have entries from a leader whose clock is this far ahead.
 const CLOCK_SKEW_MS: u64 = 100;
 
@@ -60,7 +63,11 @@ impl MultiRangeState {
 
     /// Creates the state for resuming the archive of an earlier archiver process.
     pub(super) fn resume(logs: MultiRangeArchiver, has_fallback: bool) -> MultiRangeState {
-        MultiRangeState { unconfirmed: Some(logs.last_point().clone()), has_fallback, ..MultiRangeState::new(logs) }
+        MultiRangeState {
+            unconfirmed: Some(logs.last_restore_point().clone()),
+            has_fallback,
+            ..MultiRangeState::new(logs)
+        }
     }
 
     /// Checks once for each range, as soon as it has a leader, that its log matches the end of the resumed archive.
@@ -68,14 +75,18 @@ impl MultiRangeState {
         let Some(RestorePoint { at_ms, indexes, .. }) = &mut self.unconfirmed else { return Ok(()) };
         for (range, index) in indexes.clone() {
             let end = LogEnd { range, index, term: 0 };
-            let tip = commit_position(client, end)?;
+            let tip = fetch_commit_position(client, end)?;
             if !tip.has_leader {
                 continue;
             }
-            match check_not_rewritten(client, "ENTRIES", (end, 0..=at_ms.saturating_add(CLOCK_SKEW_MS)), Duration::ZERO)
-            {
+            match check_log_not_rewritten(
+                client,
+                "ENTRIES",
+                (end, 0..=at_ms.saturating_add(CLOCK_SKEW_MS)),
+                Duration::ZERO,
+            ) {
                 Err(error) if error.is::<NotYetApplied>() && tip.index < index => {
-                    bail!("{DIVERGED} range {range} is shorter than its archive")
+                    bail!("{LOG_DIVERGED_ERROR_CODE} range {range} is shorter than its archive")
                 }
                 checked => checked?,
             }
@@ -86,19 +97,21 @@ impl MultiRangeState {
 
     /// Notes a failed request for a complete restore point. True if the failures have lasted for `PARTIAL_POINT_DELAY`, so that
     /// partial points take over.
-    fn record_point_failure(&mut self, asked: Instant) -> bool {
+    fn record_restore_point_failure(&mut self, asked: Instant) -> bool {
         let is_lasting = self.failing_since.get_or_insert(asked).elapsed() >= PARTIAL_POINT_DELAY;
         if is_lasting {
-            self.retry_at = Instant::now() + POINT_RETRY_INTERVAL;
+            self.retry_at = Instant::now() + RESTORE_POINT_RETRY_INTERVAL;
         }
         is_lasting
     }
 
-    /// Whether to archive a restore point of this time: the logs have grown, an upload is due, or `IDLE_FRAME_MS` has
+    /// Whether to archive a restore point of this time: the logs have grown, an upload is due, or `IDLE_FRAME_INTERVAL_MS` has
     /// passed.
-    fn is_due(&self, at_ms: u64) -> bool {
+    fn is_restore_point_due(&self, at_ms: u64) -> bool {
         let archive = &self.logs.sequence.archive;
-        archive.is_due() || self.logs.has_grown() || at_ms >= archive.covered_ms() + IDLE_FRAME_MS
+        archive.is_flush_due()
+            || self.logs.has_entries_since_last_point()
+            || at_ms >= archive.appended_until_ms() + IDLE_FRAME_INTERVAL_MS
     }
 }
 
@@ -117,38 +130,39 @@ impl BackupSession<'_> {
                 let look = (self.cluster.look)(&client.call_text(&["INFO", "all"])?)?;
                 ensure!(look.cluster == cluster, WrongCluster);
                 self.cluster.seen.replace(look.nodes.clone());
-                points.standby.keep(&self.cluster.target, look.nodes);
-                look_at = Instant::now() + DISCOVERY_INTERVAL;
+                points.standby.set_nodes(&self.cluster.target, look.nodes);
+                look_at = Instant::now() + NODE_DISCOVERY_INTERVAL;
             }
             let (ends, asked) = (control.should_stop.load(Ordering::Relaxed), Instant::now());
             if asked < points.retry_at {
-                let has_leader = self.archive_partial_point(client, points, control)?;
+                let has_leader = self.archive_partial_restore_point(client, points, control)?;
                 ensure!(has_leader, "it reaches the leader of no range");
-                std::thread::sleep(FOLLOW_INTERVAL);
+                std::thread::sleep(LOG_POLL_INTERVAL);
                 ensure!(!ends || Instant::now() >= points.retry_at, "some ranges have no leader");
                 continue;
             }
-            let point = match point(client) {
+            let point = match request_restore_point(client) {
                 Ok((point, _)) => point,
                 Err(error) => {
-                    if points.record_point_failure(asked) && is_error_reply(&error) && !is_permanent(&error) {
-                        self.archive_partial_point(client, points, control)?;
+                    if points.record_restore_point_failure(asked) && is_error_reply(&error) && !is_permanent(&error) {
+                        self.archive_partial_restore_point(client, points, control)?;
                     }
                     return Err(error);
                 }
             };
             points.failing_since = None;
-            let pause = (asked.elapsed() * POINT_PAUSE_FACTOR).clamp(FOLLOW_INTERVAL, POINT_PAUSE_MAX);
-            let after_pause = confirmed_at.replace(asked).is_none_or(|at| at.elapsed() >= RECOVERY_TIME_MIN);
+            let pause =
+                (asked.elapsed() * RESTORE_POINT_PAUSE_FACTOR).clamp(LOG_POLL_INTERVAL, RESTORE_POINT_PAUSE_MAX);
+            let after_pause = confirmed_at.replace(asked).is_none_or(|at| at.elapsed() >= RANGE_RECOVERY_TIME_MIN);
             points.verify_resume_position(client)?;
-            self.archive_point(client, (&point, after_pause || ends), points, control)?;
+            self.archive_restore_point(client, (&point, after_pause || ends), points, control)?;
             // The ranges that are still unconfirmed were merged away.
             points.unconfirmed = None;
             points.has_fallback = false;
-            control.end_round(&mut points.logs.sequence.archive);
-            self.cluster.spool.end_round(asked.elapsed());
+            control.finish_polling_round(&mut points.logs.sequence.archive);
+            self.cluster.spool.discard_if_caught_up(asked.elapsed());
             if ends {
-                return Ok(points.logs.sequence.archive.covered_ms());
+                return Ok(points.logs.sequence.archive.appended_until_ms());
             }
             std::thread::sleep(pause);
         }
@@ -156,7 +170,7 @@ impl BackupSession<'_> {
 
     /// Archives a complete restore point. If `is_forced`, it does so even if all logs are idle, and checks the idle
     /// logs for divergence.
-    fn archive_point(
+    fn archive_restore_point(
         &mut self,
         client: &mut Client,
         (point, is_forced): (&RestorePoint, bool),
@@ -164,27 +178,27 @@ impl BackupSession<'_> {
         control: &mut ArchiverControl<'_>,
     ) -> anyhow::Result<()> {
         let spool = &self.cluster.spool;
-        let saved = &|end| spool.entries(end);
+        let saved = &|end| spool.entries_after(end);
         let make_room =
-            &mut |archive: &ArchiveWriter| Ok(self.wait_for_uploads(archive, BACKLOG_BYTES_MAX, control)?);
-        points.logs.archive_to(
+            &mut |archive: &ArchiveWriter| Ok(self.wait_for_uploads(archive, UPLOAD_BACKLOG_BYTES_MAX, control)?);
+        points.logs.archive_to_restore_point(
             point,
             is_forced,
-            &mut NodeLogs { client, saved, timeout: CATCH_UP_TIMEOUT, make_room },
+            &mut NodeLogSource { client, saved, timeout: CATCH_UP_TIMEOUT, make_room },
         )?;
-        let was_partial = points.logs.behind().is_some();
-        if is_forced || was_partial || points.is_due(point.at_ms) {
-            points.logs.add_point(point.at_ms)?;
+        let was_partial = points.logs.lagging_range_times_ms().is_some();
+        if is_forced || was_partial || points.is_restore_point_due(point.at_ms) {
+            points.logs.add_complete_restore_point(point.at_ms)?;
         }
         if was_partial {
             (self.show)(&Progress::CaughtUp);
         }
-        self.store(&mut points.logs.sequence.archive, control)
+        self.flush_and_limit_backlog(&mut points.logs.sequence.archive, control)
     }
 
     /// Archives each range up to its commit index, as a partial restore point. Returns false if the node reaches no
     /// leader.
-    fn archive_partial_point(
+    fn archive_partial_restore_point(
         &mut self,
         client: &mut Client,
         points: &mut MultiRangeState,
@@ -193,32 +207,45 @@ impl BackupSession<'_> {
         points.verify_resume_position(client)?;
         let now_ms = node_time_ms(client)?;
         let spool = &self.cluster.spool;
-        let saved = &|end| spool.entries(end);
+        let saved = &|end| spool.entries_after(end);
         let make_room =
-            &mut |archive: &ArchiveWriter| Ok(self.wait_for_uploads(archive, BACKLOG_BYTES_MAX, control)?);
-        let lag =
-            points.logs.archive_all_committed(&mut NodeLogs { client, saved, timeout: Duration::ZERO, make_room })?;
+            &mut |archive: &ArchiveWriter| Ok(self.wait_for_uploads(archive, UPLOAD_BACKLOG_BYTES_MAX, control)?);
+        let lag = points.logs.archive_all_committed(&mut NodeLogSource {
+            client,
+            saved,
+            timeout: Duration::ZERO,
+            make_room,
+        })?;
         if lag.as_ref().is_none_or(|lag| lag.has_all_leaders()) {
             points.retry_at = Instant::now();
         }
         let Some(lag) = lag else { return Ok(false) };
-        ensure!(!points.has_fallback || !lag.is_broken(), "{GONE} the log of a range does not continue the archive");
-        let (has_lag_changed, is_first) = (points.logs.has_lag_changed(&lag), points.logs.behind().is_none());
-        if has_lag_changed || points.is_due(now_ms) {
-            points.logs.add_partial_point(now_ms, &lag)?;
+        ensure!(
+            !points.has_fallback || !lag.has_truncated_or_diverged_log(),
+            "{LOG_GONE_ERROR_CODE} the log of a range does not continue the archive"
+        );
+        let (has_lag_changed, is_first) =
+            (points.logs.has_lag_changed(&lag), points.logs.lagging_range_times_ms().is_none());
+        if has_lag_changed || points.is_restore_point_due(now_ms) {
+            points.logs.add_partial_restore_point(now_ms, &lag)?;
         }
-        if let Some(behind) = points.logs.behind().filter(|behind| is_first || (has_lag_changed && !behind.is_empty()))
+        if let Some(behind) =
+            points.logs.lagging_range_times_ms().filter(|behind| is_first || (has_lag_changed && !behind.is_empty()))
         {
             (self.show)(&Progress::Behind(behind));
         }
-        self.store(&mut points.logs.sequence.archive, control).map(|()| true)
+        self.flush_and_limit_backlog(&mut points.logs.sequence.archive, control).map(|()| true)
     }
 
-    fn store(&mut self, archive: &mut ArchiveWriter, control: &mut ArchiverControl<'_>) -> anyhow::Result<()> {
-        if archive.is_due() {
+    fn flush_and_limit_backlog(
+        &mut self,
+        archive: &mut ArchiveWriter,
+        control: &mut ArchiverControl<'_>,
+    ) -> anyhow::Result<()> {
+        if archive.is_flush_due() {
             archive.flush();
         }
-        self.wait_for_uploads(archive, BACKLOG_BYTES_MAX, control)?;
+        self.wait_for_uploads(archive, UPLOAD_BACKLOG_BYTES_MAX, control)?;
         self.progressed = Instant::now();
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! [`Resumption`] lets a restarted archiver continue the existing archive, without taking a new backup.
+//! [`ArchiveResumePosition`] lets a restarted archiver continue the existing archive, without taking a new backup.
 //!
 //! The resume position comes only from the archive's files. The nodes may have truncated their logs beyond it, which
 //! shows only when the entries are requested.
@@ -7,45 +7,47 @@ use std::sync::atomic::AtomicBool;
 
 use super::points::MultiRangeState;
 use super::single_range::SingleRangeArchiver;
-use super::{ArchiverControl, ArchiverOutcome, ArchiverState, BACKLOG_BYTES_MAX, CatchUp, follow_from};
+use super::{
+    ArchiverControl, ArchiverOutcome, ArchiverState, CatchUpState, UPLOAD_BACKLOG_BYTES_MAX, run_archiver_from_state,
+};
 use crate::archive::ArchiveWriter;
 use crate::connection::RETRY_INTERVAL;
 use crate::follow_ranges::MultiRangeArchiver;
 use crate::gaps::Gaps;
 use crate::manifest::Manifest;
-use crate::reporter::Reporter;
+use crate::reporter::BackupStatusReporter;
 use crate::store::Store;
-use crate::take::{BackupSession, Cluster, PROGRESS_TIMEOUT, Progress};
+use crate::take::{BackupSession, PROGRESS_TIMEOUT, Progress, SourceCluster};
 
 /// Of the backups after the end of the archive, only this many of the newest are tried. Nodes are unlikely to have the log of older backups.
-const LATER_BACKUPS_MAX: usize = 3;
+const LATER_BACKUP_CANDIDATES_MAX: usize = 3;
 
 /// The position at which a restarted archiver continues the archive of a backup.
-pub struct Resumption {
+pub struct ArchiveResumePosition {
     backup: Manifest,
     tail: ArchiverState,
     /// The gaps that remain if the resumption succeeds.
     gaps: Option<Gaps>,
 }
 
-impl Resumption {
+impl ArchiveResumePosition {
     /// The names of the backups from which to try resuming, in order: the cluster's last backup with an archive, and
     /// then later backups.
     ///
     /// # Errors
     ///
     /// The store cannot be read, the user is refused, or no node answers for a minute.
-    pub fn candidates(
+    pub fn candidate_backup_names(
         store: &Store,
-        cluster: &Cluster<'_>,
+        cluster: &SourceCluster<'_>,
         show: &mut dyn FnMut(&Progress<'_>),
     ) -> anyhow::Result<Vec<String>> {
         let (_, id, _) = BackupSession::new(cluster, show).retry(PROGRESS_TIMEOUT, BackupSession::connect)?;
         let mut names = Vec::new();
-        for found in store.backups_of(&id)?.rev() {
+        for found in store.backups_of_cluster(&id)?.rev() {
             let (name, backup) = found?;
             let is_archived = backup.begins_archive || store.archive_end(&backup)?.is_some();
-            if is_archived || names.len() < LATER_BACKUPS_MAX {
+            if is_archived || names.len() < LATER_BACKUP_CANDIDATES_MAX {
                 names.insert(0, name);
             }
             if is_archived {
@@ -61,15 +63,15 @@ impl Resumption {
     /// # Errors
     ///
     /// The store cannot be read or written.
-    pub fn prepare(store: &Store, name: &str, is_last: bool) -> anyhow::Result<Resumption> {
+    pub fn find_for_backup(store: &Store, name: &str, is_last: bool) -> anyhow::Result<ArchiveResumePosition> {
         let backup = store.manifest(name)?;
         // Damage to an older part of the archive must not stop the resumption.
-        let mut gaps = store.gaps(backup.cluster_id()).ok();
+        let mut gaps = store.find_archive_gaps(backup.cluster_id()).ok();
         if let Some(Gaps { permanent, trailing, .. }) = &mut gaps {
             permanent.extend(trailing.drain(..).filter(|gap| *gap.backup <= *name));
         }
         let make_room = |archive: &ArchiveWriter| {
-            while archive.upload_status().backlog_bytes > BACKLOG_BYTES_MAX {
+            while archive.upload_status().backlog_bytes > UPLOAD_BACKLOG_BYTES_MAX {
                 std::thread::sleep(RETRY_INTERVAL);
             }
         };
@@ -81,7 +83,7 @@ impl Resumption {
         } else {
             ArchiverState::Range(SingleRangeArchiver::resume(store, &backup)?)
         };
-        Ok(Resumption { backup, tail, gaps })
+        Ok(ArchiveResumePosition { backup, tail, gaps })
     }
 
     /// As [`follow`](crate::follow()). It shows [`Progress::Resumed`] when it has caught up.
@@ -89,19 +91,19 @@ impl Resumption {
     /// # Errors
     ///
     /// A directory cannot be written, or the user may not read the log.
-    pub fn follow(
+    pub fn resume_archiving(
         self,
-        cluster: &Cluster<'_>,
+        cluster: &SourceCluster<'_>,
         should_stop: &AtomicBool,
         show: &mut dyn FnMut(&Progress<'_>),
     ) -> anyhow::Result<ArchiverOutcome> {
         if let ArchiverState::Ranges(points) = &self.tail
-            && let Some(behind) = points.logs.behind()
+            && let Some(behind) = points.logs.lagging_range_times_ms()
         {
             show(&Progress::Behind(behind));
         }
-        let reporter = Reporter::new(cluster, &self.backup, self.gaps.as_ref());
-        let control = ArchiverControl { should_stop, shown_failure: None, reporter, catch_up: CatchUp::Reading };
-        follow_from(BackupSession::new(cluster, show), self.tail, &self.backup, control)
+        let reporter = BackupStatusReporter::new(cluster, &self.backup, self.gaps.as_ref());
+        let control = ArchiverControl { should_stop, shown_failure: None, reporter, catch_up: CatchUpState::Reading };
+        run_archiver_from_state(BackupSession::new(cluster, show), self.tail, &self.backup, control)
     }
 }

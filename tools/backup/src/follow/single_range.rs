@@ -11,17 +11,18 @@ use dstore_range::{Entry, RECOVERY_TERM_LEAP};
 use dstore_storage::layout::Stamp;
 use dstore_storage::snapshot::Records;
 
-use super::{ArchiverControl, BACKLOG_BYTES_MAX, FOLLOW_INTERVAL, IDLE_FRAME_MS, node_time_ms};
+use super::{ArchiverControl, IDLE_FRAME_INTERVAL_MS, LOG_POLL_INTERVAL, UPLOAD_BACKLOG_BYTES_MAX, node_time_ms};
 use crate::archive::ArchiveWriter;
 use crate::connection::has_code;
 use crate::files::StorageBackend;
 use crate::log_source::{
-    DIVERGED, GONE, LogEnd, NotYetApplied, check_not_recovered, check_not_rewritten, entries, is_error_reply,
+    LOG_DIVERGED_ERROR_CODE, LOG_GONE_ERROR_CODE, LogEnd, NotYetApplied, check_log_not_rewritten,
+    check_no_recovery_since_term, fetch_log_entries, is_error_reply,
 };
 use crate::manifest::Manifest;
 use crate::point::range_created_by;
 use crate::store::Store;
-use crate::take::{BackupSession, CATCH_UP_TIMEOUT, SHARDED};
+use crate::take::{BackupSession, CATCH_UP_TIMEOUT, SHARDED_ERROR_CODE};
 
 /// The archived log of an unsplit cluster's range.
 pub(super) struct SingleRangeArchiver {
@@ -52,21 +53,23 @@ impl SingleRangeArchiver {
     /// Resumes at the end of a backup's archive.
     pub(super) fn resume(store: &Store, backup: &Manifest) -> anyhow::Result<SingleRangeArchiver> {
         let range = backup.ranges.first().context("the backup has no range")?;
-        let (index, stamp) = store.last_entry((backup, range))?;
-        let archive = ArchiveWriter::new(store.place().open(false)?, &backup.cluster, range.range, index);
+        let (index, stamp) = store.last_index_and_timestamp((backup, range))?;
+        let archive = ArchiveWriter::new(store.location().open(false)?, &backup.cluster, range.range, index);
         Ok(SingleRangeArchiver { range: range.range, term: range.term, stamp, is_confirmed: false, archive })
     }
 
-    fn end(&self) -> LogEnd {
-        LogEnd { range: self.range, index: self.archive.last(), term: self.term }
+    fn archived_log_end(&self) -> LogEnd {
+        LogEnd { range: self.range, index: self.archive.last_index(), term: self.term }
     }
 
     /// After a resumption, checks once that the node's log matches the last archived entry.
     fn verify_resume_position(&mut self, client: &mut Client, subcommand: &str, end: LogEnd) -> anyhow::Result<()> {
         if !self.is_confirmed {
             let ms = Stamp::from_u64(self.stamp).ms();
-            match check_not_rewritten(client, subcommand, (end, ms..=ms), CATCH_UP_TIMEOUT) {
-                Err(error) if error.is::<NotYetApplied>() => bail!("{GONE} its log is shorter than the archive"),
+            match check_log_not_rewritten(client, subcommand, (end, ms..=ms), CATCH_UP_TIMEOUT) {
+                Err(error) if error.is::<NotYetApplied>() => {
+                    bail!("{LOG_GONE_ERROR_CODE} its log is shorter than the archive")
+                }
                 checked => checked?,
             }
             self.is_confirmed = true;
@@ -76,8 +79,8 @@ impl SingleRangeArchiver {
 
     /// Appends entries to the archive. If they reach the timestamp `newest`, the archive is marked complete up to
     /// `now_ms`.
-    fn add(&mut self, entries: &[u8], (newest, now_ms): (u64, u64)) -> anyhow::Result<()> {
-        let (mut last, mut stamp) = (self.archive.last(), self.stamp);
+    fn append_entries(&mut self, entries: &[u8], (newest, now_ms): (u64, u64)) -> anyhow::Result<()> {
+        let (mut last, mut stamp) = (self.archive.last_index(), self.stamp);
         for (index, payload) in Records::parse(entries).map_err(anyhow::Error::msg)? {
             let index = index.try_into().map(u64::from_be_bytes)?;
             if index != last + 1 {
@@ -89,7 +92,7 @@ impl SingleRangeArchiver {
                 stamp = u64::from_le_bytes(last_stamp.try_into()?);
             }
         }
-        let covered_ms = if stamp >= newest { now_ms } else { self.archive.covered_ms() };
+        let covered_ms = if stamp >= newest { now_ms } else { self.archive.appended_until_ms() };
         self.archive.append(last, covered_ms, entries)?;
         self.stamp = stamp;
         Ok(())
@@ -104,8 +107,8 @@ impl BackupSession<'_> {
         log: &mut SingleRangeArchiver,
         control: &mut ArchiverControl<'_>,
     ) -> anyhow::Result<u64> {
-        let followed = self.follow_whole_range(client, log, control);
-        if followed.as_ref().is_err_and(|error| has_code(error, SHARDED))
+        let followed = self.follow_unsplit_range(client, log, control);
+        if followed.as_ref().is_err_and(|error| has_code(error, SHARDED_ERROR_CODE))
             && let Err(error) = self.archive_until_first_split(client, log, control)
             && !is_error_reply(&error)
         {
@@ -114,7 +117,7 @@ impl BackupSession<'_> {
         followed
     }
 
-    fn follow_whole_range(
+    fn follow_unsplit_range(
         &mut self,
         client: &mut Client,
         log: &mut SingleRangeArchiver,
@@ -127,39 +130,39 @@ impl BackupSession<'_> {
             // `now_ms`.
             let now_ms = node_time_ms(client)?;
             let stamp = client.call_text(&["KV.STAMP"])?.parse()?;
-            log.verify_resume_position(client, "LOG", log.end())?;
+            log.verify_resume_position(client, "LOG", log.archived_log_end())?;
             if log.stamp >= stamp {
                 // No new entries may also mean that disaster recovery has truncated the log, so check for that.
-                check_not_recovered(client, log.range, log.term)?;
+                check_no_recovery_since_term(client, log.range, log.term)?;
             }
             loop {
-                self.wait_for_uploads(&log.archive, BACKLOG_BYTES_MAX, control)?;
+                self.wait_for_uploads(&log.archive, UPLOAD_BACKLOG_BYTES_MAX, control)?;
                 if log.stamp >= stamp {
                     break;
                 }
-                let end = log.end();
-                let piece = match self.cluster.spool.entries(end).filter(|(last, _)| last.term == log.term) {
-                    Some((_, saved)) => check_not_recovered(client, log.range, log.term).map(|()| saved)?,
-                    None => entries(client, "LOG", end, CATCH_UP_TIMEOUT)?.1,
+                let end = log.archived_log_end();
+                let piece = match self.cluster.spool.entries_after(end).filter(|(last, _)| last.term == log.term) {
+                    Some((_, saved)) => check_no_recovery_since_term(client, log.range, log.term).map(|()| saved)?,
+                    None => fetch_log_entries(client, "LOG", end, CATCH_UP_TIMEOUT)?.1,
                 };
-                log.add(&piece, (stamp, now_ms))?;
+                log.append_entries(&piece, (stamp, now_ms))?;
             }
-            self.cluster.spool.end_round(asked.elapsed());
+            self.cluster.spool.discard_if_caught_up(asked.elapsed());
             let archive = &mut log.archive;
-            let (is_due, idle_ms) = (archive.is_due(), now_ms.saturating_sub(archive.covered_ms()));
+            let (is_due, idle_ms) = (archive.is_flush_due(), now_ms.saturating_sub(archive.appended_until_ms()));
             // Append an empty frame, to record that the archive is complete up to `now_ms`.
-            if idle_ms > 0 && (ends || is_due || idle_ms >= IDLE_FRAME_MS) {
-                archive.append(archive.last(), now_ms, &[])?;
+            if idle_ms > 0 && (ends || is_due || idle_ms >= IDLE_FRAME_INTERVAL_MS) {
+                archive.append(archive.last_index(), now_ms, &[])?;
             }
             if is_due {
                 archive.flush();
             }
-            control.end_round(archive);
+            control.finish_polling_round(archive);
             self.progressed = Instant::now();
             if ends {
                 return Ok(now_ms);
             }
-            std::thread::sleep(FOLLOW_INTERVAL);
+            std::thread::sleep(LOG_POLL_INTERVAL);
         }
     }
 
@@ -171,21 +174,24 @@ impl BackupSession<'_> {
         control: &mut ArchiverControl<'_>,
     ) -> anyhow::Result<()> {
         loop {
-            self.wait_for_uploads(&log.archive, BACKLOG_BYTES_MAX, control)?;
-            let end = LogEnd { term: 0, ..log.end() };
+            self.wait_for_uploads(&log.archive, UPLOAD_BACKLOG_BYTES_MAX, control)?;
+            let end = LogEnd { term: 0, ..log.archived_log_end() };
             log.verify_resume_position(client, "ENTRIES", end)?;
-            let (term, piece) = entries(client, "ENTRIES", end, CATCH_UP_TIMEOUT)?;
+            let (term, piece) = fetch_log_entries(client, "ENTRIES", end, CATCH_UP_TIMEOUT)?;
             ensure!(!piece.is_empty(), "it sent no entry");
-            ensure!(term / RECOVERY_TERM_LEAP == log.term / RECOVERY_TERM_LEAP, "{DIVERGED} the range was recovered");
+            ensure!(
+                term / RECOVERY_TERM_LEAP == log.term / RECOVERY_TERM_LEAP,
+                "{LOG_DIVERGED_ERROR_CODE} the range was recovered"
+            );
             let mut earlier = Vec::new();
             for (index, payload) in Records::parse(&piece).map_err(anyhow::Error::msg)? {
                 let entry = (!payload.is_empty()).then(|| Entry::decode(&piece.slice_ref(payload))).transpose()?;
                 if let Some(split) = entry.filter(|entry| range_created_by(entry).is_some()) {
-                    return log.add(&earlier, (0, split.stamp.ms().saturating_sub(1)));
+                    return log.append_entries(&earlier, (0, split.stamp.ms().saturating_sub(1)));
                 }
                 Records::push(&mut earlier, index, payload);
             }
-            log.add(&earlier, (u64::MAX, 0))?;
+            log.append_entries(&earlier, (u64::MAX, 0))?;
         }
     }
 }

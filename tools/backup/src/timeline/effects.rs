@@ -29,7 +29,7 @@ pub enum RemovalCause {
 }
 
 /// The effect of one log operation on user keys. Keys are in the engine's encoding.
-pub(super) enum Effect<'a> {
+pub(super) enum KeyEffect<'a> {
     Written {
         key: &'a [u8],
         record: &'a Bytes,
@@ -68,7 +68,11 @@ pub(super) struct EffectReader {
 impl EffectReader {
     /// The effects of a range's next entry. Each has the last timestamp of the entry, or that of its transaction across
     /// ranges.
-    pub(super) fn of<'a>(&mut self, range: RangeId, entry: &'a Entry) -> anyhow::Result<Vec<(Stamp, Effect<'a>)>> {
+    pub(super) fn decode_entry_effects<'a>(
+        &mut self,
+        range: RangeId,
+        entry: &'a Entry,
+    ) -> anyhow::Result<Vec<(Stamp, KeyEffect<'a>)>> {
         let prepared = self.prepared.entry(range).or_default();
         let records = entry.ops.iter().filter_map(|op| Some((local::decode_transaction(op.key()?)?, op)));
         // A commit keeps the transaction record, so deleting a prepared record means an abort. Handle aborts first:
@@ -76,9 +80,9 @@ impl EffectReader {
         for (id, _) in records.clone().filter(|(_, op)| matches!(op, WriteOp::Delete { .. })) {
             prepared.remove(&id);
         }
-        let (causes, mut effects) = (RemovalCauses::of(range, entry), Vec::new());
+        let (causes, mut effects) = (RemovalCauses::from_entry(range, entry), Vec::new());
         for (at, op) in entry.ops.iter().enumerate() {
-            let Some(effect) = causes.effect(at as u64, op) else { continue };
+            let Some(effect) = causes.effect_of_op(at as u64, op) else { continue };
             let (key, record) = match op {
                 WriteOp::Put { key, value } => (&key[..], Some(value)),
                 WriteOp::Delete { key } => (&key[..], None),
@@ -117,7 +121,7 @@ struct RemovalCauses<'a> {
 }
 
 impl<'a> RemovalCauses<'a> {
-    fn of(range: RangeId, entry: &'a Entry) -> RemovalCauses<'a> {
+    fn from_entry(range: RangeId, entry: &'a Entry) -> RemovalCauses<'a> {
         let (mut causes, evictions_key) = (RemovalCauses::default(), local::evictions_key(range));
         for op in &entry.ops {
             match op {
@@ -137,25 +141,25 @@ impl<'a> RemovalCauses<'a> {
     }
 
     /// The effect of the entry's operation number `at`; none if it changes no user key.
-    fn effect(&self, at: u64, op: &'a WriteOp) -> Option<Effect<'a>> {
+    fn effect_of_op(&self, at: u64, op: &'a WriteOp) -> Option<KeyEffect<'a>> {
         let (data_key, record) = match op {
             WriteOp::Put { key, value } => (key, Some(value)),
             WriteOp::Delete { key } => (key, None),
             WriteOp::DeleteRange { start, end } => {
                 let db = start.get(1).copied().filter(|_| !self.flushes_all);
-                return key::is_users(start).then_some(Effect::Flushed { span: &start[..]..&end[..], db });
+                return key::is_users(start).then_some(KeyEffect::Flushed { span: &start[..]..&end[..], db });
             }
         };
         let (key, sub) = data_key.split_at(key::head(data_key).ok().filter(|head| key::is_users(head))?.len());
         let eviction = self.evictions.get(self.evictions.partition_point(|ops| ops.end <= at));
         Some(match record {
-            _ if !sub.is_empty() => Effect::SubRecord { key, sub, is_removed: record.is_none() },
-            Some(record) => Effect::Written { key, record },
+            _ if !sub.is_empty() => KeyEffect::SubRecord { key, sub, is_removed: record.is_none() },
+            Some(record) => KeyEffect::Written { key, record },
             None if eviction.is_some_and(|ops| ops.contains(&at)) => {
-                Effect::Removed { key, cause: RemovalCause::Evicted }
+                KeyEffect::Removed { key, cause: RemovalCause::Evicted }
             }
-            None if self.expired.contains(key) => Effect::Removed { key, cause: RemovalCause::Expired },
-            None => Effect::Removed { key, cause: RemovalCause::Deleted },
+            None if self.expired.contains(key) => KeyEffect::Removed { key, cause: RemovalCause::Expired },
+            None => KeyEffect::Removed { key, cause: RemovalCause::Deleted },
         })
     }
 }
@@ -176,7 +180,12 @@ mod tests {
         let prepare = WriteOp::Put { key: local::transaction_key(range, [1; 3]), value: record.encode_to_vec().into() };
         let entry = |stamp, ops| Entry { stamp: Stamp::from_u64(stamp), last_stamp: Stamp::from_u64(stamp + 1), ops };
         let (mut reader, finish) = (EffectReader::default(), entry(4, names.map(|key| WriteOp::Delete { key }).into()));
-        reader.of(range, &entry(2, vec![prepare])).unwrap();
-        assert_eq!(Vec::from_iter(reader.of(range, &finish).unwrap().iter().map(|(stamp, _)| stamp.as_u64())), [1, 5]);
+        reader.decode_entry_effects(range, &entry(2, vec![prepare])).unwrap();
+        assert_eq!(
+            Vec::from_iter(
+                reader.decode_entry_effects(range, &finish).unwrap().iter().map(|(stamp, _)| stamp.as_u64())
+            ),
+            [1, 5]
+        );
     }
 }

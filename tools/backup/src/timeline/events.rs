@@ -1,4 +1,4 @@
-//! [`Store::events`] searches the archive for mass deletions, so that an operator can find the time of a mistake.
+//! [`Store::find_timeline_events`] searches the archive for mass deletions, so that an operator can find the time of a mistake.
 //!
 //! Gaps in the archive are listed too, since they may hide such a deletion.
 
@@ -9,10 +9,10 @@ use dstore_resp::glob_matches;
 use dstore_storage::RangeId;
 use dstore_storage::layout::{Stamp, key};
 
-use super::bursts::{Burst, BurstDetector};
-use super::effects::{Effect, EffectReader, RemovalCause};
+use super::bursts::{BurstDetector, DeletionBurst};
+use super::effects::{EffectReader, KeyEffect, RemovalCause};
 use super::key_counts::KeyCounts;
-use super::walk::{ArchiveItem, Period, walk};
+use super::walk::{ArchiveItem, Period, walk_archive};
 use crate::store::Store;
 
 /// At most this many flushes are listed, and as many bursts. The earliest ones are left out.
@@ -44,7 +44,7 @@ pub enum Event {
         keys: u64,
     },
     /// An unusually high rate of deletions under one key prefix.
-    Burst(Burst),
+    Burst(DeletionBurst),
     /// The writes of this period are not archived.
     Gap(Period),
 }
@@ -70,7 +70,7 @@ struct EventSearch {
     /// Removed keys of each flush, by timestamp and database. The parts of a flush have the same timestamp in all
     /// ranges.
     flushes: BTreeMap<(Stamp, Option<u8>), u64>,
-    bursts: Vec<Burst>,
+    bursts: Vec<DeletionBurst>,
     gaps: Vec<Period>,
     omitted: u64,
     deletions: u64,
@@ -82,20 +82,22 @@ impl Store {
     /// # Errors
     ///
     /// The archive cannot be read, or has nothing of the period.
-    pub fn events(&self, filter: &EventFilter, show: &mut dyn FnMut(u64)) -> anyhow::Result<Events> {
+    pub fn find_timeline_events(&self, filter: &EventFilter, show: &mut dyn FnMut(u64)) -> anyhow::Result<Events> {
         let (mut search, mut detector) = (EventSearch::default(), BurstDetector::new(filter.keys_min, 0));
-        let searched = walk(self, filter.period, &mut |step| {
+        let searched = walk_archive(self, filter.period, &mut |step| {
             match step {
                 ArchiveItem::Backup(backup) => {
-                    let ended =
-                        std::mem::replace(&mut detector, BurstDetector::new(filter.keys_min, backup.state_ms()));
+                    let ended = std::mem::replace(
+                        &mut detector,
+                        BurstDetector::new(filter.keys_min, backup.snapshot_time_ms()),
+                    );
                     search.add_bursts(ended.finish(), filter.period);
                     search.effects = EffectReader::default();
                     search.key_counts = KeyCounts::new(backup);
                 }
                 ArchiveItem::Entry(range, entry) => {
                     show(entry.stamp.ms());
-                    search.read(self, (range, &entry), filter, &mut detector)?;
+                    search.scan_archive(self, (range, &entry), filter, &mut detector)?;
                 }
                 ArchiveItem::Gap(gap) => match search.gaps.last_mut().filter(|last| last.to_ms == gap.from_ms) {
                     Some(last) => last.to_ms = gap.to_ms,
@@ -110,7 +112,7 @@ impl Store {
             Vec::from_iter(flushes.into_iter().map(|((stamp, db), keys)| Event::Flush { stamp, db, keys }));
         listed.extend(bursts.into_iter().map(Event::Burst).chain(gaps.into_iter().map(Event::Gap)));
         listed.sort_by_key(|event| match event {
-            Event::Flush { stamp, .. } | Event::Burst(Burst { stamp, .. }) => (stamp.ms(), stamp.as_u64()),
+            Event::Flush { stamp, .. } | Event::Burst(DeletionBurst { stamp, .. }) => (stamp.ms(), stamp.as_u64()),
             Event::Gap(gap) => (gap.from_ms, u64::MAX),
         });
         Ok(Events { listed, omitted, deletions, searched })
@@ -118,7 +120,7 @@ impl Store {
 }
 
 impl EventSearch {
-    fn read(
+    fn scan_archive(
         &mut self,
         store: &Store,
         (range, entry): (RangeId, &Entry),
@@ -127,28 +129,30 @@ impl EventSearch {
     ) -> anyhow::Result<()> {
         let is_wanted = |db: u8| filter.db.is_none_or(|wanted| wanted == db);
         let mut flushed = Vec::new();
-        for (stamp, effect) in self.effects.of(range, entry)? {
+        for (stamp, effect) in self.effects.decode_entry_effects(range, entry)? {
             match effect {
-                Effect::Removed { key, cause: RemovalCause::Deleted } => {
+                KeyEffect::Removed { key, cause: RemovalCause::Deleted } => {
                     let name = key::decode(key)?;
                     if is_wanted(name.db) && filter.pattern.as_ref().is_none_or(|it| glob_matches(it, &name.key)) {
-                        self.deletions += u64::from(filter.period.has(stamp.ms()));
-                        self.add_bursts(detector.add(stamp, name.db, &name.key), filter.period);
+                        self.deletions += u64::from(filter.period.contains(stamp.ms()));
+                        self.add_bursts(detector.add_deletion(stamp, name.db, &name.key), filter.period);
                     }
                 }
                 // The key counts date from before this entry, so count only the entry's first flush of each database.
-                Effect::Flushed { db, .. }
-                    if db.is_none_or(is_wanted) && filter.period.has(stamp.ms()) && !flushed.contains(&db) =>
+                KeyEffect::Flushed { db, .. }
+                    if db.is_none_or(is_wanted) && filter.period.contains(stamp.ms()) && !flushed.contains(&db) =>
                 {
                     flushed.push(db);
                     let keys = self.key_counts.get(store, range, db.or(filter.db))?;
                     self.add_flush(stamp, db, keys);
                 }
-                Effect::Removed { .. } | Effect::Flushed { .. } | Effect::Written { .. } | Effect::SubRecord { .. } => {
-                }
+                KeyEffect::Removed { .. }
+                | KeyEffect::Flushed { .. }
+                | KeyEffect::Written { .. }
+                | KeyEffect::SubRecord { .. } => {}
             }
         }
-        self.key_counts.note(range, entry);
+        self.key_counts.apply_entry(range, entry);
         Ok(())
     }
 
@@ -163,7 +167,7 @@ impl EventSearch {
         }
     }
 
-    fn add_bursts(&mut self, found: Vec<Burst>, period: Period) {
+    fn add_bursts(&mut self, found: Vec<DeletionBurst>, period: Period) {
         self.bursts
             .extend(found.into_iter().filter(|it| it.stamp.ms() <= period.to_ms && period.from_ms <= it.last_ms));
         self.omitted += self.bursts.drain(..self.bursts.len().saturating_sub(LISTED_EVENTS_MAX)).count() as u64;

@@ -1,12 +1,12 @@
-//! [`Store::history`] reconstructs the changes of one key from backups and the archived log. Garbage collection, which
+//! [`Store::read_key_history`] reconstructs the changes of one key from backups and the archived log. Garbage collection, which
 //! clients cannot see, is not reported as a change.
 
 use bytes::Bytes;
 use dstore_storage::layout::head::{Head, Kind};
 use dstore_storage::layout::{Generation, Stamp, key};
 
-use super::effects::{Effect, EffectReader, RemovalCause};
-use super::walk::{ArchiveItem, Period, walk};
+use super::effects::{EffectReader, KeyEffect, RemovalCause};
+use super::walk::{ArchiveItem, Period, walk_archive};
 use crate::manifest::Manifest;
 use crate::store::Store;
 
@@ -38,7 +38,7 @@ pub struct KeyChange {
 
 /// One item of a key's history.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum KeyHistory {
+pub enum KeyHistoryItem {
     /// A backup's time, and the key's state in that backup. Comes at the beginning and after a gap.
     Backup(u64, Option<KeyState>),
     /// A log entry has changed the key.
@@ -62,39 +62,43 @@ impl Store {
     /// # Errors
     ///
     /// The archive cannot be read, or has nothing of the period.
-    pub fn history(
+    pub fn read_key_history(
         &self,
         db: u8,
         name: &[u8],
         period: Period,
-        take: &mut dyn FnMut(KeyHistory),
+        take: &mut dyn FnMut(KeyHistoryItem),
     ) -> anyhow::Result<Period> {
         let (data_key, mut effects, mut state) = (key::encode(db, name), EffectReader::default(), None);
-        walk(self, period, &mut |step| {
+        walk_archive(self, period, &mut |step| {
             match step {
                 ArchiveItem::Backup(backup) => {
                     effects = EffectReader::default();
-                    state = self.state_in(backup, &data_key)?;
-                    if period.has(backup.state_ms()) {
-                        take(KeyHistory::Backup(backup.state_ms(), state.clone()));
+                    state = self.key_state_in_backup(backup, &data_key)?;
+                    if period.contains(backup.snapshot_time_ms()) {
+                        take(KeyHistoryItem::Backup(backup.snapshot_time_ms(), state.clone()));
                     }
                 }
                 ArchiveItem::Entry(range, entry) => {
-                    take(KeyHistory::Progress(entry.stamp.ms()));
-                    if let Some(change) = change_of(&data_key, state.as_ref(), &effects.of(range, &entry)?)? {
+                    take(KeyHistoryItem::Progress(entry.stamp.ms()));
+                    if let Some(change) = key_change_from_effects(
+                        &data_key,
+                        state.as_ref(),
+                        &effects.decode_entry_effects(range, &entry)?,
+                    )? {
                         state.clone_from(&change.after);
-                        if period.has(change.stamp.ms()) {
-                            take(KeyHistory::Change(Box::new(change)));
+                        if period.contains(change.stamp.ms()) {
+                            take(KeyHistoryItem::Change(Box::new(change)));
                         }
                     }
                 }
-                ArchiveItem::Gap(gap) => take(KeyHistory::Gap(gap)),
+                ArchiveItem::Gap(gap) => take(KeyHistoryItem::Gap(gap)),
             }
             Ok(())
         })
     }
 
-    fn state_in(&self, backup: &Manifest, data_key: &Bytes) -> anyhow::Result<Option<KeyState>> {
+    fn key_state_in_backup(&self, backup: &Manifest, data_key: &Bytes) -> anyhow::Result<Option<KeyState>> {
         let (span, mut state) = (data_key.clone()..Bytes::from([&data_key[..], &[0]].concat()), None);
         for range in &backup.ranges {
             if range.spans().map_err(anyhow::Error::msg)?.contain(data_key) {
@@ -109,18 +113,20 @@ impl Store {
 }
 
 /// What the effects of one entry do to a key, if anything.
-fn change_of(
+fn key_change_from_effects(
     data_key: &[u8],
     before: Option<&KeyState>,
-    effects: &[(Stamp, Effect<'_>)],
+    effects: &[(Stamp, KeyEffect<'_>)],
 ) -> anyhow::Result<Option<KeyChange>> {
     let mut change = KeyChange { before: before.cloned(), after: before.cloned(), ..KeyChange::default() };
     let mut first = None;
     for (stamp, effect) in effects {
         match effect {
-            Effect::Written { key, record } if *key == data_key => change.after = Some(KeyState::decode(record)?),
-            Effect::Removed { key, cause } if *key == data_key => (change.after, change.removal) = (None, Some(*cause)),
-            Effect::Flushed { span, .. } if span.contains(&data_key) && change.after.is_some() => {
+            KeyEffect::Written { key, record } if *key == data_key => change.after = Some(KeyState::decode(record)?),
+            KeyEffect::Removed { key, cause } if *key == data_key => {
+                (change.after, change.removal) = (None, Some(*cause))
+            }
+            KeyEffect::Flushed { span, .. } if span.contains(&data_key) && change.after.is_some() => {
                 (change.after, change.removal) = (None, Some(RemovalCause::Flushed));
             }
             _ => continue,
@@ -132,7 +138,7 @@ fn change_of(
     let head = change.after.as_ref().map(|state| state.head).filter(|it| first.is_some() || it.kind != Kind::SortedSet);
     let generation = head.and_then(|head| head.sub_records());
     for (stamp, effect) in effects {
-        if let Effect::SubRecord { key, sub, is_removed } = effect
+        if let KeyEffect::SubRecord { key, sub, is_removed } = effect
             && *key == data_key
             && Generation::decode(sub).is_some_and(|(own, _)| Some(own) == generation)
         {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use dstore_range::{Entry, Phase, Shape};
+use dstore_range::{Entry, LocalDescriptor, SplitMergePhase};
 use dstore_storage::layout::local;
 use dstore_storage::{RangeId, WriteOp};
 
@@ -46,7 +46,7 @@ impl KeyCounts {
     }
 
     /// Updates the counts from a range's next entry.
-    pub(super) fn note(&mut self, range: RangeId, entry: &Entry) {
+    pub(super) fn apply_entry(&mut self, range: RangeId, entry: &Entry) {
         let (counts, prefix) = (self.counts.entry(range).or_default(), local::count_span(range).start);
         for op in &entry.ops {
             match (op, op.key().and_then(|key| key.strip_prefix(&prefix[..]))) {
@@ -61,12 +61,12 @@ impl KeyCounts {
                 _ => {}
             }
         }
-        match entry.ops.last().and_then(Shape::written_by).and_then(|shape| shape.phase) {
-            Some(Phase::Divided(divided)) => {
+        match entry.ops.last().and_then(LocalDescriptor::from_write_op).and_then(|shape| shape.phase) {
+            Some(SplitMergePhase::Divided(divided)) => {
                 self.counts.insert(RangeId(divided.child), (0..=u8::MAX).zip(divided.keys).collect());
             }
-            Some(Phase::Absorbed(absorbed)) => _ = self.counts.remove(&RangeId(absorbed.range)),
-            Some(Phase::Dividing(_) | Phase::Sharded(()) | Phase::Sealed(_)) | None => {}
+            Some(SplitMergePhase::Absorbed(absorbed)) => _ = self.counts.remove(&RangeId(absorbed.range)),
+            Some(SplitMergePhase::Dividing(_) | SplitMergePhase::Sharded(()) | SplitMergePhase::Sealed(_)) | None => {}
         }
     }
 }

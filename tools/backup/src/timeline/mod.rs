@@ -17,9 +17,9 @@ mod key_counts;
 mod tail;
 mod walk;
 
-pub use self::bursts::Burst;
+pub use self::bursts::DeletionBurst;
 pub use self::effects::RemovalCause;
 pub use self::events::{Event, EventFilter, Events};
-pub use self::history::{KeyChange, KeyHistory, KeyState};
-pub use self::tail::{ChangeReader, LaterChange};
+pub use self::history::{KeyChange, KeyHistoryItem, KeyState};
+pub use self::tail::{ChangeReader, ClientChange};
 pub use self::walk::Period;

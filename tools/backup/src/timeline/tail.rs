@@ -9,7 +9,7 @@ use dstore_range::Entry;
 use dstore_storage::layout::{Stamp, tag};
 use dstore_storage::{RangeId, WriteOp};
 
-use super::effects::{Effect, EffectReader, RemovalCause};
+use super::effects::{EffectReader, KeyEffect, RemovalCause};
 use super::walk::Period;
 use crate::error::StoreError;
 use crate::manifest::Manifest;
@@ -17,7 +17,7 @@ use crate::store::Store;
 
 /// A client's change at or after the start timestamp of a `ChangeReader`. Keys are in the engine's encoding.
 #[derive(Debug)]
-pub enum LaterChange<'a> {
+pub enum ClientChange<'a> {
     /// A key, or one of its members, was written.
     Written(&'a [u8]),
     /// A key or a metadata record was deleted.
@@ -26,7 +26,7 @@ pub enum LaterChange<'a> {
     Flushed(Range<&'a [u8]>),
 }
 
-type Sink<'a> = dyn FnMut(LaterChange<'_>) -> anyhow::Result<()> + 'a;
+type ChangeSink<'a> = dyn FnMut(ClientChange<'_>) -> anyhow::Result<()> + 'a;
 
 /// Reads the changes from a given timestamp on, while the archive grows.
 #[derive(Debug)]
@@ -61,8 +61,8 @@ impl ChangeReader {
     /// # Errors
     ///
     /// The archive cannot be read, or `take` has failed.
-    pub fn read(&mut self, store: &Store, take: &mut Sink<'_>) -> anyhow::Result<()> {
-        for name in store.names()? {
+    pub fn read_new_changes(&mut self, store: &Store, take: &mut ChangeSink<'_>) -> anyhow::Result<()> {
+        for name in store.backup_names()? {
             if name <= self.last_name {
                 continue;
             }
@@ -74,29 +74,31 @@ impl ChangeReader {
             self.last_name = name;
             if backup.cluster_id() != self.cluster {
                 continue;
-            } else if backup.state_ms() >= self.start.ms() {
+            } else if backup.snapshot_time_ms() >= self.start.ms() {
                 self.read_log(store, take)?;
-                let gap = Period { from_ms: self.end_ms.max(self.start.ms()), to_ms: backup.state_ms() };
+                let gap = Period { from_ms: self.end_ms.max(self.start.ms()), to_ms: backup.snapshot_time_ms() };
                 self.gaps.extend((gap.from_ms < gap.to_ms).then_some(gap));
             }
-            self.end_ms = self.end_ms.max(backup.state_ms());
+            self.end_ms = self.end_ms.max(backup.snapshot_time_ms());
             self.position = Some(backup);
         }
         self.read_log(store, take)
     }
 
-    fn read_log(&mut self, store: &Store, take: &mut Sink<'_>) -> anyhow::Result<()> {
+    fn read_log(&mut self, store: &Store, take: &mut ChangeSink<'_>) -> anyhow::Result<()> {
         let Some(position) = &mut self.position else { return Ok(()) };
         let (start, mut effects) = (self.start, EffectReader::default());
-        let mut take = |range, entry: Entry| changes(&effects.of(range, &entry)?, &entry, start, take);
+        let mut take = |range, entry: Entry| {
+            emit_client_changes(&effects.decode_entry_effects(range, &entry)?, &entry, start, take)
+        };
         if position.uses_restore_points() {
-            if position.state_ms() < start.ms() {
-                store.route_until_gap(position, start.ms() - 1)?.advance(position);
+            if position.snapshot_time_ms() < start.ms() {
+                store.plan_replay_until_gap(position, start.ms() - 1)?.advance_manifest_positions(position);
             }
-            let route = store.route_until_gap(position, u64::MAX)?;
+            let route = store.plan_replay_until_gap(position, u64::MAX)?;
             store.replay((position, &route), take)?;
-            route.advance(position);
-            self.end_ms = self.end_ms.max(position.state_ms());
+            route.advance_manifest_positions(position);
+            self.end_ms = self.end_ms.max(position.snapshot_time_ms());
         } else if let [range] = &position.ranges[..] {
             let mut entries = 0;
             let read = store.read_log((position, range), u64::MAX, |payload| {
@@ -117,22 +119,27 @@ impl ChangeReader {
 }
 
 /// Passes an entry's client changes with timestamps from `start` on to `take`. Skips expirations and evictions.
-fn changes(effects: &[(Stamp, Effect<'_>)], entry: &Entry, start: Stamp, take: &mut Sink<'_>) -> anyhow::Result<()> {
+fn emit_client_changes(
+    effects: &[(Stamp, KeyEffect<'_>)],
+    entry: &Entry,
+    start: Stamp,
+    take: &mut ChangeSink<'_>,
+) -> anyhow::Result<()> {
     for (_, effect) in effects.iter().filter(|(stamp, _)| *stamp >= start) {
         match effect {
-            Effect::Written { key, .. } | Effect::SubRecord { key, is_removed: false, .. } => {
-                take(LaterChange::Written(key))?
+            KeyEffect::Written { key, .. } | KeyEffect::SubRecord { key, is_removed: false, .. } => {
+                take(ClientChange::Written(key))?
             }
-            Effect::Removed { key, cause: RemovalCause::Deleted } => take(LaterChange::Deleted(key))?,
-            Effect::Flushed { span, .. } => take(LaterChange::Flushed(span.clone()))?,
-            Effect::Removed { .. } | Effect::SubRecord { .. } => {}
+            KeyEffect::Removed { key, cause: RemovalCause::Deleted } => take(ClientChange::Deleted(key))?,
+            KeyEffect::Flushed { span, .. } => take(ClientChange::Flushed(span.clone()))?,
+            KeyEffect::Removed { .. } | KeyEffect::SubRecord { .. } => {}
         }
     }
     for op in entry.ops.iter().filter(|_| entry.last_stamp >= start) {
         if let WriteOp::Delete { key } = op
             && key.starts_with(&[tag::LIBRARY])
         {
-            take(LaterChange::Deleted(key))?;
+            take(ClientChange::Deleted(key))?;
         }
     }
     Ok(())

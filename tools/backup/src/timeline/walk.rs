@@ -14,7 +14,7 @@ use crate::store::Store;
 
 /// The scan reads this far past the end of its period, because a transaction's commit is logged later than its
 /// timestamp.
-const OVERRUN_MS: u64 = 60_000;
+const LATE_COMMIT_MARGIN_MS: u64 = 60_000;
 
 /// A span of time in milliseconds since the Unix epoch, including both ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,7 +26,7 @@ pub struct Period {
 }
 
 impl Period {
-    pub(super) fn has(self, ms: u64) -> bool {
+    pub(super) fn contains(self, ms: u64) -> bool {
         (self.from_ms..=self.to_ms).contains(&ms)
     }
 }
@@ -42,15 +42,15 @@ pub(super) enum ArchiveItem<'a> {
 
 /// Passes the backups, log entries and gaps of `period` to `take`, including some just outside it. Returns the part of
 /// the period that the backups and their archives cover.
-pub(super) fn walk(
+pub(super) fn walk_archive(
     store: &Store,
     period: Period,
     take: &mut dyn FnMut(ArchiveItem<'_>) -> anyhow::Result<()>,
 ) -> anyhow::Result<Period> {
     // Manifests are large, so only one is kept at a time.
     let mut backups = Vec::new();
-    for name in store.names()? {
-        backups.push((store.manifest(&name)?.state_ms(), name));
+    for name in store.backup_names()? {
+        backups.push((store.manifest(&name)?.snapshot_time_ms(), name));
     }
     backups.sort();
     let first = backups.partition_point(|(state_ms, _)| *state_ms <= period.from_ms).saturating_sub(1);
@@ -69,7 +69,9 @@ pub(super) fn walk(
         let own_archive = Some((backup.cluster.clone(), backup.format));
         if archive != own_archive || *state_ms > end_ms {
             take(ArchiveItem::Backup(&backup))?;
-            end_ms = replay(store, &backup, period.to_ms.saturating_add(OVERRUN_MS), take)?.max(*state_ms).max(end_ms);
+            end_ms = replay_after_backup(store, &backup, period.to_ms.saturating_add(LATE_COMMIT_MARGIN_MS), take)?
+                .max(*state_ms)
+                .max(end_ms);
             archive = own_archive;
         }
     }
@@ -78,7 +80,7 @@ pub(super) fn walk(
 }
 
 /// Passes the entries after a backup to `take`, up to a time or the first gap. Returns the time until which they are complete.
-fn replay(
+fn replay_after_backup(
     store: &Store,
     backup: &Manifest,
     until_ms: u64,
@@ -87,7 +89,7 @@ fn replay(
     if backup.uses_restore_points() {
         let route = store.plan_replay_past(backup, until_ms)?;
         store.replay((backup, &route), |range, entry| take(ArchiveItem::Entry(range, entry)))?;
-        return Ok(route.complete_ms().unwrap_or(0));
+        return Ok(route.last_complete_point_ms().unwrap_or(0));
     }
     let range = backup.ranges.first().context("the backup has no range")?;
     let mut last_ms = 0;

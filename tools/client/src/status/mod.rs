@@ -18,13 +18,13 @@ use crate::debounce::ProblemDebouncer;
 use crate::discovery;
 use crate::gaps::ArchiveGaps;
 use crate::info::{LEARNER, Member, NodeInfo, NodeQueryResult, RangeInfo, VOTER};
-use crate::placement::Placement;
-use crate::quorum::{Quorum, describe_unreachable};
-use crate::stalls::{LaggingReplica, STUCK, StallDetector};
-use crate::upgrade::Upgrade;
+use crate::placement::PlacementSummary;
+use crate::quorum::{QuorumStatus, describe_unreachable};
+use crate::stalls::{LaggingReplica, STUCK_STATE_PREFIX, StallDetector};
+use crate::upgrade::UpgradeProgress;
 
 /// A healthy node may be this many entries behind.
-const LAG_MAX: u64 = 1000;
+const HEALTHY_LAG_ENTRIES_MAX: u64 = 1000;
 
 /// The time limit and the interval for polling again while all problems may be transient.
 const POLL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -32,13 +32,13 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Followers keep reporting a failed leader for a while. So a verdict that relies on indirect reports is checked again
 /// after this delay, which covers two election timeouts and the peers' liveness timeout.
-const CONFIRM_AFTER: Duration = Duration::from_secs(2);
+const VERDICT_RECHECK_DELAY: Duration = Duration::from_secs(2);
 
 /// The status of a cluster.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct ClusterStatus {
     /// The cluster's overall health.
-    pub verdict: Verdict,
+    pub verdict: HealthVerdict,
     /// A one-line summary.
     pub summary: String,
     /// The leader that a majority follows in the first range.
@@ -46,9 +46,9 @@ pub struct ClusterStatus {
     /// The nodes, ordered by id.
     pub nodes: Vec<NodeStatus>,
     /// The summary of replica placement; none until sharding is enabled.
-    pub placement: Option<Placement>,
+    pub placement: Option<PlacementSummary>,
     /// The cluster's feature level and the state of its rolling upgrade; none if no node reports them.
-    pub upgrade: Option<Upgrade>,
+    pub upgrade: Option<UpgradeProgress>,
     /// Whether the verdict on some range is inferred, because its leader or a majority of its voters could not be
     /// queried.
     #[serde(skip)]
@@ -64,7 +64,7 @@ pub struct ClusterStatus {
 /// The overall state of a cluster, from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Verdict {
+pub enum HealthVerdict {
     /// Every node answers and follows the same leader closely.
     Healthy,
     /// A majority works: the cluster is available, but one more failure may stop it.
@@ -104,9 +104,9 @@ impl NodeStatus {
 
     /// Whether the node's state is stable enough to display. An unreachable node is shown at once, and so is a stuck
     /// replica, which was already observed over time.
-    pub fn is_settled(&self, lasting: &ProblemDebouncer) -> bool {
+    pub fn is_state_stable(&self, lasting: &ProblemDebouncer) -> bool {
         self.info.is_none()
-            || self.state.starts_with(STUCK)
+            || self.state.starts_with(STUCK_STATE_PREFIX)
             || self.problem().is_none_or(|problem| lasting.is_persistent(&problem))
     }
 }
@@ -117,71 +117,74 @@ impl ClusterStatus {
     /// # Errors
     ///
     /// No node answers.
-    pub fn gather(addresses: &[String], credentials: &Credentials) -> anyhow::Result<ClusterStatus> {
-        let mut status = ClusterStatus::poll(addresses, credentials)?;
+    pub fn query_nodes(addresses: &[String], credentials: &Credentials) -> anyhow::Result<ClusterStatus> {
+        let mut status = ClusterStatus::poll_until_stable(addresses, credentials)?;
         let (mut unmoved, mut stalls) = (status.laggards.clone(), StallDetector::default());
         loop {
-            status.note_stalls(Instant::now(), &mut stalls);
-            if status.verdict != Verdict::Healthy || unmoved.is_empty() {
+            status.mark_stuck_replicas(Instant::now(), &mut stalls);
+            if status.verdict != HealthVerdict::Healthy || unmoved.is_empty() {
                 return Ok(status);
             }
             std::thread::sleep(POLL_INTERVAL);
-            status = ClusterStatus::poll(addresses, credentials)?;
+            status = ClusterStatus::poll_until_stable(addresses, credentials)?;
             unmoved.retain(|laggard| status.laggards.contains(laggard));
         }
     }
 
     /// Passes this status to the stall detector. If a replica is stuck in an otherwise healthy cluster, marks its node
     /// and degrades the verdict.
-    pub fn note_stalls(&mut self, now: Instant, stalls: &mut StallDetector) {
-        let stuck = stalls.stuck(now, &self.laggards);
-        if stuck.is_empty() || self.verdict != Verdict::Healthy {
+    pub fn mark_stuck_replicas(&mut self, now: Instant, stalls: &mut StallDetector) {
+        let stuck = stalls.detect_stuck_replicas(now, &self.laggards);
+        if stuck.is_empty() || self.verdict != HealthVerdict::Healthy {
             return;
         }
         for LaggingReplica { node, range, .. } in &stuck {
             let place = range.map(|range| format!(" in range {range}")).unwrap_or_default();
             if let Some(status) = self.nodes.iter_mut().find(|status| status.node == *node && status.state == "ok") {
-                status.state = format!("{STUCK}{place}");
+                status.state = format!("{STUCK_STATE_PREFIX}{place}");
             }
         }
         let (well, all) = (self.nodes.iter().filter(|node| node.state == "ok").count(), self.nodes.len());
-        self.verdict = Verdict::Degraded;
+        self.verdict = HealthVerdict::Degraded;
         self.summary = format!("degraded: {well} of {all} nodes are well; the cluster serves");
     }
 
     /// The names of all current problems, under which [`ProblemDebouncer`] tracks their age.
     pub fn problems(&self) -> Vec<String> {
-        self.outages().chain(self.shortages()).chain(self.nodes.iter().filter_map(NodeStatus::problem)).collect()
+        self.quorum_loss_problems()
+            .chain(self.under_replication_problems())
+            .chain(self.nodes.iter().filter_map(NodeStatus::problem))
+            .collect()
     }
 
     /// One problem name for each range without a quorum.
-    pub fn outages(&self) -> impl Iterator<Item = String> {
+    pub fn quorum_loss_problems(&self) -> impl Iterator<Item = String> {
         self.down.iter().map(|range| format!("range {range} is down"))
     }
 
     /// One problem name for each under-replicated range.
-    pub fn shortages(&self) -> impl Iterator<Item = String> {
+    pub fn under_replication_problems(&self) -> impl Iterator<Item = String> {
         let short = self.placement.iter().flat_map(|all| all.notable.iter().filter(|it| it.live_copies < all.copies));
         short.map(|short| format!("range {} lacks copies", short.range))
     }
 
     /// Whether the verdict is stable: the cluster is healthy, or a problem behind the verdict has persisted.
-    pub fn is_settled(&self, lasting: &ProblemDebouncer) -> bool {
+    pub fn is_verdict_stable(&self, lasting: &ProblemDebouncer) -> bool {
         match self.verdict {
-            Verdict::Healthy => true,
-            Verdict::NoQuorum => self.outages().any(|outage| lasting.is_persistent(&outage)),
-            Verdict::Degraded | Verdict::Unknown => {
-                self.nodes.iter().any(|node| node.problem().is_some() && node.is_settled(lasting))
-                    || self.shortages().any(|shortage| lasting.is_persistent(&shortage))
+            HealthVerdict::Healthy => true,
+            HealthVerdict::NoQuorum => self.quorum_loss_problems().any(|outage| lasting.is_persistent(&outage)),
+            HealthVerdict::Degraded | HealthVerdict::Unknown => {
+                self.nodes.iter().any(|node| node.problem().is_some() && node.is_state_stable(lasting))
+                    || self.under_replication_problems().any(|shortage| lasting.is_persistent(&shortage))
             }
         }
     }
 
     /// Queries the cluster's status, and polls again for a few seconds while its problems may be transient.
-    fn poll(addresses: &[String], credentials: &Credentials) -> anyhow::Result<ClusterStatus> {
+    fn poll_until_stable(addresses: &[String], credentials: &Credentials) -> anyhow::Result<ClusterStatus> {
         let (begun, mut lasting, mut is_confirmed) = (Instant::now(), ProblemDebouncer::default(), false);
         loop {
-            let discovery = discovery::gather(addresses, credentials);
+            let discovery = discovery::discover_nodes(addresses, credentials);
             if discovery.nodes.is_empty() {
                 let why = discovery.seed_errors.join("; ");
                 if ["WRONGPASS", "NOAUTH", "NOPERM"].iter().any(|code| why.contains(code)) {
@@ -192,38 +195,41 @@ impl ClusterStatus {
             let status = evaluate_health(&discovery.nodes);
             lasting.record_poll(Instant::now(), status.problems());
             if status.is_inferred && !std::mem::replace(&mut is_confirmed, true) {
-                std::thread::sleep(CONFIRM_AFTER);
+                std::thread::sleep(VERDICT_RECHECK_DELAY);
                 continue;
             }
             // With several ranges, rebalancing may have moved a leader between the replies of two nodes.
-            let may_pass = status.verdict == Verdict::NoQuorum
+            let may_pass = status.verdict == HealthVerdict::NoQuorum
                 || discovery.nodes.iter().all(|asked| asked.answer.as_ref().is_ok_and(|info| !info.ranges.is_empty()));
-            if !may_pass || status.is_settled(&lasting) || begun.elapsed() >= POLL_TIMEOUT {
+            if !may_pass || status.is_verdict_stable(&lasting) || begun.elapsed() >= POLL_TIMEOUT {
                 return Ok(status);
             }
             std::thread::sleep(POLL_INTERVAL);
         }
     }
 
-    /// As [`Self::gather`], but starts only from the first address that replies. Meant for the default addresses, which
+    /// As [`Self::query_nodes`], but starts only from the first address that replies. Meant for the default addresses, which
     /// may belong to different clusters.
     ///
     /// # Errors
     ///
     /// No node answers.
-    pub fn gather_from_first(addresses: &[String], credentials: &Credentials) -> anyhow::Result<ClusterStatus> {
+    pub fn query_from_first_reachable(
+        addresses: &[String],
+        credentials: &Credentials,
+    ) -> anyhow::Result<ClusterStatus> {
         match discovery::first_reachable(addresses, credentials) {
-            Some(first) => ClusterStatus::gather(&[first], credentials),
-            None => ClusterStatus::gather(addresses, credentials),
+            Some(first) => ClusterStatus::query_nodes(&[first], credentials),
+            None => ClusterStatus::query_nodes(addresses, credentials),
         }
     }
 
     /// Merges one range's status into the cluster's status, keeping the worse verdict and the worse state of each node.
-    fn add_range(&mut self, range: u64, other: ClusterStatus) {
+    fn merge_range_status(&mut self, range: u64, other: ClusterStatus) {
         if other.verdict > self.verdict {
             (self.verdict, self.summary) = (other.verdict, format!("{} (range {range})", other.summary));
         }
-        self.down.extend((other.verdict == Verdict::NoQuorum).then_some(range));
+        self.down.extend((other.verdict == HealthVerdict::NoQuorum).then_some(range));
         self.is_inferred |= other.is_inferred;
         self.laggards
             .extend(other.laggards.into_iter().map(|laggard| LaggingReplica { range: Some(range), ..laggard }));
@@ -274,12 +280,12 @@ impl ClusterStatus {
     }
 
     /// The rolling upgrade, if one has begun and is not final yet.
-    pub fn unfinished_upgrade(&self) -> Option<&Upgrade> {
+    pub fn unfinished_upgrade(&self) -> Option<&UpgradeProgress> {
         self.upgrade.as_ref().filter(|upgrade| upgrade.is_unfinished())
     }
 
     /// The table and the verdict as text.
-    pub fn table(&self) -> String {
+    pub fn format_report(&self) -> String {
         let head = ["node", "address", "peers", "part", "role", "term", "commit", "applied", "lag", "state"];
         let head = head.map(str::to_owned);
         let mut rows = vec![head];
@@ -310,11 +316,11 @@ impl ClusterStatus {
             text += "a voter votes in at least one range; a learner only holds copies\n";
         }
         let gaps = self.nodes.iter().filter_map(|node| node.info.as_ref()?.archive_gaps.as_ref()).max();
-        text.extend(gaps.map(ArchiveGaps::text));
-        text.extend(self.placement.as_ref().map(Placement::text));
+        text.extend(gaps.map(ArchiveGaps::format_report));
+        text.extend(self.placement.as_ref().map(PlacementSummary::format_tables));
         let has_shrunk = self.nodes.iter().flat_map(|node| &node.info).any(|info| !info.removed.is_empty());
-        text.extend(self.placement.as_ref().filter(|_| has_shrunk).and_then(Placement::too_few_nodes_note));
-        text.extend(self.unfinished_upgrade().map(|upgrade| format!("\n{}\n", upgrade.text())));
+        text.extend(self.placement.as_ref().filter(|_| has_shrunk).and_then(PlacementSummary::too_few_nodes_note));
+        text.extend(self.unfinished_upgrade().map(|upgrade| format!("\n{}\n", upgrade.format_report())));
         text += &self.outage_text();
         // Writing to a String cannot fail.
         let _ = writeln!(text, "\n{}", self.summary);
@@ -324,35 +330,41 @@ impl ClusterStatus {
 
 /// Evaluates the answers of a cluster's nodes. The worst range decides the verdict, and the state of each node.
 pub fn evaluate_health(asked: &[NodeQueryResult]) -> ClusterStatus {
-    let replicas = Replicas::of(asked);
+    let replicas = Replicas::from_replies(asked);
     // Begin with the range that every node replicates: the metadata range, or an unsplit cluster's only range.
     let core = Vec::from_iter(asked.iter().map(|asked| match replicas.get(METADATA_RANGE.0, &asked.node) {
         Some(metadata) => reply_for_replica(asked, Some(metadata)),
         None => asked.clone(),
     }));
-    let (view, overview) = (MembershipView::of(&core), newest_placement(asked));
+    let (view, overview) = (MembershipView::from_replies(&core), newest_placement(asked));
     let live_nodes = overview.iter().flat_map(|it| &it.nodes).filter(|node| node.silent_ms.is_none());
     let live_nodes = BTreeSet::from_iter(live_nodes.map(|node| node_text(NodeId(node.node))));
     // Use the metadata range's own voters. `Member::part` says `voter` only once a node also votes in the system range,
     // whose membership changes slightly later.
-    let (core_voters, _) = replicas.members(METADATA_RANGE.0, None);
-    let mut status =
-        evaluate_range(&core, &MembershipView { voters: &core_voters, ..MembershipView::of(&core) }, &live_nodes);
+    let (core_voters, _) = replicas.voters_and_learners(METADATA_RANGE.0, None);
+    let mut status = evaluate_range(
+        &core,
+        &MembershipView { voters: &core_voters, ..MembershipView::from_replies(&core) },
+        &live_nodes,
+    );
     for node in &mut status.nodes {
         node.info = asked.iter().find(|asked| asked.node == node.node).and_then(|asked| asked.answer.clone().ok());
     }
-    if status.verdict == Verdict::NoQuorum {
+    if status.verdict == HealthVerdict::NoQuorum {
         status.record_metadata_outage(replicas.of_range(METADATA_RANGE.0).next().is_some());
     }
     let placed = BTreeMap::from_iter(overview.iter().flat_map(|it| &it.ranges).map(|range| (range.range, range)));
-    if !placed.is_empty() && status.verdict == Verdict::Healthy && status.nodes.iter().any(|node| node.part != VOTER) {
+    if !placed.is_empty()
+        && status.verdict == HealthVerdict::Healthy
+        && status.nodes.iter().any(|node| node.part != VOTER)
+    {
         status.summary += " in the system range";
     }
     // Prefer the placement's list of ranges: a reported replica may belong to a deleted range, and a range whose nodes
     // are all down has no reported replica.
-    let ids = if placed.is_empty() { replicas.ids() } else { placed.keys().copied().collect() };
+    let ids = if placed.is_empty() { replicas.range_ids() } else { placed.keys().copied().collect() };
     for range in ids {
-        let (voters, learners) = replicas.members(range, placed.get(&range).copied());
+        let (voters, learners) = replicas.voters_and_learners(range, placed.get(&range).copied());
         for node in status.nodes.iter_mut().filter(|node| node.part == LEARNER && voters.contains(&node.node)) {
             VOTER.clone_into(&mut node.overall_part);
         }
@@ -365,21 +377,23 @@ pub fn evaluate_health(asked: &[NodeQueryResult]) -> ClusterStatus {
         }
         let answers =
             Vec::from_iter(members.iter().map(|asked| reply_for_replica(asked, replicas.get(range, &asked.node))));
-        status.add_range(
+        status.merge_range_status(
             range,
             evaluate_range(
                 &answers,
-                &MembershipView { best: view.best, voters: &voters, ..MembershipView::of(&answers) },
+                &MembershipView { best: view.best, voters: &voters, ..MembershipView::from_replies(&answers) },
                 &live_nodes,
             ),
         );
     }
-    status.upgrade = Upgrade::of(&Vec::from_iter(asked.iter().filter(|asked| view.is_listed(asked))));
-    status.placement = overview.map(Placement::of);
-    if let Some(shortage) = status.placement.as_ref().and_then(Placement::under_replication_warning)
-        && status.verdict == Verdict::Healthy
+    status.upgrade =
+        UpgradeProgress::from_replies(&Vec::from_iter(asked.iter().filter(|asked| view.should_list_node(asked))));
+    status.placement = overview.map(PlacementSummary::from_overview);
+    if let Some(shortage) = status.placement.as_ref().and_then(PlacementSummary::under_replication_warning)
+        && status.verdict == HealthVerdict::Healthy
     {
-        (status.verdict, status.summary) = (Verdict::Degraded, format!("degraded: {shortage}; the cluster serves"));
+        (status.verdict, status.summary) =
+            (HealthVerdict::Degraded, format!("degraded: {shortage}; the cluster serves"));
     }
     status
 }
@@ -397,7 +411,7 @@ pub fn newest_placement(asked: &[NodeQueryResult]) -> Option<&PlacementOverview>
 struct Replicas<'a>(BTreeMap<u64, BTreeMap<&'a str, &'a RangeInfo>>);
 
 impl<'a> Replicas<'a> {
-    fn of(asked: &'a [NodeQueryResult]) -> Replicas<'a> {
+    fn from_replies(asked: &'a [NodeQueryResult]) -> Replicas<'a> {
         let mut all: BTreeMap<u64, BTreeMap<_, _>> = BTreeMap::new();
         for info in asked.iter().flat_map(|asked| &asked.answer) {
             for replica in &info.ranges {
@@ -407,7 +421,7 @@ impl<'a> Replicas<'a> {
         Replicas(all)
     }
 
-    fn ids(&self) -> Vec<u64> {
+    fn range_ids(&self) -> Vec<u64> {
         self.0.keys().copied().collect()
     }
 
@@ -421,7 +435,7 @@ impl<'a> Replicas<'a> {
 
     /// Returns a range's voters, and the learners that should be caught up. The learners of a moving range are left
     /// out, since they may lag.
-    fn members(&self, range: u64, placed: Option<&PlacedRange>) -> (Vec<String>, Vec<String>) {
+    fn voters_and_learners(&self, range: u64, placed: Option<&PlacedRange>) -> (Vec<String>, Vec<String>) {
         let names = |nodes: &[u64]| Vec::from_iter(nodes.iter().map(|node| node_text(NodeId(*node))));
         let newest = self.of_range(range).max_by_key(|replica| (replica.commit, replica.role == "leader"));
         let voters = newest.map(|replica| replica.voters.clone()).filter(|voters| !voters.is_empty());
@@ -475,43 +489,48 @@ fn evaluate_range(
     view: &MembershipView<'_>,
     live_nodes: &BTreeSet<String>,
 ) -> ClusterStatus {
-    let nodes: Vec<&NodeQueryResult> = asked.iter().filter(|asked| view.is_listed(asked)).collect();
+    let nodes: Vec<&NodeQueryResult> = asked.iter().filter(|asked| view.should_list_node(asked)).collect();
     let voters: Vec<&NodeQueryResult> = nodes.iter().copied().filter(|asked| view.is_voter(&asked.node)).collect();
-    let (quorum, majority) = (Quorum::of(&voters, live_nodes), voters.len() / 2 + 1);
-    let nodes: Vec<NodeStatus> = nodes.iter().map(|asked| view.status(asked, quorum.leader())).collect();
+    let (quorum, majority) = (QuorumStatus::from_voter_replies(&voters, live_nodes), voters.len() / 2 + 1);
+    let nodes: Vec<NodeStatus> = nodes.iter().map(|asked| view.node_status(asked, quorum.leader())).collect();
 
     let well = nodes.iter().filter(|node| node.state == "ok").count();
     let (all, voting, answering) =
         (nodes.len(), voters.len(), voters.iter().filter(|asked| asked.answer.is_ok()).count());
     let who = if voting == all { "nodes" } else { "voters" };
     let (verdict, summary) = match &quorum {
-        Quorum::Confirmed(_) if well == all && voting == all => (Verdict::Healthy, format!("healthy: {well} of {all}")),
-        Quorum::Confirmed(_) if well == all => {
-            (Verdict::Healthy, format!("healthy: {well} of {all}, {voting} of them vote"))
+        QuorumStatus::Confirmed(_) if well == all && voting == all => {
+            (HealthVerdict::Healthy, format!("healthy: {well} of {all}"))
         }
-        Quorum::Confirmed(_) => {
-            (Verdict::Degraded, format!("degraded: {well} of {all} nodes are well; the cluster serves"))
+        QuorumStatus::Confirmed(_) if well == all => {
+            (HealthVerdict::Healthy, format!("healthy: {well} of {all}, {voting} of them vote"))
         }
-        Quorum::Reported((_, leader)) => (
-            Verdict::Degraded,
+        QuorumStatus::Confirmed(_) => {
+            (HealthVerdict::Degraded, format!("degraded: {well} of {all} nodes are well; the cluster serves"))
+        }
+        QuorumStatus::Reported((_, leader)) => (
+            HealthVerdict::Degraded,
             format!("degraded: {}; the others say that node {leader} leads", describe_unreachable(&voters)),
         ),
-        Quorum::Unknown => {
-            (Verdict::Unknown, format!("unknown: {}; a majority runs, and may serve", describe_unreachable(&voters)))
+        QuorumStatus::Unknown => (
+            HealthVerdict::Unknown,
+            format!("unknown: {}; a majority runs, and may serve", describe_unreachable(&voters)),
+        ),
+        QuorumStatus::Lost if all == 0 => {
+            (HealthVerdict::NoQuorum, "no quorum: the range's nodes have not joined, or are unknown".to_owned())
         }
-        Quorum::Lost if all == 0 => {
-            (Verdict::NoQuorum, "no quorum: the range's nodes have not joined, or are unknown".to_owned())
-        }
-        Quorum::Lost if answering >= majority => (
-            Verdict::NoQuorum,
+        QuorumStatus::Lost if answering >= majority => (
+            HealthVerdict::NoQuorum,
             format!("no quorum: {answering} of {voting} {who} answer, but no majority follows one leader"),
         ),
-        Quorum::Lost => {
-            (Verdict::NoQuorum, format!("no quorum: {answering} of {voting} {who} answer, {majority} are needed"))
+        QuorumStatus::Lost => {
+            (HealthVerdict::NoQuorum, format!("no quorum: {answering} of {voting} {who} answer, {majority} are needed"))
         }
     };
-    let (leader, is_inferred) =
-        (quorum.leader().map(|(_, node)| node.clone()), matches!(quorum, Quorum::Reported(_) | Quorum::Unknown));
+    let (leader, is_inferred) = (
+        quorum.leader().map(|(_, node)| node.clone()),
+        matches!(quorum, QuorumStatus::Reported(_) | QuorumStatus::Unknown),
+    );
     let lagging = nodes.iter().filter(|node| node.lag.is_some_and(|lag| lag > 0));
     let laggards = lagging
         .filter_map(|node| {
@@ -545,7 +564,7 @@ struct MembershipView<'a> {
 }
 
 impl<'a> MembershipView<'a> {
-    fn of(asked: &'a [NodeQueryResult]) -> MembershipView<'a> {
+    fn from_replies(asked: &'a [NodeQueryResult]) -> MembershipView<'a> {
         let answers = || asked.iter().filter_map(|asked| asked.answer.as_ref().ok());
         MembershipView {
             best: answers().max_by_key(|info| (info.role == "leader", info.term, info.applied)),
@@ -556,7 +575,7 @@ impl<'a> MembershipView<'a> {
     }
 
     /// Whether to list a node. Removed nodes are listed only while they still run.
-    fn is_listed(&self, asked: &NodeQueryResult) -> bool {
+    fn should_list_node(&self, asked: &NodeQueryResult) -> bool {
         asked.answer.is_ok() || !self.removed.contains(&*asked.node)
     }
 
@@ -567,13 +586,13 @@ impl<'a> MembershipView<'a> {
 
     fn is_voter(&self, node: &str) -> bool {
         if self.voters.is_empty() {
-            self.membership(node) == VOTER
+            self.member_role(node) == VOTER
         } else {
             self.voters.iter().any(|voter| voter == node)
         }
     }
 
-    fn membership(&self, node: &str) -> &str {
+    fn member_role(&self, node: &str) -> &str {
         match self.member(node) {
             Some(member) => &member.part,
             // A new single-node cluster has no member list yet; its node is the only voter.
@@ -582,10 +601,10 @@ impl<'a> MembershipView<'a> {
         }
     }
 
-    fn status(&self, asked: &NodeQueryResult, leader: Option<&(u64, String)>) -> NodeStatus {
+    fn node_status(&self, asked: &NodeQueryResult, leader: Option<&(u64, String)>) -> NodeStatus {
         let lag = asked.answer.as_ref().ok().map(|info| self.commit.saturating_sub(info.applied));
         let member = self.member(&asked.node);
-        let part = self.membership(&asked.node);
+        let part = self.member_role(&asked.node);
         let is = |what: fn(&Member) -> bool| member.is_some_and(what);
         let state = match &asked.answer {
             _ if self.removed.contains(&*asked.node) => "removed".to_owned(),
@@ -601,7 +620,7 @@ impl<'a> MembershipView<'a> {
             Ok(info) if info.disk_stalled => "disk does not respond".to_owned(),
             Ok(info) if info.disk_space == "low" => "disk nearly full".to_owned(),
             Ok(info) if info.disk_space == "critical" => "disk full".to_owned(),
-            Ok(_) if lag.is_some_and(|lag| lag > LAG_MAX) => "catching up".to_owned(),
+            Ok(_) if lag.is_some_and(|lag| lag > HEALTHY_LAG_ENTRIES_MAX) => "catching up".to_owned(),
             Ok(_) => "ok".to_owned(),
         };
         NodeStatus {

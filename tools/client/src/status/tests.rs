@@ -1,7 +1,7 @@
 //! Tests of the health verdict for given INFO replies.
 
 use super::*;
-use crate::info::tests::text;
+use crate::info::tests::sample_info_text;
 
 /// A node's answer as (role, leader, applied); None if it does not answer.
 type NodeReply = Option<(&'static str, Option<u64>, u64)>;
@@ -11,7 +11,7 @@ fn cluster(nodes: [NodeReply; 3]) -> Vec<NodeQueryResult> {
     let asked = |(place, node): (usize, NodeReply)| {
         let id = place as u64 + 1;
         let answer = match node {
-            Some((role, leader, applied)) => Ok(NodeInfo::parse(&text(id, role, leader, applied)).unwrap()),
+            Some((role, leader, applied)) => Ok(NodeInfo::parse(&sample_info_text(id, role, leader, applied)).unwrap()),
             None => Err("Connection refused".to_owned()),
         };
         NodeQueryResult { node: format!("{id:016x}"), address: format!("h{id}:7001"), answer }
@@ -26,7 +26,7 @@ const CANDIDATE: NodeReply = Some(("candidate", None, 5000));
 #[test]
 fn three_of_three_are_healthy() {
     let status = evaluate_health(&cluster([LEADER, FOLLOWER, FOLLOWER]));
-    assert_eq!(status.verdict, Verdict::Healthy);
+    assert_eq!(status.verdict, HealthVerdict::Healthy);
     let expected = "\
 node              address  peers    part   role      term  commit  applied  lag  state
 0000000000000001  h1:7001  h1:7101  voter  leader    3     5000    5000     0    ok
@@ -35,7 +35,7 @@ node              address  peers    part   role      term  commit  applied  lag 
 
 healthy: 3 of 3
 ";
-    assert_eq!(status.table(), expected);
+    assert_eq!(status.format_report(), expected);
 }
 
 #[test]
@@ -52,8 +52,8 @@ fn a_range_that_comes_or_goes_is_no_trouble_but_one_that_a_node_lacks_is() {
         }
         evaluate_health(&asked).verdict
     };
-    assert_eq!([verdict(10, "splitting"), verdict(5, "merging")], [Verdict::Healthy; 2]);
-    assert_eq!([verdict(5, "active"), verdict(10, "active")], [Verdict::NoQuorum; 2]);
+    assert_eq!([verdict(10, "splitting"), verdict(5, "merging")], [HealthVerdict::Healthy; 2]);
+    assert_eq!([verdict(5, "active"), verdict(10, "active")], [HealthVerdict::NoQuorum; 2]);
 }
 
 #[test]
@@ -64,7 +64,7 @@ fn a_range_may_wait_for_its_nodes_to_join() {
         Some(PlacementOverview { ranges, copies: 1, ..PlacementOverview::default() });
     let status = evaluate_health(&asked);
     assert_eq!(status.summary, "no quorum: the range's nodes have not joined, or are unknown (range 3)");
-    assert!(status.table().contains("has no live copy; the nodes of range 3 have not joined"));
+    assert!(status.format_report().contains("has no live copy; the nodes of range 3 have not joined"));
 }
 
 #[test]
@@ -79,24 +79,24 @@ fn the_worst_range_decides() {
         evaluate_health(&asked)
     };
     let second = "0000000000000002";
-    assert_eq!(with_leaders([second; 3]).verdict, Verdict::Healthy);
+    assert_eq!(with_leaders([second; 3]).verdict, HealthVerdict::Healthy);
     assert_eq!(with_leaders([second, second, ""]).nodes[2].state, "knows no leader in range 3");
-    assert_eq!(with_leaders([""; 3]).verdict, Verdict::NoQuorum);
+    assert_eq!(with_leaders([""; 3]).verdict, HealthVerdict::NoQuorum);
 }
 
 #[test]
 fn a_majority_that_works_is_degraded() {
     let status = evaluate_health(&cluster([LEADER, FOLLOWER, None]));
-    assert_eq!(status.verdict, Verdict::Degraded);
+    assert_eq!(status.verdict, HealthVerdict::Degraded);
     assert_eq!(status.summary, "degraded: 2 of 3 nodes are well; the cluster serves");
     assert_eq!(status.nodes[2].state, "does not answer: Connection refused");
     let slow = evaluate_health(&cluster([LEADER, FOLLOWER, Some(("follower", Some(1), 100))]));
     assert_eq!(
         (slow.verdict, &*slow.nodes[2].state, slow.nodes[2].lag),
-        (Verdict::Degraded, "catching up", Some(4900))
+        (HealthVerdict::Degraded, "catching up", Some(4900))
     );
     let lost = evaluate_health(&cluster([LEADER, FOLLOWER, Some(("candidate", None, 5000))]));
-    assert_eq!((lost.verdict, &*lost.nodes[2].state), (Verdict::Degraded, "knows no leader"));
+    assert_eq!((lost.verdict, &*lost.nodes[2].state), (HealthVerdict::Degraded, "knows no leader"));
 }
 
 #[test]
@@ -107,8 +107,8 @@ fn a_node_whose_disk_is_not_well_is_not_well() {
         let status = evaluate_health(&asked);
         (status.verdict, status.nodes[1].state.clone())
     };
-    let degraded = |state: &str| (Verdict::Degraded, state.to_owned());
-    assert_eq!(with(|info| info.disk_space = "ample".to_owned()), (Verdict::Healthy, "ok".to_owned()));
+    let degraded = |state: &str| (HealthVerdict::Degraded, state.to_owned());
+    assert_eq!(with(|info| info.disk_space = "ample".to_owned()), (HealthVerdict::Healthy, "ok".to_owned()));
     assert_eq!(with(|info| info.disk_space = "low".to_owned()), degraded("disk nearly full"));
     assert_eq!(with(|info| info.disk_space = "critical".to_owned()), degraded("disk full"));
     assert_eq!(with(|info| info.disk_stalled = true), degraded("disk does not respond"));
@@ -116,7 +116,7 @@ fn a_node_whose_disk_is_not_well_is_not_well() {
 
 /// The status when the leader reports `is` as the role of node 3, and `removed` as removed nodes.
 fn with_third(third: NodeReply, is: &str, removed: &str) -> ClusterStatus {
-    let said = text(1, "leader", Some(1), 5000).replace("client=h3:7001", &format!("client=h3:7001{is}"));
+    let said = sample_info_text(1, "leader", Some(1), 5000).replace("client=h3:7001", &format!("client=h3:7001{is}"));
     let mut asked = cluster([LEADER, FOLLOWER, third]);
     asked[0].answer = NodeInfo::parse(&format!("{said}raft_removed:{removed}\r\n")).map_err(|error| error.to_string());
     evaluate_health(&asked)
@@ -125,12 +125,12 @@ fn with_third(third: NodeReply, is: &str, removed: &str) -> ClusterStatus {
 #[test]
 fn learners_stand_by_and_do_not_count_for_a_majority() {
     let well = with_third(FOLLOWER, ",part=learner", "");
-    assert_eq!((well.verdict, &*well.summary), (Verdict::Healthy, "healthy: 3 of 3, 2 of them vote"));
+    assert_eq!((well.verdict, &*well.summary), (HealthVerdict::Healthy, "healthy: 3 of 3, 2 of them vote"));
     assert_eq!((&*well.nodes[2].part, &*well.nodes[2].state), ("learner", "ok"));
     assert!(well.may_gain_voter() && !with_third(FOLLOWER, "", "").may_gain_voter());
     let mut asked = cluster([LEADER, None, FOLLOWER]);
     // The learner still names the leader, which has stepped down.
-    let said = text(1, "candidate", None, 5000).replace("client=h3:7001", "client=h3:7001,part=learner");
+    let said = sample_info_text(1, "candidate", None, 5000).replace("client=h3:7001", "client=h3:7001,part=learner");
     asked[0].answer = NodeInfo::parse(&said).map_err(|error| error.to_string());
     assert_eq!(evaluate_health(&asked).summary, "no quorum: 1 of 2 voters answer, 2 are needed");
 }
@@ -145,7 +145,7 @@ fn a_node_that_votes_in_any_range_is_shown_as_a_voter() {
     asked[2].answer.as_mut().unwrap().ranges =
         vec![RangeInfo { range: 3, role, leader, voters, ..RangeInfo::default() }];
     let status = evaluate_health(&asked);
-    assert!(status.table().contains("h3:7101  voter"), "{}", status.table());
+    assert!(status.format_report().contains("h3:7101  voter"), "{}", status.format_report());
     let json = &serde_json::to_value(&status).unwrap()["nodes"][2];
     assert_eq!((&json["part"], &json["overall_part"]), (&LEARNER.into(), &VOTER.into()));
 }
@@ -153,7 +153,7 @@ fn a_node_that_votes_in_any_range_is_shown_as_a_voter() {
 #[test]
 fn who_comes_and_who_goes_is_seen() {
     let state = |status: &ClusterStatus| (status.verdict, status.nodes[2].state.clone());
-    let degraded = |state: &str| (Verdict::Degraded, state.to_owned());
+    let degraded = |state: &str| (HealthVerdict::Degraded, state.to_owned());
     assert_eq!(state(&with_third(FOLLOWER, ",part=none", "")), degraded("joining"));
     let snapshot = with_third(FOLLOWER, ",part=learner,snapshot=1", "");
     assert_eq!(state(&snapshot), degraded("catching up by snapshot"));
@@ -178,11 +178,11 @@ fn a_removed_node_is_shown_only_while_it_runs() {
 #[test]
 fn a_replica_that_lacks_one_entry_for_good_is_not_healthy() {
     let mut status = evaluate_health(&cluster([LEADER, Some(("follower", Some(1), 5000)), FOLLOWER]));
-    assert_eq!((status.verdict, status.laggards.len()), (Verdict::Healthy, 1));
+    assert_eq!((status.verdict, status.laggards.len()), (HealthVerdict::Healthy, 1));
     let (mut stalls, now) = (StallDetector::default(), Instant::now());
-    status.note_stalls(now, &mut stalls);
-    assert_eq!(status.verdict, Verdict::Healthy);
-    status.note_stalls(now + Duration::from_secs(2), &mut stalls);
+    status.mark_stuck_replicas(now, &mut stalls);
+    assert_eq!(status.verdict, HealthVerdict::Healthy);
+    status.mark_stuck_replicas(now + Duration::from_secs(2), &mut stalls);
     assert_eq!(status.summary, "degraded: 2 of 3 nodes are well; the cluster serves");
     assert_eq!(status.nodes[2].state, "gets no entries");
 }
@@ -196,14 +196,14 @@ fn a_node_that_cannot_be_reached_does_not_count_against_the_word_of_the_others()
     );
     for nodes in [[LEADER, None, None], [None, FOLLOWER, None], [None, FOLLOWER, CANDIDATE]] {
         let status = evaluate_health(&cluster(nodes));
-        assert_eq!((status.verdict, status.is_inferred), (Verdict::Degraded, true), "{nodes:?}");
+        assert_eq!((status.verdict, status.is_inferred), (HealthVerdict::Degraded, true), "{nodes:?}");
     }
     // The only reachable node may itself be partitioned from the others.
     let mut asked = cluster([None, None, CANDIDATE]);
     asked[0].answer = Err("ERR max number of clients reached".to_owned());
-    assert_eq!(evaluate_health(&asked).verdict, Verdict::NoQuorum);
+    assert_eq!(evaluate_health(&asked).verdict, HealthVerdict::NoQuorum);
     asked[1].answer = Err("the TLS handshake failed: invalid peer certificate".to_owned());
-    assert_eq!(evaluate_health(&asked).verdict, Verdict::Unknown);
+    assert_eq!(evaluate_health(&asked).verdict, HealthVerdict::Unknown);
 }
 
 #[test]
@@ -211,11 +211,11 @@ fn without_a_majority_behind_a_leader_there_is_no_quorum() {
     let status = evaluate_health(&cluster([CANDIDATE, None, None]));
     assert_eq!(status.summary, "no quorum: 1 of 3 nodes answer, 2 are needed");
     let headless = evaluate_health(&cluster([None, CANDIDATE, CANDIDATE]));
-    assert_eq!(headless.verdict, Verdict::NoQuorum);
+    assert_eq!(headless.verdict, HealthVerdict::NoQuorum);
     assert_eq!(headless.summary, "no quorum: 2 of 3 nodes answer, but no majority follows one leader");
     // A node believes that it leads, but the others do not follow it.
     let deposed = evaluate_health(&cluster([LEADER, Some(("candidate", None, 1)), Some(("candidate", None, 1))]));
-    assert_eq!((deposed.verdict, deposed.leader), (Verdict::NoQuorum, None));
+    assert_eq!((deposed.verdict, deposed.leader), (HealthVerdict::NoQuorum, None));
 }
 
 #[test]

@@ -16,7 +16,7 @@ use clap::{Args, ValueEnum};
 use dstore_client::access::{ConnectArgs, Credentials, dialer};
 use dstore_config::random;
 use dstore_config::terminal::say;
-use dstore_load::{Target, drive};
+use dstore_load::{Target, run_load};
 use dstore_resp::encode_request;
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::flag;
@@ -26,9 +26,9 @@ use self::workloads::{BulkKeyJob, KeySet, Workload, WorkloadRun};
 use crate::cluster::command::DEFAULT_NODES;
 
 /// The pipeline depth for preloading and deleting keys.
-const KEY_JOB_PIPELINE_DEPTH: usize = 32;
+const BULK_KEY_JOB_PIPELINE_DEPTH: usize = 32;
 /// Maximum number of attempts to preload or delete the keys.
-const KEY_JOB_ATTEMPTS: usize = 3;
+const BULK_KEY_JOB_ATTEMPTS_MAX: usize = 3;
 /// The limit of `--value-bytes`. It bounds memory, since each connection buffers a whole pipeline of values.
 const VALUE_BYTES_MAX: i64 = 64 << 10;
 /// Time for a server to answer a PING.
@@ -74,7 +74,7 @@ impl Bench {
             flag::register_conditional_shutdown(signal, 130, stop_flag.clone())?;
             flag::register(signal, stop_flag.clone())?;
         }
-        let target = self.target()?;
+        let target = self.find_reachable_servers()?;
         let keys =
             KeySet { prefix: format!("dstore-bench:{:08x}:", random::nonzero_u64()? >> 32), count: self.keys as usize };
         say(&format!(
@@ -86,11 +86,11 @@ impl Bench {
         let kinds = self.load.map_or_else(|| Workload::value_variants().to_vec(), |kind| vec![kind]);
         let mut results = Vec::new();
         let outcome = kinds.iter().try_for_each(|kind| {
-            let result = self.measure(*kind, &target, &keys, &stop_flag);
+            let result = self.preload_and_run_workload(*kind, &target, &keys, &stop_flag);
             result.map(|stats| results.extend(stats.map(|stats| (kind.name(), stats))))
         });
         // Delete the benchmark's keys even after an error or Ctrl-C.
-        let removed = self.run_key_job(&target, || Ok(BulkKeyJob::remove(&keys)));
+        let removed = self.run_bulk_key_job(&target, || Ok(BulkKeyJob::new_delete(&keys)));
         outcome?;
         removed.with_context(|| format!("keys that begin with {} may be left", keys.prefix))?;
         say(&summary(&results));
@@ -99,7 +99,7 @@ impl Bench {
     }
 
     /// Preloads the keys, and runs one workload. Returns `None` if the user interrupts before the measurement begins.
-    fn measure(
+    fn preload_and_run_workload(
         &self,
         kind: Workload,
         target: &Target,
@@ -111,21 +111,21 @@ impl Bench {
         }
         let value_bytes = self.value_bytes.map_or(kind.default_value_bytes(), |bytes| bytes as usize);
         say(&format!("\n{}: {}; values of {value_bytes} bytes\n", kind.name(), kind.describe()));
-        self.run_key_job(target, || BulkKeyJob::fill(kind, keys, value_bytes, stop_flag.clone()))?;
+        self.run_bulk_key_job(target, || BulkKeyJob::new_preload(kind, keys, value_bytes, stop_flag.clone()))?;
         if stop_flag.load(Ordering::Relaxed) {
             return Ok(None);
         }
         let mut run = WorkloadRun::new(kind, keys, value_bytes, Duration::from_secs(self.seconds), stop_flag.clone())?;
-        drive(target, self.connections.into(), kind.pipeline(), &mut run)?;
+        run_load(target, self.connections.into(), kind.pipeline_depth(), &mut run)?;
         Ok(Some(run.end()))
     }
 
     /// Runs a job that preloads or deletes keys, and repeats the job if a connection broke.
-    fn run_key_job(&self, target: &Target, new: impl Fn() -> anyhow::Result<BulkKeyJob>) -> anyhow::Result<()> {
-        for _ in 0..KEY_JOB_ATTEMPTS {
+    fn run_bulk_key_job(&self, target: &Target, new: impl Fn() -> anyhow::Result<BulkKeyJob>) -> anyhow::Result<()> {
+        for _ in 0..BULK_KEY_JOB_ATTEMPTS_MAX {
             let mut job = new()?;
-            drive(target, self.connections.into(), KEY_JOB_PIPELINE_DEPTH, &mut job)?;
-            if job.is_abandoned() {
+            run_load(target, self.connections.into(), BULK_KEY_JOB_PIPELINE_DEPTH, &mut job)?;
+            if job.stopped_with_unacked_writes() {
                 bail!("some writes got no reply, so their keys may be left");
             }
             if job.is_done() {
@@ -137,8 +137,8 @@ impl Bench {
 
     /// Pings the configured servers, and returns the reachable ones. Without `--connect`, picks the first default
     /// address that replies.
-    fn target(&self) -> anyhow::Result<Target> {
-        let (nodes, Credentials { login, tls, .. }) = self.connect.resolve()?;
+    fn find_reachable_servers(&self) -> anyhow::Result<Target> {
+        let (nodes, Credentials { login, tls, .. }) = self.connect.addresses_and_credentials()?;
         let dial = dialer(tls.clone());
         let ping = |address: &str| {
             let mut client = dial(address, REPLY_TIMEOUT)?;
@@ -169,7 +169,7 @@ impl Bench {
             bail!("no server answers: start one with `dstore demo`, or name others with --connect HOST:PORT");
         }
         let mut greeting = Vec::new();
-        if let Some(command) = login.command() {
+        if let Some(command) = login.auth_command() {
             encode_request(&command, &mut greeting);
         }
         Ok(Target { addresses, tls: tls.map(|tls| tls.config()), greeting })

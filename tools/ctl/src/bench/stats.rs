@@ -12,7 +12,7 @@ use indicatif::HumanCount;
 /// The interval between progress lines.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of distinct error messages. Further ones are counted as "other errors".
-const ERRORS_MAX: usize = 20;
+const DISTINCT_ERRORS_MAX: usize = 20;
 /// Error messages are truncated to this length.
 const ERROR_CHARS_MAX: usize = 120;
 
@@ -27,18 +27,18 @@ pub(crate) struct Stats {
 
 impl Stats {
     /// Formats the cells of a table row: requests per second, latency percentiles in milliseconds, and the error count.
-    fn cells(&self) -> [String; 6] {
-        let rate = self.latencies.total() as f64 / self.during.as_secs_f64().max(0.001);
-        let ms = |part| format_ms(self.latencies.at(part));
+    fn table_cells(&self) -> [String; 6] {
+        let rate = self.latencies.sample_count() as f64 / self.during.as_secs_f64().max(0.001);
+        let ms = |part| format_ms(self.latencies.quantile_ms(part));
         let errors = self.errors.values().sum::<usize>() as u64;
         [HumanCount(rate as u64).to_string(), ms(0.5), ms(0.99), ms(0.999), ms(1.0), HumanCount(errors).to_string()]
     }
 
-    fn add(&mut self, error: &str, times: usize) {
+    fn record_errors(&mut self, error: &str, times: usize) {
         let error = if error == NULL_REPLY { "a key was not there" } else { error };
         let error = error.split(" (os error").next().unwrap_or(error);
         let error: String = error.chars().take(ERROR_CHARS_MAX).collect();
-        let is_known = self.errors.contains_key(&error) || self.errors.len() < ERRORS_MAX;
+        let is_known = self.errors.contains_key(&error) || self.errors.len() < DISTINCT_ERRORS_MAX;
         *self.errors.entry(if is_known { error } else { "other errors".to_owned() }).or_default() += times;
     }
 }
@@ -63,7 +63,9 @@ pub(crate) struct LiveStats {
 
 impl LiveStats {
     pub(super) fn new(now: Instant) -> LiveStats {
-        say(&format_line(["", "requests/s", "p50 ms", "p99 ms", "p99.9 ms", "max ms", "errors"].map(str::to_owned)));
+        say(&format_progress_line(
+            ["", "requests/s", "p50 ms", "p99 ms", "p99.9 ms", "max ms", "errors"].map(str::to_owned),
+        ));
         LiveStats { begun: now, since: now, second: Stats::default(), whole: Stats::default() }
     }
 
@@ -71,8 +73,8 @@ impl LiveStats {
         self.second.latencies.add(took, requests as u64);
     }
 
-    pub(super) fn failed(&mut self, error: &str, times: usize) {
-        self.second.add(error, times);
+    pub(super) fn record_errors(&mut self, error: &str, times: usize) {
+        self.second.record_errors(error, times);
     }
 
     /// Prints a line if a second has passed.
@@ -88,12 +90,12 @@ impl LiveStats {
         second.during = now - self.since;
         self.since = now;
         if second.during >= PROGRESS_INTERVAL / 2 {
-            let [rate, p50, p99, p999, max, errors] = second.cells();
+            let [rate, p50, p99, p999, max, errors] = second.table_cells();
             let at = format!("{:.0} s", (now - self.begun).as_secs_f64());
-            say(&format_line([at, rate, p50, p99, p999, max, errors]));
+            say(&format_progress_line([at, rate, p50, p99, p999, max, errors]));
         }
         self.whole.latencies.merge(&second.latencies);
-        second.errors.iter().for_each(|(error, times)| self.whole.add(error, *times));
+        second.errors.iter().for_each(|(error, times)| self.whole.record_errors(error, *times));
     }
 
     pub(super) fn end(mut self, now: Instant) -> Stats {
@@ -103,7 +105,7 @@ impl LiveStats {
 }
 
 /// Formats a progress line. Columns have fixed widths, since the values of later lines are not known yet.
-fn format_line(cells: [String; 7]) -> String {
+fn format_progress_line(cells: [String; 7]) -> String {
     let [at, rate, p50, p99, p999, max, errors] = cells;
     format!("{at:>7}{rate:>12}{p50:>9}{p99:>9}{p999:>10}{max:>9}{errors:>9}\n")
 }
@@ -115,7 +117,7 @@ pub(super) fn summary(results: &[(&str, Stats)]) -> String {
     }
     let mut rows = vec![["load", "requests/s", "p50 ms", "p99 ms", "p99.9 ms", "max ms", "errors"].map(str::to_owned)];
     for (name, stats) in results {
-        let [rate, p50, p99, p999, max, errors] = stats.cells();
+        let [rate, p50, p99, p999, max, errors] = stats.table_cells();
         rows.push([(*name).to_owned(), rate, p50, p99, p999, max, errors]);
     }
     let mut text = format!("\n{}", aligned(&rows));
@@ -135,11 +137,11 @@ mod tests {
     fn errors_are_told_apart_and_bounded() {
         let mut stats = Stats::default();
         for at in 0..1000 {
-            stats.add(&format!("ERR {at} {}", "x".repeat(1000)), 2);
+            stats.record_errors(&format!("ERR {at} {}", "x".repeat(1000)), 2);
         }
-        stats.add(NULL_REPLY, 1);
-        stats.add("ERR 0 ", 1);
-        assert_eq!(stats.errors.len(), ERRORS_MAX + 1);
+        stats.record_errors(NULL_REPLY, 1);
+        stats.record_errors("ERR 0 ", 1);
+        assert_eq!(stats.errors.len(), DISTINCT_ERRORS_MAX + 1);
         assert_eq!(stats.errors["other errors"], 2 * 980 + 2);
         assert!(stats.errors.keys().all(|error| error.len() <= ERROR_CHARS_MAX));
     }
@@ -151,9 +153,9 @@ mod tests {
         live.on_replies(Duration::from_millis(1), 300);
         live.print_if_due(now + Duration::from_secs(1));
         live.on_replies(Duration::from_millis(9), 100);
-        live.failed("ERR no", 3);
+        live.record_errors("ERR no", 3);
         let stats = live.end(now + Duration::from_secs(2));
-        assert_eq!(stats.cells(), ["200", "1.00", "9.04", "9.04", "9.04", "3"].map(str::to_owned));
+        assert_eq!(stats.table_cells(), ["200", "1.00", "9.04", "9.04", "9.04", "3"].map(str::to_owned));
         let text = summary(&[("mix", stats)]);
         assert!(text.ends_with("mix: 3 times: ERR no\n"), "{text}");
     }

@@ -21,7 +21,7 @@ const UNLINK_BATCH_KEYS: usize = 100;
 /// How long to wait for outstanding replies after a workload ends.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Preloading or deleting keys is abandoned after this time without a reply.
-const KEY_JOB_TIMEOUT: Duration = Duration::from_secs(15);
+const BULK_KEY_JOB_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A kind of load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -51,7 +51,7 @@ impl Workload {
         }
     }
 
-    pub(super) fn pipeline(self) -> usize {
+    pub(super) fn pipeline_depth(self) -> usize {
         match self {
             Workload::Cache | Workload::Write => 1,
             Workload::Mix => 16,
@@ -76,7 +76,7 @@ impl Workload {
 
     /// The number of keys that this workload uses, counted from key 0. The mixed workload has larger values, so it uses
     /// a tenth of the keys.
-    fn keys(self, keys: &KeySet) -> usize {
+    fn key_count(self, keys: &KeySet) -> usize {
         match self {
             Workload::Cache | Workload::Write => keys.count,
             Workload::Mix => keys.count.div_ceil(10),
@@ -93,7 +93,7 @@ pub(crate) struct KeySet {
 }
 
 impl KeySet {
-    fn name(&self, number: usize) -> String {
+    fn key_name(&self, number: usize) -> String {
         format!("{}{number:08}", self.prefix)
     }
 }
@@ -125,7 +125,7 @@ impl WorkloadRun {
     ) -> anyhow::Result<WorkloadRun> {
         let mut random = ChaCha8Rng::from_seed(random::bytes()?);
         let value = random_value(&mut random, value_bytes);
-        let zipf = Zipf::new(kind.keys(keys));
+        let zipf = Zipf::new(kind.key_count(keys));
         let now = Instant::now();
         Ok(WorkloadRun {
             kind,
@@ -144,13 +144,13 @@ impl WorkloadRun {
         self.live.end(Instant::now())
     }
 
-    fn request(&mut self, output: &mut Vec<u8>) {
+    fn encode_next_request(&mut self, output: &mut Vec<u8>) {
         let draw = self.random.next_u64();
         let number = match self.kind {
-            Workload::Cache => self.zipf.draw(draw),
-            Workload::Write | Workload::Mix => (draw % self.kind.keys(&self.keys) as u64) as usize,
+            Workload::Cache => self.zipf.sample_key_index(draw),
+            Workload::Write | Workload::Mix => (draw % self.kind.key_count(&self.keys) as u64) as usize,
         };
-        let name = self.keys.name(number);
+        let name = self.keys.key_name(number);
         if self.random.next_u64().is_multiple_of(self.kind.requests_per_write()) {
             encode_request::<&[u8]>(&[b"SET", name.as_bytes(), &self.value], output);
         } else {
@@ -164,7 +164,7 @@ impl LoadGenerator for WorkloadRun {
         if self.stop_flag.load(Ordering::Relaxed) || Instant::now() >= self.until {
             return 0;
         }
-        (0..most).for_each(|_| self.request(output));
+        (0..most).for_each(|_| self.encode_next_request(output));
         most
     }
 
@@ -173,12 +173,12 @@ impl LoadGenerator for WorkloadRun {
     }
 
     fn on_error_reply(&mut self, reply: &str) -> anyhow::Result<()> {
-        self.live.failed(reply, 1);
+        self.live.record_errors(reply, 1);
         Ok(())
     }
 
     fn on_requests_lost(&mut self, why: anyhow::Error, requests: usize) -> anyhow::Result<()> {
-        self.live.failed(&why.to_string(), requests);
+        self.live.record_errors(&why.to_string(), requests);
         Ok(())
     }
 
@@ -211,7 +211,7 @@ pub(crate) struct BulkKeyJob {
 
 impl BulkKeyJob {
     /// Creates a job that preloads the keys of a workload.
-    pub(super) fn fill(
+    pub(super) fn new_preload(
         kind: Workload,
         keys: &KeySet,
         value_bytes: usize,
@@ -219,11 +219,16 @@ impl BulkKeyJob {
     ) -> anyhow::Result<BulkKeyJob> {
         let mut random = ChaCha8Rng::from_seed(random::bytes()?);
         let value = Some(random_value(&mut random, value_bytes));
-        Ok(BulkKeyJob { value, count: kind.keys(keys), stop_flag: Some(stop_flag), ..BulkKeyJob::remove(keys) })
+        Ok(BulkKeyJob {
+            value,
+            count: kind.key_count(keys),
+            stop_flag: Some(stop_flag),
+            ..BulkKeyJob::new_delete(keys)
+        })
     }
 
     /// Creates a job that deletes all of the benchmark's keys.
-    pub(super) fn remove(keys: &KeySet) -> BulkKeyJob {
+    pub(super) fn new_delete(keys: &KeySet) -> BulkKeyJob {
         let (keys, count) = (keys.clone(), keys.count);
         BulkKeyJob {
             keys,
@@ -246,22 +251,22 @@ impl BulkKeyJob {
     }
 
     /// Whether the job was cancelled while some of its writes were never acknowledged.
-    pub(super) fn is_abandoned(&self) -> bool {
+    pub(super) fn stopped_with_unacked_writes(&self) -> bool {
         self.is_stopped() && self.has_lost_connection
     }
 
     fn has_timed_out(&self) -> bool {
-        self.last_reply_at.elapsed() > KEY_JOB_TIMEOUT
+        self.last_reply_at.elapsed() > BULK_KEY_JOB_TIMEOUT
     }
 
     /// Appends one SET or UNLINK to `output`, and returns the number of the next key to process.
-    fn request(&self, output: &mut Vec<u8>) -> usize {
+    fn encode_next_request(&self, output: &mut Vec<u8>) -> usize {
         if let Some(value) = &self.value {
-            encode_request::<&[u8]>(&[b"SET", self.keys.name(self.next).as_bytes(), value], output);
+            encode_request::<&[u8]>(&[b"SET", self.keys.key_name(self.next).as_bytes(), value], output);
             return self.next + 1;
         }
         let end = (self.next + UNLINK_BATCH_KEYS).min(self.count);
-        let names: Vec<String> = (self.next..end).map(|number| self.keys.name(number)).collect();
+        let names: Vec<String> = (self.next..end).map(|number| self.keys.key_name(number)).collect();
         let mut arguments: Vec<&[u8]> = vec![b"UNLINK"];
         arguments.extend(names.iter().map(String::as_bytes));
         encode_request(&arguments, output);
@@ -273,7 +278,7 @@ impl LoadGenerator for BulkKeyJob {
     fn next_requests(&mut self, output: &mut Vec<u8>, most: usize) -> usize {
         let mut asked = 0;
         while asked < most && self.next < self.count && !self.is_stopped() {
-            self.next = self.request(output);
+            self.next = self.encode_next_request(output);
             asked += 1;
         }
         asked
@@ -304,13 +309,13 @@ mod tests {
     #[test]
     fn a_stopped_fill_waits_for_its_replies_and_notices_lost_ones() {
         let (keys, stop_flag) = (KeySet { prefix: "k".to_owned(), count: 9 }, Arc::<AtomicBool>::default());
-        let mut fill = BulkKeyJob::fill(Workload::Cache, &keys, 1, stop_flag.clone()).unwrap();
+        let mut fill = BulkKeyJob::new_preload(Workload::Cache, &keys, 1, stop_flag.clone()).unwrap();
         assert_eq!(fill.next_requests(&mut Vec::new(), 2), 2);
         stop_flag.store(true, Ordering::Relaxed);
         assert_eq!(fill.next_requests(&mut Vec::new(), 2), 0);
-        assert!(fill.should_continue() && !fill.is_abandoned());
+        assert!(fill.should_continue() && !fill.stopped_with_unacked_writes());
         fill.on_requests_lost(anyhow::anyhow!("no reply"), 2).unwrap();
-        assert!(fill.is_abandoned());
+        assert!(fill.stopped_with_unacked_writes());
     }
 
     #[test]
@@ -329,8 +334,8 @@ mod tests {
             names.dedup();
             (names.len(), text.matches(PREFIX).count())
         };
-        assert_eq!(count(BulkKeyJob::remove(&keys)), (1234, 1234));
-        assert_eq!(count(BulkKeyJob::fill(Workload::Cache, &keys, 100, Arc::default()).unwrap()), (1234, 1234));
-        assert_eq!(count(BulkKeyJob::fill(Workload::Mix, &keys, 4096, Arc::default()).unwrap()), (124, 124));
+        assert_eq!(count(BulkKeyJob::new_delete(&keys)), (1234, 1234));
+        assert_eq!(count(BulkKeyJob::new_preload(Workload::Cache, &keys, 100, Arc::default()).unwrap()), (1234, 1234));
+        assert_eq!(count(BulkKeyJob::new_preload(Workload::Mix, &keys, 4096, Arc::default()).unwrap()), (124, 124));
     }
 }

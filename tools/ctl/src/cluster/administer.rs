@@ -28,28 +28,28 @@ use super::relay;
 
 /// A node as identified on the command line: by id, id prefix or address.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct NodeName {
+pub(crate) struct NodeSelector {
     /// The node's full id; 0 if the user gave an id prefix or an address.
     id: u64,
     /// If `id` is 0: the id prefix, or the address as typed and as resolved by DNS.
     names: Vec<String>,
 }
 
-impl NodeName {
+impl NodeSelector {
     /// The strings that identify the node in a request: its full id, or else its id prefix or addresses.
     fn identifiers(&self) -> Vec<String> {
         if self.id == 0 { self.names.clone() } else { vec![format!("{:016x}", self.id)] }
     }
 }
 
-impl FromStr for NodeName {
+impl FromStr for NodeSelector {
     type Err = String;
 
-    fn from_str(text: &str) -> Result<NodeName, String> {
+    fn from_str(text: &str) -> Result<NodeSelector, String> {
         let is_id = !text.is_empty() && text.len() <= 16 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
         if is_id && text.len() == 16 {
             let id = u64::from_str_radix(text, 16).ok().filter(|id| *id != 0);
-            return id.map(|id| NodeName { id, names: Vec::new() }).ok_or_else(|| "0 is no node".to_owned());
+            return id.map(|id| NodeSelector { id, names: Vec::new() }).ok_or_else(|| "0 is no node".to_owned());
         }
         let mut names = vec![text.to_ascii_lowercase()];
         if !is_id {
@@ -60,7 +60,7 @@ impl FromStr for NodeName {
             // host name.
             names.extend(address.look_up().unwrap_or_default().iter().map(ToString::to_string));
         }
-        Ok(NodeName { id: 0, names })
+        Ok(NodeSelector { id: 0, names })
     }
 }
 
@@ -71,14 +71,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const FAILED_POLLS_MAX: usize = 50;
 
 /// Maximum number of retries while the reported leader is unreachable and a new one may be elected.
-const ELECTION_ROUNDS_MAX: usize = 50;
+const ELECTION_WAIT_RETRIES_MAX: usize = 50;
 
 /// How long a consistency check waits for a range to have a leader. Other requests wait twice as long for the system
 /// range's leader.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// How long to wait for an upgrade to be finalized. Each node only writes one small file.
-const FINALIZATION_TIMEOUT: Duration = Duration::from_secs(60);
+const UPGRADE_FINALIZE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Maximum number of redirections in a row.
 const REDIRECTS_MAX: usize = 4;
@@ -149,12 +149,12 @@ impl AdminClient {
     /// # Errors
     ///
     /// No node answers, or the leader refuses.
-    pub(crate) fn transfer_leader(&mut self, to: Option<&NodeName>) -> anyhow::Result<String> {
+    pub(crate) fn transfer_leader(&mut self, to: Option<&NodeSelector>) -> anyhow::Result<String> {
         let hand_over = Some(match to {
             None => HandOver::default(),
-            Some(NodeName { id, names }) => HandOver { to: *id, names: names.clone() },
+            Some(NodeSelector { id, names }) => HandOver { to: *id, names: names.clone() },
         });
-        self.ask(&Administer { hand_over, ..Administer::default() }).and_then(|answer| outcome_text(&answer))
+        self.send_request(&Administer { hand_over, ..Administer::default() }).and_then(|answer| outcome_text(&answer))
     }
 
     /// Removes a node and waits until no range needs it any more. `report` is called with the progress.
@@ -162,9 +162,9 @@ impl AdminClient {
     /// # Errors
     ///
     /// No node answers, or the cluster refuses.
-    pub(crate) fn remove(
+    pub(crate) fn remove_node(
         &mut self,
-        node: &NodeName,
+        node: &NodeSelector,
         consent: RemovalOverride,
         mut report: impl FnMut(&str),
     ) -> anyhow::Result<String> {
@@ -205,8 +205,8 @@ impl AdminClient {
     pub(crate) fn move_replica(
         &mut self,
         range: u64,
-        from: &NodeName,
-        to: &NodeName,
+        from: &NodeSelector,
+        to: &NodeSelector,
         report: impl FnMut(&str),
     ) -> anyhow::Result<String> {
         let wanted = Move { range, from: from.identifiers(), to: to.identifiers() };
@@ -228,7 +228,7 @@ impl AdminClient {
     /// # Errors
     ///
     /// No node answers, or the user is refused.
-    pub(crate) fn operations(&mut self) -> anyhow::Result<Operations> {
+    pub(crate) fn list_pending_operations(&mut self) -> anyhow::Result<Operations> {
         let operations = Some(ListOperations { id: random::nonzero_u64()? });
         let answer = self.poll_until_done(Administer { operations, ..Administer::default() }, |_, _| Ok(()))?;
         outcome_text(&answer).map(|_| answer.operations.unwrap_or_default())
@@ -239,7 +239,7 @@ impl AdminClient {
     /// # Errors
     ///
     /// No node answers, the system range has no leader, or there is nothing to cancel.
-    pub(crate) fn cancel(&mut self, range: u64) -> anyhow::Result<String> {
+    pub(crate) fn cancel_range_operation(&mut self, range: u64) -> anyhow::Result<String> {
         let request = Administer { cancel: Some(Cancel { range, ..Cancel::default() }), ..Administer::default() };
         outcome_text(&self.poll_until_done(request, |_, _| Ok(()))?)
     }
@@ -249,7 +249,7 @@ impl AdminClient {
     /// # Errors
     ///
     /// No node answers, the system range has no leader, the node is not being removed, or its removal is final.
-    pub(crate) fn cancel_removal(&mut self, node: &NodeName) -> anyhow::Result<String> {
+    pub(crate) fn cancel_removal(&mut self, node: &NodeSelector) -> anyhow::Result<String> {
         let node = Some(NodeNames { names: node.identifiers() });
         let cancel = Some(Cancel { node, id: random::nonzero_u64()?, ..Cancel::default() });
         outcome_text(&self.poll_until_done(Administer { cancel, ..Administer::default() }, |_, _| Ok(()))?)
@@ -261,9 +261,9 @@ impl AdminClient {
     /// # Errors
     ///
     /// No node answers, or the cluster refuses.
-    pub(crate) fn recover(
+    pub(crate) fn recover_ranges(
         &mut self,
-        lost: &[NodeName],
+        lost: &[NodeSelector],
         give_up: &[u64],
         is_confirmed: bool,
         report: impl FnMut(&str),
@@ -285,7 +285,11 @@ impl AdminClient {
     /// # Errors
     ///
     /// No node answers, or the cluster refuses.
-    pub(crate) fn change_policy(&mut self, change: &PolicyChange, report: impl FnMut(&str)) -> anyhow::Result<Policy> {
+    pub(crate) fn change_placement_policy(
+        &mut self,
+        change: &PolicyChange,
+        report: impl FnMut(&str),
+    ) -> anyhow::Result<Policy> {
         let answer =
             self.poll_until_done(Administer { policy: Some(change.clone()), ..Administer::default() }, |_, _| Ok(()))?;
         outcome_text(&answer)?.lines().skip(1).for_each(report);
@@ -298,10 +302,10 @@ impl AdminClient {
     /// # Errors
     ///
     /// A node is down, runs an older version, or cannot write to its disk.
-    pub(crate) fn finalize(&mut self) -> anyhow::Result<String> {
+    pub(crate) fn finalize_upgrade(&mut self) -> anyhow::Result<String> {
         let (finalize, began) = (Some(Finalize { is_immediate: true, ..Finalize::default() }), Instant::now());
         outcome_text(&self.poll_until_done(Administer { finalize, ..Administer::default() }, |pending, _| {
-            if began.elapsed() >= FINALIZATION_TIMEOUT {
+            if began.elapsed() >= UPGRADE_FINALIZE_TIMEOUT {
                 bail!("the upgrade is not final yet, see `dstore cluster upgrade`: {}", pending.done);
             }
             Ok(())
@@ -313,7 +317,7 @@ impl AdminClient {
     /// # Errors
     ///
     /// No node answers, or no upgrade is open.
-    pub(crate) fn finalize_after(&mut self, delay_ms: Option<u64>) -> anyhow::Result<()> {
+    pub(crate) fn set_upgrade_finalize_delay(&mut self, delay_ms: Option<u64>) -> anyhow::Result<()> {
         let finalize = Some(Finalize { is_immediate: false, delay_ms, id: random::nonzero_u64()? });
         outcome_text(&self.poll_until_done(Administer { finalize, ..Administer::default() }, |_, _| Ok(()))?).map(drop)
     }
@@ -323,7 +327,7 @@ impl AdminClient {
     /// # Errors
     ///
     /// No node answers, or the cluster refuses.
-    pub(crate) fn invite(&mut self, valid: Duration) -> anyhow::Result<JoinToken> {
+    pub(crate) fn create_join_token(&mut self, valid: Duration) -> anyhow::Result<JoinToken> {
         let token = JoinToken::draw()?;
         let valid_ms = u64::try_from(valid.as_millis()).unwrap_or(u64::MAX);
         let invite = Invite { token: Bytes::copy_from_slice(token.reveal()), valid_ms };
@@ -336,7 +340,7 @@ impl AdminClient {
     /// # Errors
     ///
     /// No node answers.
-    pub(crate) fn withdraw_invitations(&mut self) -> anyhow::Result<String> {
+    pub(crate) fn revoke_join_tokens(&mut self) -> anyhow::Result<String> {
         let request = Administer { invite: Some(Invite::default()), ..Administer::default() };
         outcome_text(&self.poll_until_done(request, |_, _| Ok(()))?)
     }
@@ -346,20 +350,20 @@ impl AdminClient {
     /// # Errors
     ///
     /// No node answers, a range has no leader, replicas differ, or an index differs from its documents.
-    pub(crate) fn check(&mut self, report: impl FnMut(&str)) -> anyhow::Result<String> {
+    pub(crate) fn check_consistency(&mut self, report: impl FnMut(&str)) -> anyhow::Result<String> {
         let (mut outcomes, mut lacks_some, mut report) = (Vec::new(), false, deduplicate_lines(report));
         // Ranges may split and merge meanwhile, so each comparison begins at the key where the last one has ended.
         let mut next = [USER_RANGE, SYSTEM_RANGE].map(|range| Check { range: range.0, ..Check::default() }).to_vec();
         let mut wrong_indexes = Vec::new();
         while let Some(check) = next.pop() {
-            let answer = self.check_range(&check, &mut report)?;
+            let answer = self.check_range_consistency(&check, &mut report)?;
             if answer.rebuilds_indexes {
                 // Continue after an inconsistent search index: later ranges may need theirs rebuilt too.
                 wrong_indexes.push(answer.error.clone());
             } else {
                 outcomes.push(outcome_text(&answer)?);
             }
-            lacks_some |= lacks_replicas(&answer);
+            lacks_some |= has_skipped_replicas(&answer);
             next.extend((!answer.next_key.is_empty()).then_some(Check { key: answer.next_key, ..check }));
         }
         if !wrong_indexes.is_empty() {
@@ -373,11 +377,11 @@ impl AdminClient {
     }
 
     /// Runs the consistency check of one range's replicas, and waits for its result.
-    fn check_range(&mut self, check: &Check, mut report: impl FnMut(&str)) -> anyhow::Result<Administered> {
+    fn check_range_consistency(&mut self, check: &Check, mut report: impl FnMut(&str)) -> anyhow::Result<Administered> {
         let request = |id| Administer { check: Some(Check { id, ..check.clone() }), ..Administer::default() };
         let mut led_at = Instant::now();
         self.poll_until_done(request(0), |pending, next| {
-            if !lacks_leader(&pending) {
+            if !is_waiting_for_leader(&pending) {
                 led_at = Instant::now();
             } else if led_at.elapsed() >= LEADER_TIMEOUT {
                 bail!(
@@ -404,7 +408,7 @@ impl AdminClient {
     ) -> anyhow::Result<Administered> {
         let (mut silent, mut led_at) = (None, Instant::now());
         loop {
-            match (self.ask(&request), silent) {
+            match (self.send_request(&request), silent) {
                 (Ok(answer), _) if !answer.pending => return Ok(answer),
                 (Ok(answer), _) => {
                     silent = Some(0);
@@ -432,10 +436,10 @@ impl AdminClient {
         }
     }
 
-    fn ask(&mut self, request: &Administer) -> anyhow::Result<Administered> {
+    fn send_request(&mut self, request: &Administer) -> anyhow::Result<Administered> {
         match &mut self.0 {
-            Transport::User(link) => relay::ask(link, request),
-            Transport::Secret(peers) => peers.ask(request),
+            Transport::User(link) => relay::send_admin_request(link, request),
+            Transport::Secret(peers) => peers.send_with_failover(request),
         }
     }
 }
@@ -443,12 +447,12 @@ impl AdminClient {
 impl PeerClient {
     /// Sends a request to the node that handled the last one, and then to the other known nodes. If they redirect to an
     /// unreachable leader, retries while a new leader is elected.
-    fn ask(&mut self, request: &Administer) -> anyhow::Result<Administered> {
+    fn send_with_failover(&mut self, request: &Administer) -> anyhow::Result<Administered> {
         let mut rounds = 0;
         loop {
             match self.try_each_peer(request)? {
                 Ok(answer) => return Ok(answer),
-                Err(unanswered) if unanswered.names_leader && rounds < ELECTION_ROUNDS_MAX => rounds += 1,
+                Err(unanswered) if unanswered.names_leader && rounds < ELECTION_WAIT_RETRIES_MAX => rounds += 1,
                 Err(unanswered) => bail!("{}", unanswered.why),
             }
             std::thread::sleep(POLL_INTERVAL);
@@ -515,12 +519,12 @@ fn outcome_text(answer: &Administered) -> anyhow::Result<String> {
 
 /// Whether a pending consistency check is waiting for a leader. A leader's reply has either a check id or no progress
 /// text.
-fn lacks_leader(answer: &Administered) -> bool {
+fn is_waiting_for_leader(answer: &Administered) -> bool {
     answer.check == 0 && !answer.done.is_empty()
 }
 
 /// Whether a consistency check has skipped unreachable replicas. Older releases report that only in the message text.
-fn lacks_replicas(answer: &Administered) -> bool {
+fn has_skipped_replicas(answer: &Administered) -> bool {
     answer.replicas_missing.map_or_else(|| answer.done.contains("did not answer"), |missing| missing > 0)
 }
 
@@ -541,7 +545,7 @@ mod tests {
     #[test]
     fn only_the_text_of_an_older_node_is_searched_for_missing_replicas() {
         let lacks = |replicas_missing: Option<u64>, text: &str| {
-            lacks_replicas(&Administered { replicas_missing, done: text.to_owned(), ..Administered::default() })
+            has_skipped_replicas(&Administered { replicas_missing, done: text.to_owned(), ..Administered::default() })
         };
         assert!(lacks(Some(1), "node 3 is silent"));
         assert!(!lacks(Some(0), "node 3 did not answer at first"));
@@ -558,9 +562,9 @@ mod tests {
 
     #[test]
     fn a_node_is_named_by_its_id_the_beginning_of_that_or_an_address() {
-        let name = |text: &str| text.parse::<NodeName>();
-        assert_eq!(name("00000000000000aB"), Ok(NodeName { id: 0xab, names: Vec::new() }));
-        assert_eq!(name("4Be1"), Ok(NodeName { id: 0, names: vec!["4be1".to_owned()] }));
+        let name = |text: &str| text.parse::<NodeSelector>();
+        assert_eq!(name("00000000000000aB"), Ok(NodeSelector { id: 0xab, names: Vec::new() }));
+        assert_eq!(name("4Be1"), Ok(NodeSelector { id: 0, names: vec!["4be1".to_owned()] }));
         assert_eq!(name("127.0.0.1:7001").unwrap().names[0], "127.0.0.1:7001");
         assert!(name("localhost:7001").unwrap().names.contains(&"127.0.0.1:7001".to_owned()));
         for bad in ["", "0000000000000000", "node1", "localhost", "4be1c97d0a6f33280"] {

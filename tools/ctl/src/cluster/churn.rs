@@ -1,4 +1,4 @@
-//! [`Churn`] continuously splits, merges and moves ranges, so that applications can be tested during resharding. It
+//! [`RangeChurn`] continuously splits, merges and moves ranges, so that applications can be tested during resharding. It
 //! never writes a key.
 
 use std::time::Duration;
@@ -7,7 +7,7 @@ use anyhow::Context;
 use dstore_config::random;
 use dstore_resp::Reply;
 
-use super::administer::{AdminClient, NodeName};
+use super::administer::{AdminClient, NodeSelector};
 use super::ranges::{Range, ShardingClient, SplitKey, escape, format_key};
 
 /// Random splits and merges keep the number of ranges within these bounds.
@@ -22,16 +22,19 @@ const PAUSE_AFTER_FAILURE: Duration = Duration::from_millis(500);
 const SPLIT_KEY_BYTES_MAX: usize = 256;
 
 /// A generator of random range splits, merges and replica moves.
-pub(crate) struct Churn(ShardingClient);
+pub(crate) struct RangeChurn(ShardingClient);
 
-impl Churn {
+impl RangeChurn {
     /// Splits ranges until there are `RANGES_MIN`. `report` receives a description of each split.
     ///
     /// # Errors
     ///
     /// No node answers, or the cluster refuses to split.
-    pub(crate) fn begin(sharding: ShardingClient, report: impl Fn(&str)) -> anyhow::Result<Churn> {
-        let mut churn = Churn(sharding);
+    pub(crate) fn start_with_initial_splits(
+        sharding: ShardingClient,
+        report: impl Fn(&str),
+    ) -> anyhow::Result<RangeChurn> {
+        let mut churn = RangeChurn(sharding);
         while churn.0.ranges()?.len() < RANGES_MIN {
             report(&churn.split_or_merge()?);
         }
@@ -42,7 +45,7 @@ impl Churn {
     /// each change and each failure.
     pub(crate) fn run(mut self, mut operator: Option<AdminClient>, report: impl Fn(&str)) -> ! {
         loop {
-            let moved = operator.as_mut().and_then(|operator| self.maybe_move(operator).transpose());
+            let moved = operator.as_mut().and_then(|operator| self.maybe_move_random_replica(operator).transpose());
             let pause = match moved.unwrap_or_else(|| self.split_or_merge()) {
                 Ok(done) => {
                     report(&done);
@@ -50,7 +53,7 @@ impl Churn {
                 }
                 Err(error) => {
                     report(&format!("failed: {error:#}"));
-                    self.0.link().disconnect();
+                    self.0.connection().disconnect();
                     PAUSE_AFTER_FAILURE
                 }
             };
@@ -58,18 +61,19 @@ impl Churn {
         }
     }
 
-    fn maybe_move(&mut self, operator: &mut AdminClient) -> anyhow::Result<Option<String>> {
+    fn maybe_move_random_replica(&mut self, operator: &mut AdminClient) -> anyhow::Result<Option<String>> {
         if random_below(CHANGES_PER_MOVE)? > 0 {
             return Ok(None);
         }
         let ranges = self.0.ranges()?;
         let Some(range) = choose_random(&ranges)? else { return Ok(None) };
-        let others =
-            Vec::from_iter(self.0.link().addresses().into_keys().filter(|node| !range.replicas().contains(node)));
+        let others = Vec::from_iter(
+            self.0.connection().client_addresses_by_node().into_keys().filter(|node| !range.replicas().contains(node)),
+        );
         let (Some(from), Some(to)) = (choose_random(range.replicas())?, choose_random(&others)?) else {
             return Ok(None);
         };
-        let name = |node: &str| node.parse::<NodeName>().map_err(anyhow::Error::msg);
+        let name = |node: &str| node.parse::<NodeSelector>().map_err(anyhow::Error::msg);
         operator.move_replica(range.id(), &name(from)?, &name(to)?, |_| {})?;
         Ok(Some(format!("moved range {} from node {from} to node {to}", range.id())))
     }
@@ -92,7 +96,7 @@ impl Churn {
 
     /// Picks a random existing key; the empty key if the cluster has no keys.
     fn random_key(&mut self) -> anyhow::Result<SplitKey> {
-        let client = self.0.link().client()?;
+        let client = self.0.connection().client()?;
         let keyspace = client.call_text(&["INFO", "keyspace"])?;
         let used = keyspace.lines().filter_map(|line| line.strip_prefix("db")?.split_once(':')?.0.parse().ok());
         let used: Vec<u8> = used.collect();

@@ -13,13 +13,13 @@ use clap::builder::{OsStringValueParser, TypedValueParser};
 use clap::{Args, Subcommand};
 use dstore_client::access::{ConnectArgs, Credentials};
 use dstore_client::link::ClusterConnection;
-use dstore_client::status::{ClusterStatus, Verdict};
+use dstore_client::status::{ClusterStatus, HealthVerdict};
 use dstore_config::Period;
 use dstore_config::terminal::{complain, printable, say};
 use dstore_node::DATABASES;
 
-use super::administer::{AdminClient, NodeName, RemovalOverride};
-use super::churn::Churn;
+use super::administer::{AdminClient, NodeSelector, RemovalOverride};
+use super::churn::RangeChurn;
 use super::operations;
 use super::policy::{self, PolicyArgs};
 use super::ranges::{self, ShardingClient, SplitKey};
@@ -32,7 +32,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// How long `status --wait` waits for a caught-up learner to become a voter. Restarting a node before the promotion
 /// could lose the quorum.
-const PROMOTION_WAIT: Duration = Duration::from_secs(5);
+const LEARNER_PROMOTION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The subcommands of `dstore cluster`.
 #[derive(Subcommand)]
@@ -104,7 +104,7 @@ pub enum ClusterCommand {
         after_help = "Exit codes:\n  0  there is a cut at the key\n  1  refused, or nobody answers\n  2  wrong usage\n\n\
             Example:\n  dstore cluster split user:5000 --connect 10.0.0.1:6379"
     )]
-    Split(AtKey),
+    Split(SplitKeyArgs),
 
     /// Remove the cut at a key, so that two ranges become one
     #[command(
@@ -113,7 +113,7 @@ pub enum ClusterCommand {
         after_help = "Exit codes:\n  0  done\n  1  refused, or nobody answers\n  2  wrong usage\n\n\
             Example:\n  dstore cluster merge user:5000 --connect 10.0.0.1:6379"
     )]
-    Merge(AtKey),
+    Merge(SplitKeyArgs),
 
     /// Move a replica of a range to another node
     #[command(
@@ -147,7 +147,7 @@ pub enum ClusterCommand {
     /// Show or change how the cluster places its ranges; pause or resume that
     #[command(after_help = "Examples:\n  dstore cluster placement --connect 10.0.0.1:6379\n  \
             dstore cluster placement --replicas 5 --leader-place zone=a --connect 10.0.0.1:6379")]
-    Placement(SetPolicy),
+    Placement(SetPlacementPolicy),
 
     /// Show whether an upgrade is open, or make it final
     #[command(
@@ -163,7 +163,7 @@ pub enum ClusterCommand {
     /// Allow splits in a cluster that an older version has founded
     #[command(long_about = format!(
         "Allow splits in a cluster that an older version has founded, or `dstore start --sharding false`. \
-         All nodes must run this version.\n\n{SHARDING_CONSEQUENCES}"
+         All nodes must run this version.\n\n{ENABLE_SHARDING_NOTICE}"
     ))]
     EnableSharding(ConnectArgs),
 
@@ -177,7 +177,7 @@ pub enum ClusterCommand {
 }
 
 /// The consequences of `enable-sharding`, as shown in its help and its output.
-const SHARDING_CONSEQUENCES: &str = "The cluster now splits and moves ranges by itself. With more nodes than replicas, a node no longer holds all data.\n\
+const ENABLE_SHARDING_NOTICE: &str = "The cluster now splits and moves ranges by itself. With more nodes than replicas, a node no longer holds all data.\n\
     From the first split on, also after all cuts are removed again:\n  \
     - Versions (KV.VERSION, KV.CAS, KV.WATCH) are unique only within a range. Each key's version still rises.\n  \
     - Older versions of `dstore backup` are refused, and no node can go back to an older version.";
@@ -199,7 +199,7 @@ pub struct ListRanges {
 
 /// `dstore cluster split` and `dstore cluster merge`.
 #[derive(Args)]
-pub struct AtKey {
+pub struct SplitKeyArgs {
     /// The key; \xNN stands for a byte, as in the output of `dstore cluster ranges`
     #[arg(value_name = "KEY", value_parser = OsStringValueParser::new().try_map(|text| ranges::unescape(text.as_encoded_bytes()).map(Bytes::from)))]
     key: Bytes,
@@ -214,7 +214,7 @@ pub struct AtKey {
 
 /// Arguments of the commands that also work with the cluster's secret.
 #[derive(Args)]
-pub(crate) struct Access {
+pub(crate) struct AdminConnectArgs {
     #[command(flatten)]
     connect: ConnectArgs,
 
@@ -227,7 +227,7 @@ pub(crate) struct Access {
 #[derive(Args)]
 pub struct InviteNode {
     #[command(flatten)]
-    access: Access,
+    access: AdminConnectArgs,
 
     /// How long the token is valid, up to seven days
     #[arg(long, value_name = "N", default_value_t = 60)]
@@ -243,10 +243,10 @@ pub struct InviteNode {
 pub struct RemoveNode {
     /// The node: its id or the start of its id, or one of its addresses, as shown by `dstore cluster status`
     #[arg(value_name = "NODE")]
-    which: NodeName,
+    which: NodeSelector,
 
     #[command(flatten)]
-    access: Access,
+    access: AdminConnectArgs,
 
     /// Remove the node even if the data then has fewer copies
     #[arg(long)]
@@ -261,11 +261,11 @@ pub struct RemoveNode {
 #[derive(Args)]
 pub struct TransferLeader {
     #[command(flatten)]
-    access: Access,
+    access: AdminConnectArgs,
 
     /// The new leader: its id or the start of its id, or one of its addresses; by default the best candidate
     #[arg(long, value_name = "NODE")]
-    to: Option<NodeName>,
+    to: Option<NodeSelector>,
 }
 
 /// `dstore cluster move`.
@@ -277,21 +277,21 @@ pub struct MoveReplica {
 
     /// The node that gives the replica up: its id or the start of its id, or one of its addresses
     #[arg(long, value_name = "NODE")]
-    from: NodeName,
+    from: NodeSelector,
 
     /// The node that gets it
     #[arg(long, value_name = "NODE")]
-    to: NodeName,
+    to: NodeSelector,
 
     #[command(flatten)]
-    access: Access,
+    access: AdminConnectArgs,
 }
 
 /// `dstore cluster operations`.
 #[derive(Args)]
 pub struct ShowOperations {
     #[command(flatten)]
-    access: Access,
+    access: AdminConnectArgs,
 
     /// Print JSON instead of tables
     #[arg(long)]
@@ -307,10 +307,10 @@ pub struct CancelOperation {
 
     /// Cancel the removal of this node: its id or the start of its id, or one of its addresses
     #[arg(long, value_name = "NODE", conflicts_with = "range")]
-    removal: Option<NodeName>,
+    removal: Option<NodeSelector>,
 
     #[command(flatten)]
-    access: Access,
+    access: AdminConnectArgs,
 }
 
 /// `dstore cluster recover`.
@@ -318,10 +318,10 @@ pub struct CancelOperation {
 pub struct RecoverRanges {
     /// Each lost node: its id or the start of its id, or one of its addresses
     #[arg(value_name = "NODE", required = true)]
-    lost: Vec<NodeName>,
+    lost: Vec<NodeSelector>,
 
     #[command(flatten)]
-    access: Access,
+    access: AdminConnectArgs,
 
     /// Let these ranges become empty if they have no usable replica left
     #[arg(long, value_name = "RANGES", value_delimiter = ',')]
@@ -334,9 +334,9 @@ pub struct RecoverRanges {
 
 /// `dstore cluster placement`.
 #[derive(Args)]
-pub struct SetPolicy {
+pub struct SetPlacementPolicy {
     #[command(flatten)]
-    access: Access,
+    access: AdminConnectArgs,
 
     /// Print JSON instead of a table
     #[arg(long)]
@@ -350,7 +350,7 @@ pub struct SetPolicy {
 #[derive(Args)]
 pub struct UpgradeCluster {
     #[command(flatten)]
-    access: Access,
+    access: AdminConnectArgs,
 
     /// Make the upgrade final now: no node can go back afterwards
     #[arg(long, group = "action")]
@@ -377,14 +377,14 @@ pub struct RunChurn {
     moves: bool,
 
     #[command(flatten)]
-    access: Access,
+    access: AdminConnectArgs,
 }
 
 /// `dstore cluster check`.
 #[derive(Args)]
 pub struct CheckReplicas {
     #[command(flatten)]
-    access: Access,
+    access: AdminConnectArgs,
 }
 
 /// `dstore cluster status`.
@@ -411,49 +411,49 @@ impl ClusterCommand {
     pub fn run(self) -> anyhow::Result<ExitCode> {
         let done = match self {
             ClusterCommand::Status(status) => return status.run(),
-            ClusterCommand::Invite(invite) if invite.withdraw => {
-                invite.access.admin_client()?.withdraw_invitations()?
-            }
+            ClusterCommand::Invite(invite) if invite.withdraw => invite.access.admin_client()?.revoke_join_tokens()?,
             ClusterCommand::Invite(invite) => {
                 let valid = Duration::from_secs(u64::from(invite.minutes) * 60);
-                invite.access.admin_client()?.invite(valid)?.to_string()
+                invite.access.admin_client()?.create_join_token(valid)?.to_string()
             }
             ClusterCommand::Remove(remove) => {
-                remove.access.admin_client()?.remove(&remove.which, remove.removal_override(), print_progress)?
+                remove.access.admin_client()?.remove_node(&remove.which, remove.removal_override(), print_progress)?
             }
             ClusterCommand::TransferLeader(transfer) => {
                 transfer.access.admin_client()?.transfer_leader(transfer.to.as_ref())?
             }
-            ClusterCommand::Check(check) => check.access.admin_client()?.check(print_progress)?,
-            ClusterCommand::Ranges(list) => list.text()?,
-            ClusterCommand::Split(at) => sharding(&at.connect)?.split(&at.split_key())?,
-            ClusterCommand::Merge(at) => sharding(&at.connect)?.merge_with_retries(&at.split_key())?,
+            ClusterCommand::Check(check) => check.access.admin_client()?.check_consistency(print_progress)?,
+            ClusterCommand::Ranges(list) => list.fetch_and_format()?,
+            ClusterCommand::Split(at) => connect_sharding_client(&at.connect)?.split(&at.split_key())?,
+            ClusterCommand::Merge(at) => connect_sharding_client(&at.connect)?.merge_with_retries(&at.split_key())?,
             ClusterCommand::EnableSharding(connect) => {
-                format!("{}\n{SHARDING_CONSEQUENCES}", sharding(&connect)?.enable()?)
+                format!("{}\n{ENABLE_SHARDING_NOTICE}", connect_sharding_client(&connect)?.enable()?)
             }
             ClusterCommand::Move(MoveReplica { range, from, to, access }) => {
                 access.admin_client()?.move_replica(range, &from, &to, print_progress)?
             }
             ClusterCommand::Operations(ShowOperations { access, json }) => {
-                let all = access.admin_client()?.operations()?;
-                if json { format!("{:#}", operations::json(&all)) } else { operations::text(&all) }
+                let all = access.admin_client()?.list_pending_operations()?;
+                if json { format!("{:#}", operations::to_json(&all)) } else { operations::format_tables(&all) }
             }
             ClusterCommand::Cancel(CancelOperation { range, removal, access }) => match removal {
                 Some(node) => access.admin_client()?.cancel_removal(&node)?,
-                None => access.admin_client()?.cancel(range.unwrap_or_default())?,
+                None => access.admin_client()?.cancel_range_operation(range.unwrap_or_default())?,
             },
             ClusterCommand::Recover(recover) => recover.run()?,
-            ClusterCommand::Placement(SetPolicy { access, json, changes }) => {
-                let policy =
-                    access.admin_client()?.change_policy(&changes.change(), |note| complain(&printable(note)))?;
-                if json { format!("{:#}", policy::json(&policy)) } else { policy::table(&policy) }
+            ClusterCommand::Placement(SetPlacementPolicy { access, json, changes }) => {
+                let policy = access
+                    .admin_client()?
+                    .change_placement_policy(&changes.into_policy_change(), |note| complain(&printable(note)))?;
+                if json { format!("{:#}", policy::to_json(&policy)) } else { policy::format_table(&policy) }
             }
             ClusterCommand::Upgrade(upgrade) => upgrade.run()?,
             ClusterCommand::Churn(RunChurn { moves, access }) => {
                 let operator =
                     (moves || access.cluster_secret_file.is_some()).then(|| access.admin_client()).transpose()?;
                 let report = |line: &str| say(&format!("{line}\n"));
-                Churn::begin(sharding(&access.connect)?, report)?.run(operator, report)
+                RangeChurn::start_with_initial_splits(connect_sharding_client(&access.connect)?, report)?
+                    .run(operator, report)
             }
         };
         say(&format!("{done}\n"));
@@ -461,9 +461,9 @@ impl ClusterCommand {
     }
 }
 
-impl Access {
+impl AdminConnectArgs {
     fn admin_client(&self) -> anyhow::Result<AdminClient> {
-        match (&self.cluster_secret_file, self.connect.peers()?) {
+        match (&self.cluster_secret_file, self.connect.peer_addresses()?) {
             (Some(secret), Some(peers)) => {
                 AdminClient::new(peers.iter().map(|peer| peer.parse()).collect::<Result<_, _>>()?, secret)
             }
@@ -472,7 +472,7 @@ impl Access {
     }
 }
 
-fn sharding(connect: &ConnectArgs) -> anyhow::Result<ShardingClient> {
+fn connect_sharding_client(connect: &ConnectArgs) -> anyhow::Result<ShardingClient> {
     ShardingClient::connect(connect.target_tolerating_loading()?)
 }
 
@@ -489,7 +489,7 @@ impl RemoveNode {
 impl RecoverRanges {
     fn run(&self) -> anyhow::Result<String> {
         let mut operator = self.access.admin_client()?;
-        let preview = operator.recover(&self.lost, &self.give_up, false, print_progress)?;
+        let preview = operator.recover_ranges(&self.lost, &self.give_up, false, print_progress)?;
         say(if self.yes { "Recovering:\n" } else { "If you go on:\n" });
         for line in preview.lines() {
             say(&format!("  {}\n", printable(line)));
@@ -500,47 +500,47 @@ impl RecoverRanges {
             std::io::stdin().read_line(&mut answer)?;
         }
         anyhow::ensure!(self.yes || answer.trim() == "yes", "nothing was changed: to go on, say --yes");
-        operator.recover(&self.lost, &self.give_up, true, print_progress)
+        operator.recover_ranges(&self.lost, &self.give_up, true, print_progress)
     }
 }
 
 impl UpgradeCluster {
     fn run(&self) -> anyhow::Result<String> {
         if self.finalize {
-            return self.access.admin_client()?.finalize();
+            return self.access.admin_client()?.finalize_upgrade();
         }
         if let Some(delay) = self.finalize_after {
             // A shorter delay could end before the cluster has confirmed it.
             anyhow::ensure!(delay.0 >= 5000, "--finalize-after takes at least 5s: to finalize now, use --finalize");
-            self.access.admin_client()?.finalize_after(Some(delay.0))?;
+            self.access.admin_client()?.set_upgrade_finalize_delay(Some(delay.0))?;
             return Ok(format!("the upgrade becomes final when all nodes have run the new version for {delay}"));
         }
         if self.keep_open {
-            self.access.admin_client()?.finalize_after(None)?;
+            self.access.admin_client()?.set_upgrade_finalize_delay(None)?;
             return Ok("the upgrade stays open until `dstore cluster upgrade --finalize`".to_owned());
         }
-        let (nodes, credentials) = self.access.connect.resolve()?;
-        let upgrade = Status::gather(&nodes, &credentials)?.upgrade;
+        let (nodes, credentials) = self.access.connect.addresses_and_credentials()?;
+        let upgrade = Status::query_cluster_status(&nodes, &credentials)?.upgrade;
         let upgrade = upgrade.context("all nodes that answer run an older version, which does not report upgrades")?;
-        Ok(if self.json { serde_json::to_string_pretty(&upgrade)? } else { upgrade.text() })
+        Ok(if self.json { serde_json::to_string_pretty(&upgrade)? } else { upgrade.format_report() })
     }
 }
 
-impl AtKey {
+impl SplitKeyArgs {
     fn split_key(&self) -> SplitKey {
         SplitKey { db: self.db, key: self.key.to_vec() }
     }
 }
 
 impl ListRanges {
-    fn text(&self) -> anyhow::Result<String> {
-        let mut sharding = sharding(&self.connect)?;
+    fn fetch_and_format(&self) -> anyhow::Result<String> {
+        let mut sharding = connect_sharding_client(&self.connect)?;
         let mut all = sharding.ranges()?;
         all.retain(|range| self.db.is_none_or(|db| range.overlaps_db(db)));
         Ok(if self.json {
             serde_json::to_string_pretty(&all)?
         } else {
-            ranges::table(&all, &sharding.link().addresses()).trim_end().to_owned()
+            ranges::format_table(&all, &sharding.connection().client_addresses_by_node()).trim_end().to_owned()
         })
     }
 }
@@ -551,15 +551,15 @@ fn print_progress(how_far: &str) {
 
 impl Status {
     fn run(self) -> anyhow::Result<ExitCode> {
-        let (nodes, credentials) = self.connect.resolve()?;
+        let (nodes, credentials) = self.connect.addresses_and_credentials()?;
         let until = Instant::now() + Duration::from_secs(self.wait.unwrap_or(0));
         let mut healthy_at = None;
         let mut is_settled = |status: &ClusterStatus| {
-            healthy_at = (status.verdict == Verdict::Healthy).then(|| healthy_at.unwrap_or_else(Instant::now));
-            healthy_at.is_some_and(|at| !status.may_gain_voter() || at.elapsed() >= PROMOTION_WAIT)
+            healthy_at = (status.verdict == HealthVerdict::Healthy).then(|| healthy_at.unwrap_or_else(Instant::now));
+            healthy_at.is_some_and(|at| !status.may_gain_voter() || at.elapsed() >= LEARNER_PROMOTION_TIMEOUT)
         };
         let status = loop {
-            match Status::gather(&nodes, &credentials) {
+            match Status::query_cluster_status(&nodes, &credentials) {
                 Ok(status) if is_settled(&status) || Instant::now() >= until => break status,
                 // Fail at once on a password error, which retrying cannot fix.
                 Err(error) if Instant::now() >= until || format!("{error:#}").contains("password") => {
@@ -571,18 +571,18 @@ impl Status {
         if self.json {
             say(&format!("{}\n", serde_json::to_string_pretty(&status)?));
         } else {
-            say(&status.table());
+            say(&status.format_report());
         }
-        let healthy = status.verdict == Verdict::Healthy;
+        let healthy = status.verdict == HealthVerdict::Healthy;
         Ok(if healthy { ExitCode::SUCCESS } else { ExitCode::FAILURE })
     }
 
-    fn gather(nodes: &[String], credentials: &Credentials) -> anyhow::Result<ClusterStatus> {
+    fn query_cluster_status(nodes: &[String], credentials: &Credentials) -> anyhow::Result<ClusterStatus> {
         if nodes.is_empty() {
             let usual: Vec<String> = DEFAULT_NODES.split(',').map(str::to_owned).collect();
-            ClusterStatus::gather_from_first(&usual, credentials)
+            ClusterStatus::query_from_first_reachable(&usual, credentials)
         } else {
-            ClusterStatus::gather(nodes, credentials)
+            ClusterStatus::query_nodes(nodes, credentials)
         }
     }
 }

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::ranges::{escape, format_key};
 
 /// Formats the operations and in-doubt transactions as JSON.
-pub(super) fn json(all: &Operations) -> Value {
+pub(super) fn to_json(all: &Operations) -> Value {
     let key = |key: &Cut| json!({ "db": key.db, "key": escape(&key.name) });
     let operation = |it: &Operation| {
         json!({
@@ -39,16 +39,16 @@ pub(super) fn json(all: &Operations) -> Value {
 }
 
 /// Formats the operations and in-doubt transactions as tables.
-pub(super) fn text(all: &Operations) -> String {
+pub(super) fn format_tables(all: &Operations) -> String {
     let operations = all.operations.iter().map(operation_row);
     let parts = all.in_doubt.iter().map(in_doubt_row);
     let mut sections = vec![
-        table(
+        format_table(
             ["operation", "ranges", "key or nodes", "age", "state"],
             operations,
             "no split, merge, move or removal is in progress",
         ),
-        table(
+        format_table(
             ["transaction in doubt", "its ranges", "age", "in range", "locks"],
             parts,
             "no transaction is known to be in doubt",
@@ -63,7 +63,7 @@ pub(super) fn text(all: &Operations) -> String {
     sections.join("\n\n")
 }
 
-fn table(head: [&str; 5], rows: impl Iterator<Item = [String; 5]>, if_empty: &str) -> String {
+fn format_table(head: [&str; 5], rows: impl Iterator<Item = [String; 5]>, if_empty: &str) -> String {
     let rows = Vec::from_iter([head.map(str::to_owned)].into_iter().chain(rows));
     if rows.len() == 1 { if_empty.to_owned() } else { aligned(&rows).trim_end().to_owned() }
 }

@@ -66,7 +66,7 @@ pub(crate) struct PolicyArgs {
 
 impl PolicyArgs {
     /// Converts the flags into a request to change the placement policy.
-    pub(crate) fn change(self) -> PolicyChange {
+    pub(crate) fn into_policy_change(self) -> PolicyChange {
         let change = PolicyChange {
             replicas: self.replicas,
             is_paused: (self.pause || self.resume).then_some(self.pause),
@@ -90,7 +90,7 @@ impl PolicyArgs {
 }
 
 /// Formats the placement policy as a table whose rows are named like the flags.
-pub(crate) fn table(policy: &Policy) -> String {
+pub(crate) fn format_table(policy: &Policy) -> String {
     let label = |label: &str| if label.is_empty() { "-" } else { label }.to_owned();
     let (rate, default) = (policy.move_bytes_per_second, Policy::default());
     let size = |bytes, default, is_set: bool| match ByteSize(bytes) {
@@ -113,7 +113,7 @@ pub(crate) fn table(policy: &Policy) -> String {
 }
 
 /// Formats the placement policy as JSON.
-pub(crate) fn json(policy: &Policy) -> Value {
+pub(crate) fn to_json(policy: &Policy) -> Value {
     let label = |label: &str| (!label.is_empty()).then(|| label.to_owned());
     json!({
         "paused": policy.is_paused,

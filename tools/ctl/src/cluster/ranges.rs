@@ -23,7 +23,7 @@ const BACKOFF_MAX: Duration = Duration::from_millis(100);
 
 /// Each merge attempt may block requests to the ranges' keys, so retries are few and spaced apart.
 const MERGE_RETRIES: u32 = 5;
-const MERGE_PAUSE: Duration = Duration::from_secs(1);
+const MERGE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// An existing or proposed range boundary: the first key of the right-hand range.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -170,7 +170,7 @@ impl Range {
 }
 
 /// Formats the ranges as a table. `addresses` maps node ids to client addresses.
-pub(crate) fn table(ranges: &[Range], addresses: &BTreeMap<String, String>) -> String {
+pub(crate) fn format_table(ranges: &[Range], addresses: &BTreeMap<String, String>) -> String {
     let head = ["range", "start", "end", "keys", "size", "commands/s", "leader", "address", "replicas", "state"];
     let head = head.map(str::to_owned);
     let row = |range: &Range| {
@@ -208,12 +208,12 @@ impl ShardingClient {
     }
 
     /// The underlying connection, for commands other than `KV.SHARDING`.
-    pub(crate) fn link(&mut self) -> &mut ClusterConnection {
+    pub(crate) fn connection(&mut self) -> &mut ClusterConnection {
         &mut self.link
     }
 
-    fn ask(&mut self, args: &[&[u8]]) -> anyhow::Result<Reply> {
-        self.link.ask(&[&[&b"KV.SHARDING"[..]], args].concat(), args != [b"RANGES"])
+    fn call_subcommand(&mut self, args: &[&[u8]]) -> anyhow::Result<Reply> {
+        self.link.call_with_retries(&[&[&b"KV.SHARDING"[..]], args].concat(), args != [b"RANGES"])
     }
 
     /// Lists the ranges of user data, in key order.
@@ -222,7 +222,9 @@ impl ShardingClient {
     ///
     /// No node answers, or the user is refused.
     pub(crate) fn ranges(&mut self) -> anyhow::Result<Vec<Range>> {
-        let Reply::Array(rows) = self.ask(&[b"RANGES"])? else { bail!("the node's answer is no list of ranges") };
+        let Reply::Array(rows) = self.call_subcommand(&[b"RANGES"])? else {
+            bail!("the node's answer is no list of ranges")
+        };
         rows.iter().map(Range::parse).collect::<Option<_>>().context("the node tells of a malformed range")
     }
 
@@ -252,7 +254,7 @@ impl ShardingClient {
     /// No node answers, or the cluster refuses.
     pub(crate) fn merge(&mut self, split_key: &SplitKey) -> anyhow::Result<String> {
         let existed = self.has_boundary(split_key)?;
-        self.merge_at(split_key, existed)
+        self.try_merge_once(split_key, existed)
     }
 
     /// As [`ShardingClient::merge`], but retries a declined merge: one slow fsync is enough for the cluster to abort it.
@@ -266,13 +268,13 @@ impl ShardingClient {
             if !result.as_ref().is_err_and(|error| format!("{error:#}").contains(MERGE_DECLINED)) {
                 break;
             }
-            std::thread::sleep(MERGE_PAUSE);
-            result = self.merge_at(split_key, true);
+            std::thread::sleep(MERGE_RETRY_INTERVAL);
+            result = self.try_merge_once(split_key, true);
         }
-        result.map_err(|error| self.add_unreachable_nodes(split_key, error))
+        result.map_err(|error| self.add_unreachable_nodes_to_error(split_key, error))
     }
 
-    fn merge_at(&mut self, split_key: &SplitKey, existed: bool) -> anyhow::Result<String> {
+    fn try_merge_once(&mut self, split_key: &SplitKey, existed: bool) -> anyhow::Result<String> {
         let done = match self.poll_until_done(&[b"MERGE", split_key.db.to_string().as_bytes(), &split_key.key]) {
             // The boundary is gone despite the error: the reply to an earlier attempt was lost, or another client has
             // merged the ranges.
@@ -285,13 +287,13 @@ impl ShardingClient {
     }
 
     /// Adds the unreachable nodes to a merge's error message, if the ranges are still separate.
-    fn add_unreachable_nodes(&mut self, split_key: &SplitKey, error: anyhow::Error) -> anyhow::Error {
+    fn add_unreachable_nodes_to_error(&mut self, split_key: &SplitKey, error: anyhow::Error) -> anyhow::Error {
         if !self.link.is_open() || !self.has_boundary(split_key).unwrap_or(false) {
             return error;
         }
         let mut silent = Vec::new();
-        for (node, address) in self.link.addresses() {
-            if !self.link.is_up(&address) {
+        for (node, address) in self.link.client_addresses_by_node() {
+            if !self.link.responds_to_ping(&address) {
                 silent.push(format!("node {node} at {address}"));
             }
         }
@@ -324,7 +326,9 @@ impl ShardingClient {
     fn poll_until_done(&mut self, args: &[&[u8]]) -> anyhow::Result<String> {
         let (mut plan, mut pause) = (None::<String>, BACKOFF_MIN);
         loop {
-            match self.ask(&Vec::from_iter(args.iter().copied().chain(plan.as_ref().map(String::as_bytes))))? {
+            match self
+                .call_subcommand(&Vec::from_iter(args.iter().copied().chain(plan.as_ref().map(String::as_bytes))))?
+            {
                 Reply::Bulk(done) => return Ok(String::from_utf8_lossy(&done).into_owned()),
                 Reply::Integer(number) => plan = (number != 0).then(|| number.to_string()),
                 other => bail!("the node has answered {other:?}"),

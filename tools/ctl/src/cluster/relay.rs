@@ -12,7 +12,7 @@ pub(super) fn continues_without_polling(request: &Administer) -> bool {
     request.check.is_none() && request.operations.is_none() && request.recover.is_none()
 }
 
-pub(super) fn ask(link: &mut ClusterConnection, request: &Administer) -> anyhow::Result<Administered> {
+pub(super) fn send_admin_request(link: &mut ClusterConnection, request: &Administer) -> anyhow::Result<Administered> {
     let (operation, body) = match request {
         Administer { check: Some(it), .. } => ("CHECK", it.encode_to_vec()),
         Administer { invite: Some(it), .. } => ("INVITE", it.encode_to_vec()),
@@ -26,7 +26,8 @@ pub(super) fn ask(link: &mut ClusterConnection, request: &Administer) -> anyhow:
         Administer { finalize: Some(it), .. } => ("UPGRADE", it.encode_to_vec()),
         _ => bail!("this request needs the cluster's secret"),
     };
-    let reply = link.ask(&[b"KV.CLUSTER", operation.as_bytes(), &body], continues_without_polling(request))?;
+    let reply =
+        link.call_with_retries(&[b"KV.CLUSTER", operation.as_bytes(), &body], continues_without_polling(request))?;
     let parts = if let Reply::Array(parts) = &reply { &parts[..] } else { std::slice::from_ref(&reply) };
     let [Reply::Bulk(answer)] = parts else { bail!("the node has answered {reply:?}") };
     Administered::decode(&answer[..]).context("the node's answer is malformed")

@@ -26,7 +26,7 @@ const ADMIN_PORT_OFFSET: u16 = 200;
 const NODES_MAX: u16 = 9;
 
 /// The replication factor of the demo cluster.
-const REPLICAS: u16 = 3;
+const REPLICATION_FACTOR: u16 = 3;
 
 /// Minimum memory per node.
 const NODE_MEMORY_MIN: u64 = 16 << 20;
@@ -133,7 +133,7 @@ impl Layout {
     }
 
     /// The nodes' addresses for clients.
-    pub(super) fn addresses(&self) -> Vec<String> {
+    pub(super) fn client_addresses(&self) -> Vec<String> {
         self.nodes.iter().map(|node| node.listen.to_string()).collect()
     }
 
@@ -162,7 +162,7 @@ impl Layout {
 
     /// Whether there are more nodes than replicas per range, so that ranges can be rebalanced.
     pub(super) fn can_rebalance(&self) -> bool {
-        self.nodes.len() > usize::from(REPLICAS)
+        self.nodes.len() > usize::from(REPLICATION_FACTOR)
     }
 
     /// Instructions for watching ranges rebalance; empty if every node holds every range.
@@ -239,7 +239,7 @@ impl Layout {
     /// # Errors
     ///
     /// A directory or file cannot be written.
-    pub(super) fn write(&self) -> anyhow::Result<()> {
+    pub(super) fn create_files(&self) -> anyhow::Result<()> {
         fs::create_dir_all(&self.dir).with_context(|| format!("cannot make {}", self.dir.display()))?;
         write_secret(&self.secret).with_context(|| format!("cannot write {}", self.secret.display()))?;
         if let Some(dir) = &self.certificates {
@@ -247,14 +247,14 @@ impl Layout {
         }
         for node in &self.nodes {
             let head = "# Made by `dstore demo`, which writes it anew at each start.\n";
-            let text = format!("{head}{}", self.settings(node)?);
+            let text = format!("{head}{}", self.node_settings(node)?);
             fs::write(&node.config, text).with_context(|| format!("cannot write {}", node.config.display()))?;
         }
         Ok(())
     }
 
     /// The settings of a node as TOML.
-    fn settings(&self, node: &NodeLayout) -> anyhow::Result<toml::Table> {
+    fn node_settings(&self, node: &NodeLayout) -> anyhow::Result<toml::Table> {
         let text = |path: &Path| {
             let text = path.to_str().with_context(|| format!("{} is not UTF-8", path.display()))?;
             Ok::<_, anyhow::Error>(toml::Value::from(text))
@@ -276,7 +276,7 @@ impl Layout {
         if self.nodes.len() > 1 {
             let peers: Vec<String> = self.nodes.iter().map(|node| node.peer.to_string()).collect();
             settings.insert("peers".to_owned(), peers.into());
-            settings.insert("replicas".to_owned(), i64::from(REPLICAS).into());
+            settings.insert("replicas".to_owned(), i64::from(REPLICATION_FACTOR).into());
             settings.insert("peer_listen".to_owned(), node.peer.to_string().into());
             settings.insert("cluster_secret_file".to_owned(), text(&self.secret)?);
         }
@@ -356,7 +356,7 @@ mod tests {
         let scratch = tempfile::tempdir().unwrap();
         let dir = scratch.path().join("with space and \"quote\"");
         let layout = Layout::new(&options(&dir)).unwrap();
-        layout.write().unwrap();
+        layout.create_files().unwrap();
         for (index, node) in layout.nodes.iter().enumerate() {
             let config = Settings::read(&node.config).unwrap().resolve().unwrap();
             assert_eq!(config.data_dir, dir.join(format!("node{}", index + 1)));
@@ -369,7 +369,7 @@ mod tests {
         let secret = dir.join("secret");
         assert_eq!(fs::metadata(&secret).unwrap().permissions().mode() & 0o777, 0o600);
         let before = fs::read(&secret).unwrap();
-        layout.write().unwrap();
+        layout.create_files().unwrap();
         assert_eq!(fs::read(&secret).unwrap(), before, "the data knows it");
         layout.clean_up();
         assert!(!dir.exists());
@@ -380,7 +380,7 @@ mod tests {
         let scratch = tempfile::tempdir().unwrap();
         let dir = scratch.path().join("demo");
         let layout = Layout::new(&Options { tls: true, ..options(&dir) }).unwrap();
-        layout.write().unwrap();
+        layout.create_files().unwrap();
         assert!(layout.credentials().unwrap().tls.is_some());
         let config = Settings::read(&layout.nodes[1].config).unwrap().resolve().unwrap();
         assert_eq!((config.listen, config.tls.unwrap().listen.unwrap().port()), (None, 7002));
@@ -394,7 +394,7 @@ mod tests {
         let scratch = tempfile::tempdir().unwrap();
         fs::create_dir(scratch.path().join("node2")).unwrap();
         let layout = Layout::new(&options(scratch.path())).unwrap();
-        layout.write().unwrap();
+        layout.create_files().unwrap();
         layout.clean_up();
         assert!(layout.keeps_data() && scratch.path().join("node2").exists());
     }
@@ -404,7 +404,7 @@ mod tests {
         let scratch = tempfile::tempdir().unwrap();
         fs::write(scratch.path().join("thesis.txt"), "years of work").unwrap();
         let layout = Layout::new(&options(scratch.path())).unwrap();
-        layout.write().unwrap();
+        layout.create_files().unwrap();
         layout.clean_up();
         let left: Vec<_> = fs::read_dir(scratch.path()).unwrap().map(|entry| entry.unwrap().file_name()).collect();
         assert_eq!(left, ["thesis.txt"]);

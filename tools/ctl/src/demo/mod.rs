@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use dstore_client::access::{Credentials, dialer};
-use dstore_client::status::{ClusterStatus, Verdict};
+use dstore_client::status::{ClusterStatus, HealthVerdict};
 use dstore_config::terminal::{aligned, say};
 use dstore_import::{Login, Target};
 use signal_hook::consts::{SIGINT, SIGTERM};
@@ -24,7 +24,7 @@ use signal_hook::iterator::Signals;
 use self::layout::Layout;
 pub use self::layout::Options;
 use self::node::NodeProcess;
-use crate::cluster::churn::Churn;
+use crate::cluster::churn::RangeChurn;
 use crate::cluster::ranges::ShardingClient;
 
 /// Time for the nodes to become ready: they open empty databases and elect a leader.
@@ -54,10 +54,10 @@ pub fn run(options: &Options, churns: bool) -> anyhow::Result<()> {
     layout.check_ports()?;
     let (sender, events) = channel();
     watch_signals(sender.clone())?;
-    layout.write()?;
+    layout.create_files()?;
     let credentials = layout.credentials()?;
     let mut demo = Demo { nodes: Vec::new(), credentials, events, stopping: false };
-    let outcome = demo.start(&layout, &sender).and_then(|()| demo.serve(&layout, churns));
+    let outcome = demo.start(&layout, &sender).and_then(|()| demo.supervise_nodes(&layout, churns));
     demo.stop();
     layout.clean_up();
     outcome
@@ -115,19 +115,19 @@ impl Demo {
     /// Why the cluster is not ready: a node is not ready, or the nodes do not all know each other.
     fn not_ready_reason(&self, layout: &Layout) -> Option<String> {
         for (place, node) in self.nodes.iter().enumerate() {
-            if let Err(why) = node.is_ready() {
+            if let Err(why) = node.check_ready() {
                 return Some(format!("node {}: {why}", place + 1));
             }
         }
-        match ClusterStatus::gather(&layout.addresses(), &self.credentials) {
-            Ok(status) if status.verdict == Verdict::Healthy => None,
+        match ClusterStatus::query_nodes(&layout.client_addresses(), &self.credentials) {
+            Ok(status) if status.verdict == HealthVerdict::Healthy => None,
             Ok(status) => Some(status.summary),
             Err(error) => Some(format!("{error:#}")),
         }
     }
 
     /// Prints the introduction, and then reports each node that exits, until the user stops the demo.
-    fn serve(&mut self, layout: &Layout, churns: bool) -> anyhow::Result<()> {
+    fn supervise_nodes(&mut self, layout: &Layout, churns: bool) -> anyhow::Result<()> {
         if self.stopping {
             return Ok(());
         }
@@ -151,11 +151,11 @@ impl Demo {
     fn start_churn(&self, layout: &Layout) -> anyhow::Result<()> {
         // Connect to the last node: most users inspect the first node, whose client list and counters should show only
         // their own activity.
-        let addresses = layout.addresses().into_iter().rev().collect();
+        let addresses = layout.client_addresses().into_iter().rev().collect();
         let target = Target { addresses, login: Login::default(), dial: dialer(self.credentials.tls.clone()) };
         let mut sharding = ShardingClient::connect(target)?;
         sharding.enable()?;
-        let churn = Churn::begin(sharding, |_| {})?;
+        let churn = RangeChurn::start_with_initial_splits(sharding, |_| {})?;
         let operator = layout.admin_client()?;
         std::thread::Builder::new().name("churn".to_owned()).spawn(|| churn.run(operator, |_| {}))?;
         let (program, first, tls) = (&layout.program, layout.nodes[0].listen, layout.tls_flags(" --tls-ca-cert-file"));
@@ -165,8 +165,8 @@ impl Demo {
     }
 
     fn introduction(&self, layout: &Layout) -> String {
-        let addresses = layout.addresses();
-        let status = ClusterStatus::gather(&addresses, &self.credentials).ok();
+        let addresses = layout.client_addresses();
+        let status = ClusterStatus::query_nodes(&addresses, &self.credentials).ok();
         let told = |listen: SocketAddr| {
             let nodes = status.iter().flat_map(|status| &status.nodes);
             let info = nodes.filter(|node| node.address == listen.to_string()).find_map(|node| node.info.as_ref());
@@ -189,7 +189,7 @@ impl Demo {
             "{table}\ndata in {dir}{stays}\n\n{upgrade}try it, on any node:\n  redis-cli{cli_tls} -p {first} set greeting hello\n  \
              redis-cli{cli_tls} -p {last} get greeting\nkill one, watch, and start it again:\n  kill -9 {pid}\n  \
              {program} cluster status --connect {nodes}{status_tls}\n  {program} start --config {config}\nadd one more (it stays when the demo ends):\n  {join}\n{spread}Ctrl-C stops all.\n\n",
-            upgrade = upgrade.map(|upgrade| upgrade.text() + "\n\n").unwrap_or_default(),
+            upgrade = upgrade.map(|upgrade| upgrade.format_report() + "\n\n").unwrap_or_default(),
             spread = layout.rebalancing_instructions(),
             join = layout.join_command(),
             cli_tls = layout.tls_flags(" --tls --cacert"),

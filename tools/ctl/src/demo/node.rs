@@ -74,7 +74,7 @@ impl NodeProcess {
     /// # Errors
     ///
     /// The node is not ready or does not reply; the text gives the reason.
-    pub(super) fn is_ready(&self) -> Result<(), String> {
+    pub(super) fn check_ready(&self) -> Result<(), String> {
         let ask = || -> std::io::Result<String> {
             let mut stream = TcpStream::connect_timeout(&self.admin, REPLY_TIMEOUT)?;
             stream.set_read_timeout(Some(REPLY_TIMEOUT))?;

@@ -18,17 +18,17 @@ use super::CheckResult;
 /// How long fsync latency is measured.
 const MEASUREMENT_DURATION: Duration = Duration::from_millis(2000);
 /// The disk is reported as hung if the measurement has not finished within this time.
-const TIMEOUT: Duration = Duration::from_secs(5);
+const FSYNC_PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The measurement ends early after this many fsyncs, which are enough for the percentiles.
-const SYNCS_MAX: u64 = 5000;
+const FSYNC_SAMPLES_MAX: u64 = 5000;
 /// The size of each test write, which resembles a small append to the Raft log.
 const BLOCK_BYTES: usize = 4096;
 /// The size of the test file, in blocks.
 const TEST_FILE_BLOCKS: u64 = 256;
 /// No real disk has a lower median fsync latency: below it, writes are not being made durable.
-const SYNC_MS_MIN: f64 = 0.005;
+const PLAUSIBLE_FSYNC_MS_MIN: f64 = 0.005;
 /// A p99 fsync latency above this threshold causes a warning.
-const SYNC_MS_SLOW: f64 = 20.0;
+const FSYNC_P99_WARNING_MS: f64 = 20.0;
 
 /// Returns `dir` if it exists, or else its nearest existing ancestor.
 fn nearest_existing_dir(dir: &Path) -> PathBuf {
@@ -38,25 +38,26 @@ fn nearest_existing_dir(dir: &Path) -> PathBuf {
 }
 
 /// A measurement of fsync latency that runs on a background thread.
-pub(super) struct SyncProbe {
+pub(super) struct FsyncProbe {
     dir: PathBuf,
     result: Receiver<io::Result<Histogram>>,
 }
 
-impl SyncProbe {
-    pub(super) fn start(dir: &Path) -> SyncProbe {
+impl FsyncProbe {
+    pub(super) fn start(dir: &Path) -> FsyncProbe {
         let dir = nearest_existing_dir(dir);
         let (done, result) = channel();
         let at = dir.clone();
         // The thread may hang with the disk; it ends with the process.
-        let _ = std::thread::Builder::new().name("syncs".to_owned()).spawn(move || done.send(measure(&at)));
-        SyncProbe { dir, result }
+        let _ =
+            std::thread::Builder::new().name("syncs".to_owned()).spawn(move || done.send(measure_fsync_latency(&at)));
+        FsyncProbe { dir, result }
     }
 
     pub(super) fn finish(self, stall: Duration) -> CheckResult {
         let dir = self.dir.display();
-        match self.result.recv_timeout(TIMEOUT) {
-            Ok(Ok(syncs)) => check_syncs(&syncs, stall),
+        match self.result.recv_timeout(FSYNC_PROBE_TIMEOUT) {
+            Ok(Ok(syncs)) => check_fsync_latency(&syncs, stall),
             Ok(Err(error)) => CheckResult::critical(
                 "disk speed",
                 format!("cannot write to {dir}: {error}"),
@@ -64,7 +65,7 @@ impl SyncProbe {
             ),
             Err(_) => CheckResult::critical(
                 "disk speed",
-                format!("no answer within {} s", TIMEOUT.as_secs()),
+                format!("no answer within {} s", FSYNC_PROBE_TIMEOUT.as_secs()),
                 format!("the disk of {dir} hangs: look at the kernel's log (dmesg), and replace it"),
             ),
         }
@@ -72,7 +73,7 @@ impl SyncProbe {
 }
 
 /// Measures fsync latency by overwriting small blocks of a preallocated file, as the Raft log does.
-fn measure(dir: &Path) -> io::Result<Histogram> {
+fn measure_fsync_latency(dir: &Path) -> io::Result<Histogram> {
     let path = dir.join(format!(".dstore-doctor-{}", std::process::id()));
     let mut file: File = OpenOptions::new().read(true).write(true).create_new(true).open(&path)?;
     // Unlink the open file now, so that it disappears even if this process is killed.
@@ -82,8 +83,8 @@ fn measure(dir: &Path) -> io::Result<Histogram> {
     file.sync_all()?;
     let mut syncs = Histogram::default();
     let begun = Instant::now();
-    while begun.elapsed() < MEASUREMENT_DURATION && syncs.total() < SYNCS_MAX {
-        file.write_all_at(&block, syncs.total() % TEST_FILE_BLOCKS * BLOCK_BYTES as u64)?;
+    while begun.elapsed() < MEASUREMENT_DURATION && syncs.sample_count() < FSYNC_SAMPLES_MAX {
+        file.write_all_at(&block, syncs.sample_count() % TEST_FILE_BLOCKS * BLOCK_BYTES as u64)?;
         let before = Instant::now();
         file.sync_data()?;
         syncs.add(before.elapsed(), 1);
@@ -91,8 +92,8 @@ fn measure(dir: &Path) -> io::Result<Histogram> {
     Ok(syncs)
 }
 
-fn check_syncs(syncs: &Histogram, stall: Duration) -> CheckResult {
-    let [p50, p99, max] = [0.5, 0.99, 1.0].map(|part| syncs.at(part));
+fn check_fsync_latency(syncs: &Histogram, stall: Duration) -> CheckResult {
+    let [p50, p99, max] = [0.5, 0.99, 1.0].map(|part| syncs.quantile_ms(part));
     let rate = HumanCount((1000.0 / p50.max(0.001)) as u64);
     let found = format!(
         "a synced write takes {p50:.2} ms, 99 of 100 at most {p99:.2}, the longest {max:.2}: up to {rate} writes a second for one client"
@@ -104,10 +105,10 @@ fn check_syncs(syncs: &Histogram, stall: Duration) -> CheckResult {
             stall.as_millis()
         );
         CheckResult::critical("disk speed", found, advice)
-    } else if p50 < SYNC_MS_MIN {
+    } else if p50 < PLAUSIBLE_FSYNC_MS_MIN {
         let advice = "no disk is this fast: data is in memory, or something ignores syncs. Acknowledged writes may be lost when the power fails";
         CheckResult::critical("disk speed", found, advice)
-    } else if p99 > SYNC_MS_SLOW {
+    } else if p99 > FSYNC_P99_WARNING_MS {
         let advice = "every write waits for a sync: use an SSD, best one with power-loss protection, that nothing else writes to";
         CheckResult::warning("disk speed", found, advice)
     } else {
@@ -226,7 +227,7 @@ mod tests {
     fn syncs(ms: &[f64]) -> CheckResult {
         let mut histogram = Histogram::default();
         ms.iter().for_each(|ms| histogram.add(Duration::from_secs_f64(ms / 1000.0), 1));
-        check_syncs(&histogram, Duration::from_millis(300))
+        check_fsync_latency(&histogram, Duration::from_millis(300))
     }
 
     #[test]
@@ -243,7 +244,7 @@ mod tests {
     #[test]
     fn a_measurement_leaves_nothing_behind() {
         let scratch = tempfile::tempdir().unwrap();
-        assert!(measure(scratch.path()).unwrap().total() > 0);
+        assert!(measure_fsync_latency(scratch.path()).unwrap().sample_count() > 0);
         assert_eq!(fs::read_dir(scratch.path()).unwrap().count(), 0);
         assert_eq!(nearest_existing_dir(&scratch.path().join("a/b")), scratch.path());
     }

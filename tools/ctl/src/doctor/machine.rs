@@ -33,13 +33,13 @@ impl ClockStepDetector {
             Ok(wall) => wall.abs_diff(steady),
             Err(back) => back.duration() + steady,
         };
-        check_clock(is_synchronised(), step)
+        check_clock(is_clock_synchronized(), step)
     }
 }
 
 /// Whether the kernel's clock is synchronized with a time server. `None` if `adjtimex` fails.
 #[allow(unsafe_code)] // no library has a safe form
-fn is_synchronised() -> Option<bool> {
+fn is_clock_synchronized() -> Option<bool> {
     // SAFETY: the structure has only numbers, for which 0 is valid. Without modes, the call changes nothing.
     let (answer, status) = unsafe {
         let mut state: libc::timex = std::mem::zeroed();
@@ -73,14 +73,14 @@ fn read_number(path: &str) -> Option<u64> {
 pub(super) fn run_checks(config: &Config) -> Vec<CheckResult> {
     let results = [
         memory::available().map(|available| check_memory(config.node.memory_bytes_max as u64, &available)),
-        Some(check_descriptors(config.node.clients_max, descriptors::clients_possible(config))),
+        Some(check_open_files_limit(config.node.clients_max, descriptors::clients_possible(config))),
         read("/sys/kernel/mm/transparent_hugepage/enabled").map(|text| check_huge_pages(&text)),
         memory::meminfo("SwapTotal")
             .zip(read_number("/proc/sys/vm/swappiness"))
             .map(|(swap, swappiness)| check_swap(swap, swappiness)),
         read_number("/proc/sys/vm/overcommit_memory").map(check_overcommit),
-        read_number("/proc/sys/net/core/somaxconn").map(check_backlog),
-        config.node.realtime_writer.then(|| check_priority(realtime::probe())),
+        read_number("/proc/sys/net/core/somaxconn").map(check_listen_backlog),
+        config.node.realtime_writer.then(|| check_log_writer_priority(realtime::probe())),
         config.node.io_uring.then(|| check_io_uring(OsPoller::new().and_then(|mut poller| poller.use_io_uring()))),
     ];
     results.into_iter().flatten().collect()
@@ -96,7 +96,7 @@ fn check_memory(configured: u64, available: &Available) -> CheckResult {
     }
 }
 
-fn check_descriptors(wanted: usize, possible: Result<(usize, usize), String>) -> CheckResult {
+fn check_open_files_limit(wanted: usize, possible: Result<(usize, usize), String>) -> CheckResult {
     const CHECK_NAME: &str = "open files";
     match possible {
         Err(error) => CheckResult::critical(CHECK_NAME, "too few for a node", error),
@@ -143,7 +143,7 @@ fn check_overcommit(mode: u64) -> CheckResult {
     CheckResult::good(CHECK_NAME, mode.to_string())
 }
 
-fn check_backlog(places: u64) -> CheckResult {
+fn check_listen_backlog(places: u64) -> CheckResult {
     const CHECK_NAME: &str = "net.core.somaxconn";
     if places < LISTEN_BACKLOG_MIN {
         let advice = format!(
@@ -155,7 +155,7 @@ fn check_backlog(places: u64) -> CheckResult {
     CheckResult::good(CHECK_NAME, places.to_string())
 }
 
-fn check_priority(promoted: io::Result<()>) -> CheckResult {
+fn check_log_writer_priority(promoted: io::Result<()>) -> CheckResult {
     const CHECK_NAME: &str = "priority of the log's writer";
     match promoted {
         Ok(()) => CheckResult::good(CHECK_NAME, "real-time, if the node has the rights of this command"),
@@ -206,14 +206,14 @@ mod tests {
             check_swap(1 << 30, 60).verdict,
             check_swap(0, 60).verdict,
             check_overcommit(2).verdict,
-            check_backlog(128).verdict,
+            check_listen_backlog(128).verdict,
         ];
         use Severity::{Good, Warning};
         assert_eq!(verdicts, [Warning, Good, Warning, Good, Warning, Warning]);
-        assert_eq!(check_descriptors(100, Ok((50, 1024))).verdict, Warning);
+        assert_eq!(check_open_files_limit(100, Ok((50, 1024))).verdict, Warning);
         assert_eq!(check_io_uring(Err(io::ErrorKind::PermissionDenied.into())).verdict, Warning);
-        assert_eq!(check_priority(Err(io::ErrorKind::PermissionDenied.into())).verdict, Warning);
-        assert_eq!(check_priority(Err(io::Error::other("there is only one processor"))).verdict, Good);
+        assert_eq!(check_log_writer_priority(Err(io::ErrorKind::PermissionDenied.into())).verdict, Warning);
+        assert_eq!(check_log_writer_priority(Err(io::Error::other("there is only one processor"))).verdict, Good);
     }
 
     #[test]

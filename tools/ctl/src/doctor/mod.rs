@@ -76,7 +76,7 @@ impl Doctor {
         let mut settings = Settings { data_dir: self.data_dir, ..Settings::default() }.or(file);
         settings.data_dir.get_or_insert_with(|| ".".into());
         let results = run_all_checks(&settings.resolve()?, version);
-        say(&report(&results));
+        say(&format_report(&results));
         let is_wrong = results.iter().any(|result| result.verdict == Severity::Critical);
         Ok(if is_wrong { ExitCode::FAILURE } else { ExitCode::SUCCESS })
     }
@@ -85,7 +85,7 @@ impl Doctor {
 fn run_all_checks(config: &Config, version: &str) -> Vec<CheckResult> {
     let clock = machine::ClockStepDetector::begin();
     // The disk is measured while the peers are asked.
-    let syncs = disk::SyncProbe::start(&config.data_dir);
+    let syncs = disk::FsyncProbe::start(&config.data_dir);
     let peers = network::probe_peers(config);
     let mut results = vec![syncs.finish(Duration::from_millis(config.node.disk_stall_ms))];
     results.extend(disk::run_checks(config));
@@ -96,7 +96,7 @@ fn run_all_checks(config: &Config, version: &str) -> Vec<CheckResult> {
 }
 
 /// Formats the results as a table, followed by the recommended changes, the most severe first.
-fn report(results: &[CheckResult]) -> String {
+fn format_report(results: &[CheckResult]) -> String {
     let mut rows = vec![["check", "verdict", "found"].map(str::to_owned)];
     for CheckResult { what, verdict, found, .. } in results {
         let verdict = match verdict {
@@ -132,7 +132,7 @@ mod tests {
         ];
         let expected = "check  verdict          found\ndisk   ok               fast\nswap   could be better  on\n\
                         space  WRONG            none\n\nto change:\n- space: make room\n- swap: turn it off\n";
-        assert_eq!(report(&results), expected);
-        assert!(report(&results[..1]).ends_with("\nnothing to change\n"));
+        assert_eq!(format_report(&results), expected);
+        assert!(format_report(&results[..1]).ends_with("\nnothing to change\n"));
     }
 }

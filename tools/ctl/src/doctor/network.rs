@@ -22,7 +22,7 @@ use super::CheckResult;
 /// Timeout of each request to a peer.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
 /// The deadline for probing all peers. A peer that takes longer is reported as unreachable.
-const TIMEOUT: Duration = Duration::from_secs(4);
+const PEER_PROBES_TIMEOUT: Duration = Duration::from_secs(4);
 /// A node whose clock skew against most other nodes exceeds this limit does not act as a leader.
 const CLOCK_SKEW_MAX: Duration = Duration::from_secs(2);
 /// Clock skew above this threshold causes a warning: synchronized clocks differ by much less.
@@ -66,7 +66,7 @@ pub(super) fn probe_peers(config: &Config) -> PeerProbes {
         });
     }
     drop(tell);
-    let until = Instant::now() + TIMEOUT;
+    let until = Instant::now() + PEER_PROBES_TIMEOUT;
     let next = || answers.recv_timeout(until.saturating_duration_since(Instant::now())).ok();
     let mut peers: Vec<PeerProbe> = std::iter::from_fn(next).collect();
     for address in others.iter().map(ToString::to_string) {
@@ -85,7 +85,7 @@ fn probe_peer(address: &str, credentials: &Credentials) -> Result<PeerInfo, Stri
     // A peer port answers PING with an error that names the node's client port.
     let Some(error) = client.call(&["PING"]).err() else { return Err("another program answers".to_owned()) };
     let Some(address) = ports::meant(address, &error.to_string()) else { return Ok(PeerInfo::default()) };
-    let version = NodeInfo::ask(&address, credentials, REPLY_TIMEOUT).ok().map(|info| info.version);
+    let version = NodeInfo::fetch(&address, credentials, REPLY_TIMEOUT).ok().map(|info| info.version);
     Ok(PeerInfo { version, clock_skew: clock_skew(&address, credentials) })
 }
 
@@ -126,14 +126,14 @@ pub(super) fn run_checks(config: &Config, peers: &PeerProbes, version: &str) -> 
     let runs = DataDir::is_in_use(&config.data_dir);
     let addresses = [config.listen, tls, own, config.admin_listen];
     let mut results: Vec<CheckResult> =
-        addresses.into_iter().flatten().map(|address| check_address(address, runs)).collect();
-    results.extend(config.socket.as_ref().map(|socket| check_socket(&socket.path, runs)));
+        addresses.into_iter().flatten().map(|address| check_listen_address(address, runs)).collect();
+    results.extend(config.socket.as_ref().map(|socket| check_unix_socket_path(&socket.path, runs)));
     results.extend(peers.0.iter().map(check_peer));
     results.extend(check_versions(&peers.0, version));
     results
 }
 
-fn check_socket(path: &Path, runs: bool) -> CheckResult {
+fn check_unix_socket_path(path: &Path, runs: bool) -> CheckResult {
     const CHECK_NAME: &str = "address";
     let (shown, directory) = (path.display(), path.parent().unwrap_or(path));
     let may_create = |_| Ok(rustix::fs::access(directory, rustix::fs::Access::WRITE_OK)?);
@@ -149,7 +149,7 @@ fn check_socket(path: &Path, runs: bool) -> CheckResult {
     }
 }
 
-fn check_address(address: SocketAddr, runs: bool) -> CheckResult {
+fn check_listen_address(address: SocketAddr, runs: bool) -> CheckResult {
     const CHECK_NAME: &str = "address";
     match TcpListener::bind(address) {
         Ok(_) => CheckResult::good(CHECK_NAME, format!("{address} is free")),
@@ -224,12 +224,12 @@ mod tests {
     fn an_address_is_free_or_used_by_the_node_or_by_another_program() {
         let taken = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = taken.local_addr().unwrap();
-        assert_eq!(check_address(address, true).verdict, Severity::Good);
-        assert_eq!(check_address(address, false).verdict, Severity::Critical);
+        assert_eq!(check_listen_address(address, true).verdict, Severity::Good);
+        assert_eq!(check_listen_address(address, false).verdict, Severity::Critical);
         drop(taken);
-        assert_eq!(check_address(address, false).verdict, Severity::Good);
+        assert_eq!(check_listen_address(address, false).verdict, Severity::Good);
         // 192.0.2.1 is reserved for documentation, so it cannot be bound.
-        assert!(check_address("192.0.2.1:1".parse().unwrap(), false).advice.contains("ip address"));
+        assert!(check_listen_address("192.0.2.1:1".parse().unwrap(), false).advice.contains("ip address"));
     }
 
     #[test]

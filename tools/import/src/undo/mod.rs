@@ -13,7 +13,7 @@ use anyhow::Context as _;
 pub use dstore_transfer::old_value::{BackupReader, ElementSink, OldKey};
 
 pub use self::writer::Writer;
-use crate::connection::{Connection, field};
+use crate::connection::{Connection, info_field};
 use crate::preflight::cluster_time_ms;
 use crate::target::Target;
 
@@ -69,10 +69,10 @@ pub enum KeyOutcome {
 /// # Errors
 ///
 /// The server denies TIME or INFO, cannot be reached for minutes, or is not DSTORE.
-pub fn identify(target: &Target) -> anyhow::Result<(String, u64)> {
+pub fn read_cluster_id_and_time(target: &Target) -> anyhow::Result<(String, u64)> {
     let mut cluster = Connection::to_cluster(target);
-    let (now_ms, info) = (cluster.run(0, cluster_time_ms)?, cluster.info("raft")?);
-    let id = field(&info, "raft_cluster").context("--connect names no node of dstore")?;
+    let (now_ms, info) = (cluster.run_with_retries(0, cluster_time_ms)?, cluster.info("raft")?);
+    let id = info_field(&info, "raft_cluster").context("--connect names no node of dstore")?;
     Ok((id.to_owned(), now_ms.try_into()?))
 }
 
@@ -81,11 +81,11 @@ pub fn identify(target: &Target) -> anyhow::Result<(String, u64)> {
 /// # Errors
 ///
 /// The cluster denies INFO, or cannot be reached for minutes.
-pub fn evicts(target: &Target, database: u8) -> anyhow::Result<bool> {
+pub fn has_eviction_enabled(target: &Target, database: u8) -> anyhow::Result<bool> {
     let mut cluster = Connection::to_cluster(target);
-    if let Some(own) = field(&cluster.info("databases")?, &format!("dstore_db{database}")) {
+    if let Some(own) = info_field(&cluster.info("databases")?, &format!("dstore_db{database}")) {
         return Ok(!own.split(',').any(|part| ["maxmemory=0", "policy=noeviction"].contains(&part)));
     }
     let shared = cluster.info("memory")?;
-    Ok(field(&shared, "maxmemory") != Some("0") && field(&shared, "maxmemory_policy") != Some("noeviction"))
+    Ok(info_field(&shared, "maxmemory") != Some("0") && info_field(&shared, "maxmemory_policy") != Some("noeviction"))
 }

@@ -5,17 +5,17 @@ use std::time::Instant;
 use anyhow::ensure;
 use bytes::Bytes;
 use dstore_resp::Reply;
-use dstore_transfer::command::{Command, Key, number};
-use dstore_transfer::old_value::{OldValue, STRING_BYTES_MAX, VALUE_BYTES_MIN};
-use dstore_transfer::reply::{array, strings};
+use dstore_transfer::command::{Command, Key, parse_number};
+use dstore_transfer::old_value::{OldValue, STRING_BYTES_MAX, VALUE_LIMIT_BYTES_MIN};
+use dstore_transfer::reply::{parse_array, parse_strings};
 
 use super::{BackupReader, KeyOutcome, OldKey, TEMPORARY_PREFIX, UndoOptions};
 use crate::compare::{KeyDigest, read_cluster_digests};
 use crate::conditional::{self, Attempt};
 use crate::connection::Connection;
 use crate::preflight::cluster_time_ms;
-use crate::staging::{Destination, Staging, oversized};
-use crate::target::{PATIENCE, RETRY_INTERVAL, Target, is_final};
+use crate::staging::{Destination, StagedWrite, refuse_if_oversized};
+use crate::target::{RETRY_INTERVAL, RETRY_TIMEOUT, Target, is_permanent_error_reply};
 
 /// A larger value is written in pieces, so that it does not hold other clients up.
 const PAYLOAD_BYTES_MAX: usize = 4 << 20;
@@ -30,7 +30,7 @@ pub struct Writer<'a> {
 }
 
 /// The state of one key in the loop of reads and conditional writes.
-struct Task {
+struct KeyUndoTask {
     key: Key,
     old: Option<OldKey>,
     /// The key's version at the last read; 0 if it was missing.
@@ -44,13 +44,13 @@ struct Task {
     fate: Option<KeyOutcome>,
 }
 
-impl Task {
+impl KeyUndoTask {
     fn has_expired(&self, now_ms: i64) -> bool {
         self.old.and_then(|old| old.deadline_ms).is_some_and(|ms| ms <= now_ms)
     }
 
     /// The key's outcome if it needs no write; none if it must be written.
-    fn decide(&self, rules: &UndoOptions, now_ms: i64) -> Option<KeyOutcome> {
+    fn outcome_without_write(&self, rules: &UndoOptions, now_ms: i64) -> Option<KeyOutcome> {
         let is_protected = self.old.is_some_and(|old| old.is_protected);
         if self.has_expired(now_ms) {
             Some(KeyOutcome::Expired)
@@ -63,7 +63,7 @@ impl Task {
         }
     }
 
-    fn note(&mut self, written: Attempt) {
+    fn record_write_outcome(&mut self, written: Attempt) {
         let fate = match (self.old, self.version) {
             (None, _) => KeyOutcome::Removed,
             (Some(_), 0) => KeyOutcome::Added,
@@ -79,7 +79,7 @@ impl Task {
 }
 
 impl<'a> Writer<'a> {
-    /// The number of names in a full page of [`Writer::names`].
+    /// The number of names in a full page of [`Writer::read_key_name_page`].
     pub const PAGE_KEYS: usize = 512;
 
     /// Connects to the cluster, and reads its limit on the size of values.
@@ -89,7 +89,7 @@ impl<'a> Writer<'a> {
     /// The cluster cannot be reached for minutes.
     pub fn new(target: &Target, past: &'a dyn BackupReader, rules: &'a UndoOptions) -> anyhow::Result<Writer<'a>> {
         let mut cluster = Connection::to_cluster(target);
-        let value_bytes_max = cluster.setting("proto-max-bulk-len")?.and_then(|limit| number(&limit));
+        let value_bytes_max = cluster.config_get("proto-max-bulk-len")?.and_then(|limit| parse_number(&limit));
         Ok(Writer { cluster, past, rules, value_bytes_max })
     }
 
@@ -99,13 +99,13 @@ impl<'a> Writer<'a> {
     /// # Errors
     ///
     /// The cluster is full, denies a read, or cannot be reached for minutes; or the undo is stopped.
-    pub fn set_back(
+    pub fn revert_keys(
         &mut self,
         database: u64,
         keys: Vec<(Bytes, Option<OldKey>)>,
         report: &mut dyn FnMut(&[u8], KeyOutcome),
     ) -> anyhow::Result<()> {
-        let task = |(name, old)| Task {
+        let task = |(name, old)| KeyUndoTask {
             key: Key { database, name },
             old,
             version: 0,
@@ -118,11 +118,12 @@ impl<'a> Writer<'a> {
         while !tasks.is_empty() {
             self.rules.check_interrupt()?;
             if let Some(since) = failed_at {
-                ensure!(since.elapsed() < PATIENCE, "the cluster does not take the key {}", tasks[0].key);
+                ensure!(since.elapsed() < RETRY_TIMEOUT, "the cluster does not take the key {}", tasks[0].key);
                 std::thread::sleep(RETRY_INTERVAL);
             }
-            let result =
-                self.compare_keys(database, &mut tasks, failed_at.is_none()).and_then(|()| self.write(&mut tasks));
+            let result = self
+                .compare_keys(database, &mut tasks, failed_at.is_none())
+                .and_then(|()| self.write_pending_keys(&mut tasks));
             tasks.retain_mut(|task| task.fate.take().map(|fate| report(&task.key.name, fate)).is_none());
             result?;
             failed_at = failed_at.or(Some(Instant::now()));
@@ -131,15 +132,15 @@ impl<'a> Writer<'a> {
     }
 
     fn payload_bytes_max(&self) -> usize {
-        PAYLOAD_BYTES_MAX.min(self.value_bytes_max.unwrap_or(VALUE_BYTES_MIN) / 2)
+        PAYLOAD_BYTES_MAX.min(self.value_bytes_max.unwrap_or(VALUE_LIMIT_BYTES_MIN) / 2)
     }
 
     /// Reads the keys' versions, compares values where these differ, and sets the outcome of the keys that need no write.
-    fn compare_keys(&mut self, database: u64, tasks: &mut [Task], is_first: bool) -> anyhow::Result<()> {
+    fn compare_keys(&mut self, database: u64, tasks: &mut [KeyUndoTask], is_first: bool) -> anyhow::Result<()> {
         let names = Vec::from_iter(tasks.iter().map(|task| &task.key.name));
-        let (versions, mut now_ms) = self
-            .cluster
-            .run(database, |client| Ok((conditional::versions(client, &names)?, cluster_time_ms(client)?)))?;
+        let (versions, mut now_ms) = self.cluster.run_with_retries(database, |client| {
+            Ok((conditional::versions(client, &names)?, cluster_time_ms(client)?))
+        })?;
         let (mut compared, mut asked) = (Vec::new(), Vec::new());
         for (task, version) in tasks.iter_mut().zip(versions) {
             task.has_moved |= !is_first && task.version != version;
@@ -147,28 +148,29 @@ impl<'a> Writer<'a> {
             task.is_same = task.old.map_or(Some(0), |old| old.version) == Some(version);
             if let Some(old) = task.old.filter(|_| version != 0 && !task.is_same && !task.has_expired(now_ms)) {
                 let value = OldValue { past: self.past, key: &task.key, old };
-                asked.push((task.key.name.clone(), !value.has_pages() || !value.is_large(PAYLOAD_BYTES_MAX)));
+                asked
+                    .push((task.key.name.clone(), !value.supports_paged_reads() || !value.is_large(PAYLOAD_BYTES_MAX)));
                 compared.push((KeyDigest::new(value.digest(now_ms)?, old.deadline_ms), task));
             }
         }
         if !asked.is_empty() {
             let current =
                 read_cluster_digests(&mut self.cluster, database, &asked, (now_ms, |ms| ms), STRING_BYTES_MAX)?;
-            now_ms = self.cluster.run(database, cluster_time_ms)?;
+            now_ms = self.cluster.run_with_retries(database, cluster_time_ms)?;
             for ((old, task), current) in compared.into_iter().zip(current) {
-                task.is_same = old.differs(&current, now_ms, 0).is_none();
+                task.is_same = old.describe_difference(&current, now_ms, 0).is_none();
             }
         }
         for task in tasks {
-            task.fate = task.decide(self.rules, now_ms);
+            task.fate = task.outcome_without_write(self.rules, now_ms);
         }
         Ok(())
     }
 
-    fn write(&mut self, tasks: &mut [Task]) -> anyhow::Result<()> {
+    fn write_pending_keys(&mut self, tasks: &mut [KeyUndoTask]) -> anyhow::Result<()> {
         let (mut additions, mut changes) = (Vec::new(), Vec::new());
         for task in tasks.iter_mut().filter(|task| task.fate.is_none()) {
-            if let Some(command) = self.prepare(task)? {
+            if let Some(command) = self.prepare_key_revert(task)? {
                 if task.version == 0 { &mut additions } else { &mut changes }.push((task, command));
             }
         }
@@ -176,45 +178,45 @@ impl<'a> Writer<'a> {
         for (task, written) in tasks.into_iter().zip(conditional::add(&mut self.cluster, &commands)?) {
             // A client has created the key. If it deletes the key before the next read, that deletion wins too.
             task.has_moved |= written == Attempt::NotExecuted;
-            task.note(written);
+            task.record_write_outcome(written);
         }
         let (tasks, commands): (Vec<_>, Vec<_>) = changes.into_iter().unzip();
         let seen = Vec::from_iter(tasks.iter().map(|task| task.version));
         for (task, written) in tasks.into_iter().zip(conditional::change(&mut self.cluster, &commands, &seen)?) {
-            task.note(written);
+            task.record_write_outcome(written);
         }
         Ok(())
     }
 
     /// Returns the single command that restores a key, for the caller to batch. None if the key is handled here: in a dry run, or with a large,
     /// oversized or expired value.
-    fn prepare(&mut self, task: &mut Task) -> anyhow::Result<Option<Command>> {
+    fn prepare_key_revert(&mut self, task: &mut KeyUndoTask) -> anyhow::Result<Option<Command>> {
         let limit = self.value_bytes_max.unwrap_or(STRING_BYTES_MAX);
         let written = match task.old.map(|old| OldValue { past: self.past, key: &task.key, old }) {
             _ if self.rules.is_dry => Some(Attempt::Executed),
-            None => return Ok(Some(task.key.command("DEL", &[]))),
+            None => return Ok(Some(task.key.build_command("DEL", &[]))),
             Some(value) if value.is_large(self.payload_bytes_max()) => {
                 let rules = self.rules;
                 let to = Destination { key: &task.key, deadline_ms: value.old.deadline_ms, seen: task.version };
-                Staging::new(&mut self.cluster, &format!("{TEMPORARY_PREFIX}{}:", rules.id), to, &|| {
+                StagedWrite::new(&mut self.cluster, &format!("{TEMPORARY_PREFIX}{}:", rules.id), to, &|| {
                     rules.check_interrupt()
                 })
-                .write(|temporary, sink| value.pieces(temporary, &rules.directory, sink), limit)?
+                .write(|temporary, sink| value.emit_create_commands(temporary, &rules.directory, sink), limit)?
             }
-            Some(value) => match value.payload()? {
+            Some(value) => match value.dump_payload()? {
                 Some(payload) => {
                     let mut command =
-                        task.key.command("RESTORE", &[value.old.deadline_ms.unwrap_or(0).to_string().as_bytes()]);
+                        task.key.build_command("RESTORE", &[value.old.deadline_ms.unwrap_or(0).to_string().as_bytes()]);
                     command.args.extend([payload, "ABSTTL".into()]);
                     command.args.extend((task.version != 0).then(|| "REPLACE".into()));
-                    let Some(refusal) = oversized(&command, limit) else { return Ok(Some(command)) };
+                    let Some(refusal) = refuse_if_oversized(&command, limit) else { return Ok(Some(command)) };
                     Some(refusal)
                 }
                 None => None,
             },
         };
         match written {
-            Some(written) => task.note(written),
+            Some(written) => task.record_write_outcome(written),
             None => task.fate = Some(KeyOutcome::Expired),
         }
         Ok(None)
@@ -225,10 +227,10 @@ impl<'a> Writer<'a> {
     /// # Errors
     ///
     /// The cluster denies KV.RANGE, or cannot be reached for minutes.
-    pub fn names(&mut self, database: u64, start: &[u8], end: &[u8]) -> anyhow::Result<Vec<Bytes>> {
+    pub fn read_key_name_page(&mut self, database: u64, start: &[u8], end: &[u8]) -> anyhow::Result<Vec<Bytes>> {
         let limit = Self::PAGE_KEYS.to_string();
-        self.cluster.run(database, |client| {
-            strings(&client.call(&[b"KV.RANGE", start, end, b"LIMIT", limit.as_bytes(), b"KEYSONLY"])?)
+        self.cluster.run_with_retries(database, |client| {
+            parse_strings(&client.call(&[b"KV.RANGE", start, end, b"LIMIT", limit.as_bytes(), b"KEYSONLY"])?)
         })
     }
 
@@ -240,13 +242,13 @@ impl<'a> Writer<'a> {
     pub fn remove_temporary_keys(&mut self, database: u64) -> anyhow::Result<()> {
         let [start, end] = [':', ';'].map(|last| format!("{TEMPORARY_PREFIX}{}{last}", self.rules.id));
         loop {
-            let names = match self.names(database, start.as_bytes(), end.as_bytes()) {
+            let names = match self.read_key_name_page(database, start.as_bytes(), end.as_bytes()) {
                 // A user who is denied this prefix has created no temporary keys.
-                Err(error) if is_final(error.root_cause().to_string().as_bytes()) => return Ok(()),
+                Err(error) if is_permanent_error_reply(error.root_cause().to_string().as_bytes()) => return Ok(()),
                 Ok(names) if names.is_empty() => return Ok(()),
                 names => names?,
             };
-            self.cluster.run(database, |client| client.call(&[&["DEL".into()], &names[..]].concat()))?;
+            self.cluster.run_with_retries(database, |client| client.call(&[&["DEL".into()], &names[..]].concat()))?;
         }
     }
 
@@ -255,7 +257,7 @@ impl<'a> Writer<'a> {
     /// # Errors
     ///
     /// The cluster is full, or cannot be reached for minutes.
-    pub fn define(
+    pub fn create_missing_definition(
         &mut self,
         probe: &[Bytes],
         commands: &[Vec<Bytes>],
@@ -265,9 +267,9 @@ impl<'a> Writer<'a> {
             Vec::from_iter(commands.iter().map(|args| Command { database: 0, args: args.clone(), change: None }));
         let (began, mut if_found) = (Instant::now(), KeyOutcome::Same);
         loop {
-            let found = self.cluster.run(0, |client| {
-                client.put(probe);
-                match client.reply()? {
+            let found = self.cluster.run_with_retries(0, |client| {
+                client.queue_command(probe);
+                match client.read_reply()? {
                     Reply::Error(text) if text.starts_with(b"NOPERM ") => {
                         Ok(Err(String::from_utf8_lossy(&text).into_owned()))
                     }
@@ -275,7 +277,7 @@ impl<'a> Writer<'a> {
                     Reply::Error(text) if !text.starts_with(b"NOQUORUM") && !text.starts_with(b"LOADING") => {
                         Ok(Ok(false))
                     }
-                    reply => Ok(Ok(!array(&reply)?.is_empty())),
+                    reply => Ok(Ok(!parse_array(&reply)?.is_empty())),
                 }
             })?;
             match found {
@@ -295,7 +297,7 @@ impl<'a> Writer<'a> {
                 Err(Attempt::Refused(why)) => return Ok(Some(KeyOutcome::Failed(why))),
                 Err(_) => if_found = KeyOutcome::Added,
             }
-            ensure!(began.elapsed() < PATIENCE, "the cluster does not take {}", commands[0]);
+            ensure!(began.elapsed() < RETRY_TIMEOUT, "the cluster does not take {}", commands[0]);
             std::thread::sleep(RETRY_INTERVAL);
         }
     }

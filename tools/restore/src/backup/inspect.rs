@@ -14,10 +14,10 @@ use crate::progress::ProgressLine;
 const ARCHIVE_LAG_MS_MAX: u64 = 30_000;
 
 /// The gaps in the archives of these backups' clusters.
-fn gaps(store: &Store, backups: &[Manifest]) -> Result<Vec<Gap>, StoreError> {
+fn find_archive_gaps(store: &Store, backups: &[Manifest]) -> Result<Vec<Gap>, StoreError> {
     let mut all = Vec::new();
     for cluster in BTreeSet::from_iter(backups.iter().map(Manifest::cluster_id)) {
-        let Gaps { checked_ms, permanent, trailing, .. } = store.gaps(cluster)?;
+        let Gaps { checked_ms, permanent, trailing, .. } = store.find_archive_gaps(cluster)?;
         all.extend(permanent);
         if trailing.first().is_some_and(|gap| checked_ms.saturating_sub(gap.period.from_ms) > ARCHIVE_LAG_MS_MAX) {
             all.extend(trailing);
@@ -26,29 +26,29 @@ fn gaps(store: &Store, backups: &[Manifest]) -> Result<Vec<Gap>, StoreError> {
     Ok(all)
 }
 
-fn describe(gap: &Gap) -> String {
+fn describe_gap(gap: &Gap) -> String {
     format!("gap from {} until {} UTC", time(gap.period.from_ms), time(gap.period.to_ms))
 }
 
 /// Prints one line for each backup.
-pub(super) fn list(store: &Store) -> anyhow::Result<()> {
-    let names = store.names()?;
+pub(super) fn print_backups(store: &Store) -> anyhow::Result<()> {
+    let names = store.backup_names()?;
     if names.is_empty() {
         say("there are no backups yet\n");
     }
     let mut manifests = Vec::new();
     // Defer the error for a damaged manifest, so that the backups before it are still listed.
     let read = names.iter().try_for_each(|name| store.manifest(name).map(|manifest| manifests.push(manifest)));
-    let (archived, gaps) = match gaps(store, &manifests) {
-        Ok(gaps) => (store.archived_until(&manifests), gaps),
+    let (archived, gaps) = match find_archive_gaps(store, &manifests) {
+        Ok(gaps) => (store.archived_until_ms(&manifests), gaps),
         Err(error) => (Err(error), Vec::new()),
     };
     for (at, (name, manifest)) in names.iter().zip(&manifests).enumerate() {
-        let from_ms = manifest.state_ms();
+        let from_ms = manifest.snapshot_time_ms();
         // Backups whose archives end at the same point share one note.
         let is_last = archived.as_ref().is_ok_and(|until| until[at] == 0 || until.get(at + 1) != Some(&until[at]));
         let partial =
-            (is_last && manifest.uses_restore_points()).then(|| describe_inconsistent_end(store, manifest)).flatten();
+            (is_last && manifest.uses_restore_points()).then(|| describe_uneven_archive_end(store, manifest)).flatten();
         let times = match archived.as_ref().map(|until| until[at]) {
             Ok(until_ms) if until_ms >= from_ms => {
                 format!("restorable from {} to {} UTC", time(from_ms), time(until_ms))
@@ -58,8 +58,12 @@ pub(super) fn list(store: &Store) -> anyhow::Result<()> {
             Err(error) => format!("the log is unreadable: {error}"),
         };
         let gap = gaps.iter().find(|gap| gap.backup == *name);
-        let gap = gap.map(|gap| format!("after a {}; ", describe(gap))).unwrap_or_default();
-        say(&format!("{name}  {} keys, {}; {gap}{times}\n", HumanCount(manifest.keys()), HumanBytes(manifest.bytes())));
+        let gap = gap.map(|gap| format!("after a {}; ", describe_gap(gap))).unwrap_or_default();
+        say(&format!(
+            "{name}  {} keys, {}; {gap}{times}\n",
+            HumanCount(manifest.key_count()),
+            HumanBytes(manifest.uncompressed_bytes())
+        ));
         if let Some(end) = partial {
             complain(&format!("note: after {name}, {end}"));
         }
@@ -68,14 +72,14 @@ pub(super) fn list(store: &Store) -> anyhow::Result<()> {
 }
 
 /// Describes the end of a backup's log archive if the ranges' logs end at different times there. None if they end at a consistent snapshot.
-fn describe_inconsistent_end(store: &Store, backup: &Manifest) -> Option<String> {
-    let route = store.route_until_gap(backup, u64::MAX).ok()?;
-    let RestorePoint { at_ms, behind, .. } = route.end()?;
-    Some(format!("the archive goes on until {} UTC, but {}", time(*at_ms), describe_lag(behind.as_ref()?)))
+fn describe_uneven_archive_end(store: &Store, backup: &Manifest) -> Option<String> {
+    let route = store.plan_replay_until_gap(backup, u64::MAX).ok()?;
+    let RestorePoint { at_ms, behind, .. } = route.last_restore_point()?;
+    Some(format!("the archive goes on until {} UTC, but {}", time(*at_ms), describe_lagging_ranges(behind.as_ref()?)))
 }
 
 /// Says which ranges lag in the log archive. `behind` maps each lagging range to the time until which it is archived.
-pub(super) fn describe_lag(behind: &BTreeMap<u64, u64>) -> String {
+pub(super) fn describe_lagging_ranges(behind: &BTreeMap<u64, u64>) -> String {
     let ranges = Vec::from_iter(behind.keys().map(u64::to_string)).join(", ");
     match behind.values().min() {
         None => "the cluster confirms no common moment of its ranges".to_owned(),
@@ -86,14 +90,15 @@ pub(super) fn describe_lag(behind: &BTreeMap<u64, u64>) -> String {
 
 /// Checks all backup and log files for corruption. A gap in the log archive is printed, but is not an error.
 pub(super) fn verify(store: &Store) -> anyhow::Result<()> {
-    let manifests: Vec<Manifest> = store.names()?.iter().map(|name| store.manifest(name)).collect::<Result<_, _>>()?;
+    let manifests: Vec<Manifest> =
+        store.backup_names()?.iter().map(|name| store.manifest(name)).collect::<Result<_, _>>()?;
     let mut line = ProgressLine::new();
     let verified =
         store.verify(&manifests, |done, all| line.show(|_| format!("{done} of {all} chunks are checked")))?;
     drop(line);
-    let gaps = gaps(store, &manifests)?;
+    let gaps = find_archive_gaps(store, &manifests)?;
     for gap in &gaps {
-        say(&format!("{}: these times can be neither restored nor undone\n", describe(gap)));
+        say(&format!("{}: these times can be neither restored nor undone\n", describe_gap(gap)));
     }
     let verdict = match gaps.len() {
         0 => "complete and undamaged".to_owned(),

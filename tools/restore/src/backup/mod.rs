@@ -14,8 +14,8 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use clap::{Args, Subcommand};
 use dstore_backup::{
-    AccessMode, ArchiverOutcome, Cluster, ClusterMembers, Gaps, Manifest, NewBackup, Progress, Reporter, Resumption,
-    Spool, Store, StoreError, StoreLocation, follow, take,
+    AccessMode, ArchiveResumePosition, ArchiverOutcome, BackupStatusReporter, ClusterMembers, Gaps, Manifest,
+    NewBackup, Progress, SourceCluster, Spool, Store, StoreError, StoreLocation, run_log_archiver, take_backup,
 };
 use dstore_client::access::ConnectArgs;
 use dstore_client::info::{NodeInfo, VOTER};
@@ -27,9 +27,9 @@ use indicatif::{HumanBytes, HumanCount, HumanDuration};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::flag;
 
-use self::inspect::{describe_lag, list, verify};
+use self::inspect::{describe_lagging_ranges, print_backups, verify};
 use self::retention::Retention;
-use self::timeline::{ListEvents, ListHistory};
+use self::timeline::{ListEvents, ListKeyHistory};
 use crate::progress::ProgressLine;
 
 /// The `nice` increment that lowers the CPU priority of the backup process.
@@ -39,7 +39,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// Size limit of the temporary file that buffers log entries during a backup. The file also takes at most a quarter of the free disk space.
 const SPOOL_BYTES_MAX: u64 = 16 << 30;
 
-const ARCHIVING: &str = "archiving what is written from now on, until this program is stopped";
+const ARCHIVING_STARTED_MESSAGE: &str = "archiving what is written from now on, until this program is stopped";
 
 /// The arguments of `dstore backup`.
 #[derive(Args)]
@@ -84,7 +84,7 @@ enum BackupSubcommand {
     /// List the flushes and the bursts of deletions in the archive, each with the command that undoes it
     Events(ListEvents),
     /// List the changes of one key in the archive
-    History(ListHistory),
+    History(ListKeyHistory),
     /// Read all backups in a directory or bucket, check every byte, and name the gaps in the archive
     Verify {
         /// Directory or s3://BUCKET/PREFIX with backups
@@ -107,12 +107,12 @@ impl Backup {
     /// The backup store cannot be read or written, a backup is damaged, or the cluster refuses or does not answer.
     pub fn run(self) -> anyhow::Result<ExitCode> {
         match self.command {
-            Some(BackupSubcommand::List { place }) => list(&Store::open(&place, AccessMode::Reads)?)?,
+            Some(BackupSubcommand::List { place }) => print_backups(&Store::open(&place, AccessMode::Reads)?)?,
             Some(BackupSubcommand::Events(events)) => events.run()?,
             Some(BackupSubcommand::History(history)) => history.run()?,
             Some(BackupSubcommand::Verify { place }) => verify(&Store::open(&place, AccessMode::Reads)?)?,
             Some(BackupSubcommand::Remove { place, name }) => {
-                let freed = Store::open(&place, AccessMode::Removes)?.remove(std::slice::from_ref(&name))?;
+                let freed = Store::open(&place, AccessMode::Removes)?.remove_backups(std::slice::from_ref(&name))?;
                 say(&format!("{name} is removed, {} are free\n", HumanBytes(freed)));
             }
             None => self.take_args.run()?,
@@ -124,9 +124,9 @@ impl Backup {
 impl TakeBackupArgs {
     fn run(self) -> anyhow::Result<()> {
         let place = self.place.context("a place for the backup is needed")?;
-        let mut cluster = low_priority_cluster(self.connect.target()?, self.rate);
+        let mut cluster = lower_priority_and_throttle(self.connect.target()?, self.rate);
         if self.follow {
-            cluster.spool = Spool::new(spool_file);
+            cluster.spool = Spool::new(create_spool_file);
         }
         let (is_stopped, ends_at_once) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicBool::new(true)));
         for signal in [SIGINT, SIGTERM] {
@@ -134,23 +134,23 @@ impl TakeBackupArgs {
             flag::register_conditional_default(signal, ends_at_once.clone())?;
             flag::register(signal, is_stopped.clone())?;
         }
-        if self.follow && self.retention.is_given() {
+        if self.follow && self.retention.has_rules() {
             complain(
                 "note: a restart of --follow usually takes no backup, and then removes none: also run `dstore backup` regularly",
             );
         }
         let mut is_first = true;
         if self.follow
-            && let Some(followed) = resume(&place, &cluster, &is_stopped, &ends_at_once)?
+            && let Some(followed) = resume_log_archiving(&place, &cluster, &is_stopped, &ends_at_once)?
         {
-            if report_end(followed)?.is_break() {
+            if report_archiving_end(followed)?.is_break() {
                 return Ok(());
             }
             is_first = false;
         }
         let mut unconfirmed = None;
         loop {
-            let (name, taken) = match complete_or_back_up(&place, &cluster, self.follow, &mut unconfirmed) {
+            let (name, taken) = match complete_or_take_backup(&place, &cluster, self.follow, &mut unconfirmed) {
                 Err(error)
                     if self.follow && !is_stopped.load(Ordering::Relaxed) && is_transient(&error, &place, is_first) =>
                 {
@@ -160,12 +160,13 @@ impl TakeBackupArgs {
                 }
                 taken => taken?,
             };
-            report(&name, &taken);
+            print_backup_summary(&name, &taken);
             is_first = false;
-            let removed = self.retention.apply(&place, taken.manifest.state_ms(), self.follow);
-            let gaps = find_gaps(&place, &taken.manifest);
+            let removed = self.retention.prune_backups(&place, taken.manifest.snapshot_time_ms(), self.follow);
+            let gaps = find_gaps_for_metrics(&place, &taken.manifest);
             if !self.follow {
-                if let Err(error) = Reporter::new(&cluster, &taken.manifest, gaps.as_ref()).report_backup() {
+                if let Err(error) = BackupStatusReporter::new(&cluster, &taken.manifest, gaps.as_ref()).report_backup()
+                {
                     complain(&format!("note: the cluster's metrics may not show this backup: {error:#}"));
                 }
                 return removed.context("the new backup is complete, but old ones were not removed");
@@ -174,12 +175,14 @@ impl TakeBackupArgs {
                 say(&format!("old backups were not removed: {error:#}\n"));
             }
             ends_at_once.store(false, Ordering::Relaxed);
-            say(&format!("{ARCHIVING}\n"));
+            say(&format!("{ARCHIVING_STARTED_MESSAGE}\n"));
             let backup = (&taken.manifest, gaps.as_ref());
             let mut line = ProgressLine::new();
-            let followed = follow(&place, &cluster, backup, &is_stopped, &mut |progress| show(&mut line, progress))?;
+            let followed = run_log_archiver(&place, &cluster, backup, &is_stopped, &mut |progress| {
+                show_backup_progress(&mut line, progress)
+            })?;
             drop(line);
-            if report_end(followed)?.is_break() {
+            if report_archiving_end(followed)?.is_break() {
                 return Ok(());
             }
             ends_at_once.store(true, Ordering::Relaxed);
@@ -189,7 +192,7 @@ impl TakeBackupArgs {
 
 /// Creates the file that buffers log entries during a backup, and returns it with its size limit. The file is unlinked, so it never outlives the
 /// process.
-fn spool_file() -> std::io::Result<(std::fs::File, u64)> {
+fn create_spool_file() -> std::io::Result<(std::fs::File, u64)> {
     let file = tempfile::tempfile()?;
     let space = rustix::fs::fstatvfs(&file)?;
     Ok((file, SPOOL_BYTES_MAX.min(space.f_bavail.saturating_mul(space.f_frsize) / 4)))
@@ -197,27 +200,30 @@ fn spool_file() -> std::io::Result<(std::fs::File, u64)> {
 
 /// Resumes log archiving from an existing backup whose later log entries the nodes still have. Returns why archiving ended, or none if there is no
 /// backup to resume from.
-fn resume(
+fn resume_log_archiving(
     place: &StoreLocation,
-    cluster: &Cluster<'_>,
+    cluster: &SourceCluster<'_>,
     is_stopped: &AtomicBool,
     ends_at_once: &AtomicBool,
 ) -> anyhow::Result<Option<ArchiverOutcome>> {
     let (mut line, mut followed) = (ProgressLine::new(), None);
-    let names =
-        read_with_retries(place, |store| Resumption::candidates(store, cluster, &mut |it| show(&mut line, it)))?;
+    let names = read_with_retries(place, |store| {
+        ArchiveResumePosition::candidate_backup_names(store, cluster, &mut |it| show_backup_progress(&mut line, it))
+    })?;
     let names = names.unwrap_or_default();
     for name in &names {
         let is_last = names.last() == Some(name);
-        let Some(resumption) = read_with_retries(place, |store| Resumption::prepare(store, name, is_last))? else {
+        let Some(resumption) =
+            read_with_retries(place, |store| ArchiveResumePosition::find_for_backup(store, name, is_last))?
+        else {
             continue;
         };
         ends_at_once.store(false, Ordering::Relaxed);
-        line.note(&format!("continuing the archive of the backup {name}"));
+        line.print_message(&format!("continuing the archive of the backup {name}"));
         let mut has_resumed = false;
-        followed = Some(resumption.follow(cluster, is_stopped, &mut |progress| {
+        followed = Some(resumption.resume_archiving(cluster, is_stopped, &mut |progress| {
             has_resumed |= *progress == Progress::Resumed;
-            show(&mut line, progress);
+            show_backup_progress(&mut line, progress);
         })?);
         ends_at_once.store(true, Ordering::Relaxed);
         if has_resumed || matches!(followed, Some(ArchiverOutcome::Stopped { .. } | ArchiverOutcome::Incomplete { .. }))
@@ -254,14 +260,14 @@ fn read_with_retries<T>(
 }
 
 /// Finds the log archive's gaps, for the cluster's backup metrics. None if `place` has no archive, since the cluster may be archived elsewhere.
-fn find_gaps(place: &StoreLocation, backup: &Manifest) -> Option<Gaps> {
-    let gaps = Store::open(place, AccessMode::Reads).and_then(|store| store.gaps(backup.cluster_id()));
+fn find_gaps_for_metrics(place: &StoreLocation, backup: &Manifest) -> Option<Gaps> {
+    let gaps = Store::open(place, AccessMode::Reads).and_then(|store| store.find_archive_gaps(backup.cluster_id()));
     let gaps = gaps.inspect_err(|error| complain(&format!("note: the archive was not checked for gaps: {error}")));
     gaps.ok().filter(|gaps| gaps.has_archive)
 }
 
 /// Prints why log archiving has ended. Returns `Continue` if a new backup must be taken.
-fn report_end(followed: ArchiverOutcome) -> anyhow::Result<ControlFlow<()>> {
+fn report_archiving_end(followed: ArchiverOutcome) -> anyhow::Result<ControlFlow<()>> {
     let why = match followed {
         ArchiverOutcome::Stopped { covered_ms } => {
             say(&format!("stopped: everything until {} UTC is archived\n", time(covered_ms)));
@@ -289,9 +295,15 @@ fn is_transient(error: &anyhow::Error, place: &StoreLocation, is_first: bool) ->
 }
 
 /// Lowers this process's CPU priority, so that it does not slow a node on the same machine. Returns a rate-limited handle of the cluster to back up.
-pub(crate) fn low_priority_cluster(target: Target, rate: ByteSize) -> Cluster<'static> {
+pub(crate) fn lower_priority_and_throttle(target: Target, rate: ByteSize) -> SourceCluster<'static> {
     let _ = rustix::process::nice(NICENESS);
-    Cluster { target, look: &look, bytes_per_second: rate.0, seen: Default::default(), spool: Spool::default() }
+    SourceCluster {
+        target,
+        look: &parse_cluster_info,
+        bytes_per_second: rate.0,
+        seen: Default::default(),
+        spool: Spool::default(),
+    }
 }
 
 /// Takes a backup, and returns it with its name.
@@ -299,22 +311,22 @@ pub(crate) fn low_priority_cluster(target: Target, rate: ByteSize) -> Cluster<'s
 /// # Errors
 ///
 /// The place cannot be written, or the cluster refuses or does not answer.
-pub(crate) fn back_up(place: &StoreLocation, cluster: &Cluster<'_>) -> anyhow::Result<(String, NewBackup)> {
-    complete_or_back_up(place, cluster, false, &mut None)
+pub(crate) fn back_up(place: &StoreLocation, cluster: &SourceCluster<'_>) -> anyhow::Result<(String, NewBackup)> {
+    complete_or_take_backup(place, cluster, false, &mut None)
 }
 
 /// Takes a backup, or completes `unconfirmed`: an earlier attempt whose manifest write failed, but may have reached the store.
-fn complete_or_back_up(
+fn complete_or_take_backup(
     place: &StoreLocation,
-    cluster: &Cluster<'_>,
+    cluster: &SourceCluster<'_>,
     begins_archive: bool,
     unconfirmed: &mut Option<(String, NewBackup)>,
 ) -> anyhow::Result<(String, NewBackup)> {
     let store = Arc::new(Store::open(place, AccessMode::Adds)?);
     if let Some((name, taken)) = unconfirmed
-        && store.names()?.contains(name)
+        && store.backup_names()?.contains(name)
     {
-        match store.add(name, &taken.manifest) {
+        match store.commit_backup(name, &taken.manifest) {
             Ok(()) => return Ok(unconfirmed.take().expect("it was just stored")),
             Err(error @ StoreError::Unavailable { .. }) => return Err(error.into()),
             // A chunk may be missing, so a new backup follows.
@@ -322,31 +334,31 @@ fn complete_or_back_up(
         }
     }
     let began_ms = clock::now().wall_ms();
-    let name = name(began_ms);
+    let name = format_backup_name(began_ms);
     let mut line = ProgressLine::new();
-    let mut taken = take(&store, cluster, began_ms, &mut |progress| show(&mut line, progress))?;
+    let mut taken = take_backup(&store, cluster, began_ms, &mut |progress| show_backup_progress(&mut line, progress))?;
     taken.manifest.begins_archive = begins_archive;
-    let added = store.add(&name, &taken.manifest);
+    let added = store.commit_backup(&name, &taken.manifest);
     *unconfirmed = added.is_err().then(|| (name.clone(), taken.clone()));
     added?;
     Ok((name, taken))
 }
 
 /// Formats a backup's start time in UTC as its name. Names sort by time, and are valid in every file system.
-fn name(began_ms: u64) -> String {
+fn format_backup_name(began_ms: u64) -> String {
     time(began_ms).replace(' ', "T").replace(':', "-") + "Z"
 }
 
 /// Parses a node's INFO into the cluster's id and its nodes' addresses. Followers come first, so that backups put no load on the leader.
-fn look(info: &str) -> anyhow::Result<ClusterMembers> {
+fn parse_cluster_info(info: &str) -> anyhow::Result<ClusterMembers> {
     let info = NodeInfo::parse(info)?;
     let mut members = info.members;
     members.sort_by_key(|member| (member.part != VOTER, info.leader.as_ref() == Some(&member.node)));
-    let nodes = members.iter().filter_map(|member| member.address()).collect();
+    let nodes = members.iter().filter_map(|member| member.client_address()).collect();
     Ok(ClusterMembers { cluster: info.cluster, nodes })
 }
 
-fn show(line: &mut ProgressLine, progress: &Progress<'_>) {
+fn show_backup_progress(line: &mut ProgressLine, progress: &Progress<'_>) {
     match *progress {
         Progress::Reading { node, keys, keys_total, read_bytes, written_bytes } => line.show(|since| {
             let share = (keys as f64 / keys_total.max(1) as f64).clamp(0.001, 1.0);
@@ -363,22 +375,24 @@ fn show(line: &mut ProgressLine, progress: &Progress<'_>) {
         Progress::Following(covered_ms) => {
             line.show(|_| format!("everything until {} UTC is archived", time(covered_ms)))
         }
-        Progress::Behind(behind) => line.note(&format!("the archive goes on, but {}", describe_lag(behind))),
-        Progress::CaughtUp => line.note("all ranges have caught up"),
-        Progress::Resumed => line.note(ARCHIVING),
-        Progress::Failed(why) => line.note(&format!("{why}: trying again")),
+        Progress::Behind(behind) => {
+            line.print_message(&format!("the archive goes on, but {}", describe_lagging_ranges(behind)))
+        }
+        Progress::CaughtUp => line.print_message("all ranges have caught up"),
+        Progress::Resumed => line.print_message(ARCHIVING_STARTED_MESSAGE),
+        Progress::Failed(why) => line.print_message(&format!("{why}: trying again")),
         Progress::NoSpool(why) => {
-            line.note(&format!("cannot save the log in TMPDIR, so a gap may follow this backup: {why}"))
+            line.print_message(&format!("cannot save the log in TMPDIR, so a gap may follow this backup: {why}"))
         }
     }
 }
 
-fn report(name: &str, taken: &NewBackup) {
+fn print_backup_summary(name: &str, taken: &NewBackup) {
     let NewBackup { manifest, written_bytes } = taken;
     say(&format!(
         "{name}: {} keys, {}; the backups grew by {}\n",
-        HumanCount(manifest.keys()),
-        HumanBytes(manifest.bytes()),
+        HumanCount(manifest.key_count()),
+        HumanBytes(manifest.uncompressed_bytes()),
         HumanBytes(*written_bytes)
     ));
 }
@@ -389,6 +403,6 @@ mod tests {
 
     #[test]
     fn a_backup_is_named_by_its_time() {
-        assert_eq!(name(1_795_390_145_123), "2026-11-22T23-29-05.123Z");
+        assert_eq!(format_backup_name(1_795_390_145_123), "2026-11-22T23-29-05.123Z");
     }
 }

@@ -32,23 +32,23 @@ struct BackupInfo {
 
 impl Retention {
     /// Whether `--keep` or `--keep-for` is set.
-    pub(super) fn is_given(&self) -> bool {
+    pub(super) fn has_rules(&self) -> bool {
         self.keep.is_some() || self.keep_for.is_some()
     }
 
     /// Removes the backups that no rule keeps, after a backup of the time `now_ms`.
-    pub(super) fn apply(&self, place: &StoreLocation, now_ms: u64, follows: bool) -> anyhow::Result<()> {
-        if !self.is_given() {
+    pub(super) fn prune_backups(&self, place: &StoreLocation, now_ms: u64, follows: bool) -> anyhow::Result<()> {
+        if !self.has_rules() {
             return Ok(());
         }
         let store = Store::open(place, AccessMode::Reads)?;
-        let (names, mut backups) = (store.names()?, Vec::new());
+        let (names, mut backups) = (store.backup_names()?, Vec::new());
         // Several clusters may share a store. Keep each cluster's last backup before the retention period, as the base for its log replay.
         let mut bases = BTreeMap::new();
         for (at, name) in names.iter().enumerate() {
             match store.manifest(name) {
                 Ok(backup) => {
-                    let state_ms = backup.state_ms();
+                    let state_ms = backup.snapshot_time_ms();
                     if self.keep_for.is_some_and(|Period(ms)| state_ms <= now_ms.saturating_sub(ms)) {
                         bases.insert(backup.cluster_id().to_owned(), name);
                     }
@@ -59,17 +59,17 @@ impl Retention {
             }
         }
         drop(store);
-        let old = &names[..self.first_kept(&backups, now_ms, follows)];
+        let old = &names[..self.oldest_kept_index(&backups, now_ms, follows)];
         let names = Vec::from_iter(old.iter().filter(|name| bases.values().all(|base| base != name)).cloned());
         if !names.is_empty() {
-            Store::open(place, AccessMode::Removes)?.remove(&names)?;
+            Store::open(place, AccessMode::Removes)?.remove_backups(&names)?;
             say(&format!("removed: {}\n", names.join(", ")));
         }
         Ok(())
     }
 
     /// The index of the oldest backup that the retention rules keep. All newer backups are kept too.
-    fn first_kept(&self, backups: &[BackupInfo], now_ms: u64, follows: bool) -> usize {
+    fn oldest_kept_index(&self, backups: &[BackupInfo], now_ms: u64, follows: bool) -> usize {
         let mut counted: Vec<&BackupInfo> = Vec::new();
         for backup in backups {
             let is_next_day = counted.last().is_none_or(|last| backup.state_ms.saturating_sub(last.state_ms) >= DAY_MS);
@@ -95,7 +95,7 @@ mod tests {
         let backups =
             Vec::from_iter((0..).zip(times).map(|(at, state_ms)| BackupInfo { at, state_ms, begins_archive: at > 0 }));
         let first_kept = |keep, ms: Option<u64>, follows| {
-            Retention { keep, keep_for: ms.map(Period) }.first_kept(&backups, 2 * DAY_MS, follows)
+            Retention { keep, keep_for: ms.map(Period) }.oldest_kept_index(&backups, 2 * DAY_MS, follows)
         };
         assert_eq!(first_kept(Some(1), None, false), 0);
         assert_eq!([1, 2, 3, 4].map(|keep| first_kept(Some(keep), None, true)), [5, 3, 0, 0]);

@@ -7,7 +7,8 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use anyhow::ensure;
 use clap::Args;
 use dstore_backup::{
-    AccessMode, Burst, Event, EventFilter, KeyChange, KeyHistory, KeyState, Period, RemovalCause, Store, StoreLocation,
+    AccessMode, DeletionBurst, Event, EventFilter, KeyChange, KeyHistoryItem, KeyState, Period, RemovalCause, Store,
+    StoreLocation,
 };
 use dstore_config::terminal::{printable, say};
 use dstore_node::DATABASES;
@@ -16,7 +17,7 @@ use dstore_storage::layout::Stamp;
 use dstore_storage::layout::head::Kind;
 use indicatif::HumanCount;
 
-use crate::debug::describe::quoted;
+use crate::debug::describe::quote_truncated;
 use crate::progress::ProgressLine;
 use crate::restore::Cutoff;
 
@@ -25,7 +26,7 @@ const VALUE_BYTES_SHOWN: usize = 40;
 
 /// Which part of which archive to read.
 #[derive(Args)]
-struct Archive {
+struct ArchiveSelection {
     /// Directory or s3://BUCKET/PREFIX with backups
     place: StoreLocation,
 
@@ -45,7 +46,7 @@ struct Archive {
 #[derive(Args)]
 pub(super) struct ListEvents {
     #[command(flatten)]
-    archive: Archive,
+    archive: ArchiveSelection,
 
     /// Only this database
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(..i64::from(DATABASES)))]
@@ -61,9 +62,9 @@ pub(super) struct ListEvents {
 }
 
 #[derive(Args)]
-pub(super) struct ListHistory {
+pub(super) struct ListKeyHistory {
     #[command(flatten)]
-    archive: Archive,
+    archive: ArchiveSelection,
 
     /// The name of the key
     key: OsString,
@@ -73,19 +74,21 @@ pub(super) struct ListHistory {
     db: u8,
 }
 
-impl Archive {
+impl ArchiveSelection {
     fn open(&self) -> anyhow::Result<(Store, Period)> {
-        let period =
-            Period { from_ms: self.since.map_or(0, Cutoff::ms), to_ms: self.until.map_or(u64::MAX, Cutoff::ms) };
+        let period = Period {
+            from_ms: self.since.map_or(0, Cutoff::physical_ms),
+            to_ms: self.until.map_or(u64::MAX, Cutoff::physical_ms),
+        };
         ensure!(period.from_ms <= period.to_ms, "--since is later than --until");
         Ok((Store::open(&self.place, AccessMode::Reads)?, period))
     }
 
     /// The `dstore undo` command line that restores keys to their state just before the timestamp `stamp`.
-    fn undo(&self, stamp: Stamp, db: Option<u8>, pattern: Option<&[u8]>) -> String {
-        let [place, address] = [&self.place.to_string(), &self.connect].map(|word| shell_word(word.as_bytes()));
+    fn undo_command_line(&self, stamp: Stamp, db: Option<u8>, pattern: Option<&[u8]>) -> String {
+        let [place, address] = [&self.place.to_string(), &self.connect].map(|word| shell_quote(word.as_bytes()));
         let db = db.map(|db| format!(" --db {db}")).unwrap_or_default();
-        let pattern = pattern.map(|pattern| format!(" --match {}", shell_word(pattern))).unwrap_or_default();
+        let pattern = pattern.map(|pattern| format!(" --match {}", shell_quote(pattern))).unwrap_or_default();
         format!("dstore undo {place} --connect {address} --to '{}'{db}{pattern}", Cutoff::before(stamp))
     }
 }
@@ -95,7 +98,7 @@ impl ListEvents {
         let ((store, period), mut line) = (self.archive.open()?, ProgressLine::new());
         let pattern = self.pattern.map(OsString::into_vec);
         let filter = EventFilter { period, db: self.db, pattern, keys_min: self.min_keys as usize };
-        let events = store.events(&filter, &mut |ms| show_progress(&mut line, ms))?;
+        let events = store.find_timeline_events(&filter, &mut |ms| show_progress(&mut line, ms))?;
         drop(line);
         if events.omitted > 0 {
             say(&format!("{} earlier events are left out: list them with --until\n", HumanCount(events.omitted)));
@@ -109,34 +112,47 @@ impl ListEvents {
         } else {
             say("to find the sender, search the nodes' logs for \"sent by user\", or read their audit logs\n");
         }
-        say(&format!("{}; {} deletions in all\n", describe_search(events.searched), HumanCount(events.deletions)));
+        say(&format!(
+            "{}; {} deletions in all\n",
+            describe_searched_period(events.searched),
+            HumanCount(events.deletions)
+        ));
         Ok(())
     }
 }
 
-impl ListHistory {
+impl ListKeyHistory {
     pub(super) fn run(self) -> anyhow::Result<()> {
         let ((store, period), mut line) = (self.archive.open()?, ProgressLine::new());
         let (name, mut changes, mut last) = (self.key.as_bytes(), 0, None);
-        let searched = store.history(self.db, name, period, &mut |item| match item {
-            KeyHistory::Progress(ms) => show_progress(&mut line, ms),
-            KeyHistory::Gap(gap) => line.note(&describe_gap(gap)),
-            KeyHistory::Backup(ms, state) => {
-                let state = state.map(|state| describe_value(&state) + &describe_deadlines(None, &state));
-                line.note(&format!("{}  in the backup: {}", time(ms), state.as_deref().unwrap_or("no such key")));
+        let searched = store.read_key_history(self.db, name, period, &mut |item| match item {
+            KeyHistoryItem::Progress(ms) => show_progress(&mut line, ms),
+            KeyHistoryItem::Gap(gap) => line.print_message(&describe_gap(gap)),
+            KeyHistoryItem::Backup(ms, state) => {
+                let state = state.map(|state| describe_value(&state) + &describe_expiry_changes(None, &state));
+                line.print_message(&format!(
+                    "{}  in the backup: {}",
+                    time(ms),
+                    state.as_deref().unwrap_or("no such key")
+                ));
             }
-            KeyHistory::Change(change) => {
+            KeyHistoryItem::Change(change) => {
                 let (at, before) = (time(change.stamp.ms()), Cutoff::before(change.stamp));
-                line.note(&format!("{at}  {}  (before it: --to '{before}')", describe_change(&change)));
+                line.print_message(&format!("{at}  {}  (before it: --to '{before}')", describe_change(&change)));
                 changes += 1;
                 last = Some(change);
             }
         })?;
         drop(line);
-        say(&format!("{}; {} changes in database {}\n", describe_search(searched), HumanCount(changes), self.db));
+        say(&format!(
+            "{}; {} changes in database {}\n",
+            describe_searched_period(searched),
+            HumanCount(changes),
+            self.db
+        ));
         // Suggest no undo for an expired key: its restored expiry time would be in the past.
         if let Some(last) = last.filter(|last| last.before.is_some() && last.removal != Some(RemovalCause::Expired)) {
-            let undo = self.archive.undo(last.stamp, Some(self.db), Some(&literal_pattern(name)));
+            let undo = self.archive.undo_command_line(last.stamp, Some(self.db), Some(&escape_glob(name)));
             say(&format!(
                 "to undo the last one:\n  {undo}{}\n",
                 if last.after.is_some() { " --overwrite" } else { "" }
@@ -150,7 +166,7 @@ fn show_progress(line: &mut ProgressLine, ms: u64) {
     line.show(|_| format!("reading the archive: {} UTC", time(ms)));
 }
 
-fn describe_search(Period { from_ms, to_ms }: Period) -> String {
+fn describe_searched_period(Period { from_ms, to_ms }: Period) -> String {
     let hint = if from_ms == to_ms { " (only `dstore backup --follow` archives writes)" } else { "" };
     format!("searched from {} to {} UTC{hint}", time(from_ms), time(to_ms))
 }
@@ -159,19 +175,19 @@ fn describe_gap(Period { from_ms, to_ms }: Period) -> String {
     format!("{}  GAP: the archive lacks writes until {}", time(from_ms), time(to_ms))
 }
 
-fn describe_event(event: &Event, filter: &EventFilter, archive: &Archive) -> String {
+fn describe_event(event: &Event, filter: &EventFilter, archive: &ArchiveSelection) -> String {
     let (stamp, what, undo) = match event {
         Event::Gap(gap) => return describe_gap(*gap),
         Event::Flush { stamp, db, keys } => {
             let (command, db) = (if db.is_some() { "FLUSHDB" } else { "FLUSHALL" }, db.or(filter.db));
             let place = db.map_or("all databases".to_owned(), |db| format!("database {db}"));
             let what = format!("{command} removed {} keys from {place}", HumanCount(*keys));
-            (stamp, what, archive.undo(*stamp, db, filter.pattern.as_deref()))
+            (stamp, what, archive.undo_command_line(*stamp, db, filter.pattern.as_deref()))
         }
-        Event::Burst(Burst { stamp, last_ms, db, prefix, keys, may_go_on }) => {
+        Event::Burst(DeletionBurst { stamp, last_ms, db, prefix, keys, may_go_on }) => {
             let names = match &prefix[..] {
                 [] => "without a common prefix".to_owned(),
-                prefix => format!("with the prefix {}", quoted(prefix, usize::MAX)),
+                prefix => format!("with the prefix {}", quote_truncated(prefix, usize::MAX)),
             };
             let (seconds, more) =
                 ((last_ms - stamp.ms()) as f64 / 1000.0, if *may_go_on { ", and perhaps more later" } else { "" });
@@ -179,7 +195,11 @@ fn describe_event(event: &Event, filter: &EventFilter, archive: &Archive) -> Str
                 "{} keys {names} were deleted from database {db} within {seconds:.1} s{more}",
                 HumanCount(*keys)
             );
-            (stamp, what, archive.undo(*stamp, Some(*db), Some(&undo_pattern(prefix, filter.pattern.as_deref()))))
+            (
+                stamp,
+                what,
+                archive.undo_command_line(*stamp, Some(*db), Some(&undo_pattern(prefix, filter.pattern.as_deref()))),
+            )
         }
     };
     format!("{}  {what}\n  {undo}", time(stamp.ms()))
@@ -187,7 +207,7 @@ fn describe_event(event: &Event, filter: &EventFilter, archive: &Archive) -> Str
 
 /// The `--match` pattern that undoes a burst of deletions with this key prefix. It matches no key that the user's pattern, `given`, excludes.
 fn undo_pattern(prefix: &[u8], given: Option<&[u8]>) -> Vec<u8> {
-    let literal = literal_pattern(prefix);
+    let literal = escape_glob(prefix);
     let is_wider = |given: &[u8]| given.strip_suffix(b"*").is_some_and(|start| literal.starts_with(start));
     given.filter(|given| !is_wider(given)).map_or_else(|| [&literal[..], b"*"].concat(), <[u8]>::to_vec)
 }
@@ -215,7 +235,7 @@ fn describe_change(change: &KeyChange) -> String {
         [Some(old), Some(new)] if old != new => format!("; members: from {} to {}", HumanCount(old), HumanCount(new)),
         _ => String::new(),
     };
-    format!("{verb}: {}{records}{members}{}", describe_value(after), describe_deadlines(before, after))
+    format!("{verb}: {}{records}{members}{}", describe_value(after), describe_expiry_changes(before, after))
 }
 
 fn describe_value(KeyState { head, value }: &KeyState) -> String {
@@ -223,14 +243,16 @@ fn describe_value(KeyState { head, value }: &KeyState) -> String {
     match (head.kind, head.chunked, head.generation) {
         (_, Some(chunked), _) => format!("{kind} of {} bytes", HumanCount(chunked.len)),
         (_, None, Some(_)) => kind.to_owned(),
-        (Kind::String, None, None) => format!("{kind} {}", quoted(value, VALUE_BYTES_SHOWN)),
-        (Kind::Json, None, None) => format!("{kind} {}", quoted(value.get(1..).unwrap_or_default(), VALUE_BYTES_SHOWN)),
+        (Kind::String, None, None) => format!("{kind} {}", quote_truncated(value, VALUE_BYTES_SHOWN)),
+        (Kind::Json, None, None) => {
+            format!("{kind} {}", quote_truncated(value.get(1..).unwrap_or_default(), VALUE_BYTES_SHOWN))
+        }
         (_, None, None) => format!("{kind} of {} bytes", HumanCount(value.len() as u64)),
     }
 }
 
 /// Describes how the expiry time of a key, and the earliest one of its hash fields, have changed.
-fn describe_deadlines(before: Option<&KeyState>, after: &KeyState) -> String {
+fn describe_expiry_changes(before: Option<&KeyState>, after: &KeyState) -> String {
     let deadlines = |state: &KeyState| [state.head.expires_at_ms, state.head.members_expire_from_ms];
     let pairs = before.map_or([None; 2], deadlines).into_iter().zip(deadlines(after));
     let describe = |((old, new), name): ((Option<u64>, Option<u64>), &str)| {
@@ -240,7 +262,7 @@ fn describe_deadlines(before: Option<&KeyState>, after: &KeyState) -> String {
 }
 
 /// Escapes a key name as a glob pattern. A zero byte becomes `?`, because a command-line argument cannot hold it.
-fn literal_pattern(name: &[u8]) -> Vec<u8> {
+fn escape_glob(name: &[u8]) -> Vec<u8> {
     let mut pattern = Vec::new();
     for &byte in name {
         // A leading dash would begin a flag.
@@ -253,7 +275,7 @@ fn literal_pattern(name: &[u8]) -> Vec<u8> {
 }
 
 /// Quotes arbitrary bytes as one shell word, using only printable characters.
-fn shell_word(bytes: &[u8]) -> String {
+fn shell_quote(bytes: &[u8]) -> String {
     let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b":_./-,".contains(byte);
     match str::from_utf8(bytes).ok().filter(|text| printable(text) == *text) {
         Some(text) if !text.is_empty() && bytes.iter().all(is_plain) => text.to_owned(),

@@ -15,10 +15,10 @@ use dstore_storage::{Bytes, Direction, RangeId, Reader};
 use dstore_storage_rocksdb::{RocksOptions, RocksView};
 
 use super::stdout::BufferedStdout;
-use super::{Directory, describe};
+use super::{DataDirArg, describe};
 
 /// RocksDB's memory budget while the data is inspected; a scan needs little.
-const MEMORY_BYTES: usize = 64 << 20;
+const ROCKSDB_MEMORY_BYTES: usize = 64 << 20;
 
 /// Bytes that one call of `Checksum::step` reads.
 const CHECKSUM_STEP_BYTES: usize = 8 << 20;
@@ -27,7 +27,7 @@ const CHECKSUM_STEP_BYTES: usize = 8 << 20;
 #[derive(Args)]
 pub struct DataOptions {
     #[command(flatten)]
-    directory: Directory,
+    directory: DataDirArg,
 
     /// Print the checksum of each range's replicated data, to compare it with another replica
     #[arg(long)]
@@ -52,37 +52,38 @@ pub struct DataOptions {
 ///
 /// RocksDB cannot open the data.
 pub(crate) fn open(look: &Look) -> anyhow::Result<RocksView> {
-    let options = RocksOptions { memory_bytes: MEMORY_BYTES, ..RocksOptions::default() };
+    let options = RocksOptions { memory_bytes: ROCKSDB_MEMORY_BYTES, ..RocksOptions::default() };
     Ok(RocksView::open(&look.engine_dir(), &options)?)
 }
 
 impl DataOptions {
     pub(super) fn print(&self, page: &mut BufferedStdout) -> anyhow::Result<ExitCode> {
-        let look = self.directory.look()?;
+        let look = self.directory.open_read_only()?;
         let is_whole = print_identity(page, &look)?;
         let view = open(&look)?;
         let (files, bytes) = view.files();
         writeln!(page, "data         {files} table files, {bytes} bytes")?;
-        for range in replicas(&view)? {
+        for range in local_range_ids(&view)? {
             let state = RangeState::read(&view, range)?;
             if state.members.is_none() {
-                writeln!(page, "{}: nothing was flushed yet", describe::range(range))?;
+                writeln!(page, "{}: nothing was flushed yet", describe::format_range_id(range))?;
                 continue;
             }
-            let (position, stamp) = (state.applied.position, describe::stamp(state.applied.stamp));
-            let members = state.members.map_or("no members".to_owned(), |members| describe::members(&members));
-            writeln!(page, "{}: applied {position}, {stamp}; {members}", describe::range(range))?;
-            if let Some(shape) = dstore_node::stored_shape(&view, range)? {
-                writeln!(page, "  {}", describe::shape(&shape))?;
+            let (position, stamp) = (state.applied.position, describe::format_timestamp(state.applied.stamp));
+            let members =
+                state.members.map_or("no members".to_owned(), |members| describe::format_raft_members(&members));
+            writeln!(page, "{}: applied {position}, {stamp}; {members}", describe::format_range_id(range))?;
+            if let Some(shape) = dstore_node::stored_descriptor(&view, range)? {
+                writeln!(page, "  {}", describe::format_descriptor(&shape))?;
             }
         }
         for range in dropped_ranges(&view)? {
-            writeln!(page, "{}: dropped; its keys are on other nodes", describe::range(range))?;
+            writeln!(page, "{}: dropped; its keys are on other nodes", describe::format_range_id(range))?;
         }
         for info in NodeInfo::all(&view)? {
-            writeln!(page, "node {}  {}", describe::node(info.node), describe::node_info(&info))?;
+            writeln!(page, "node {}  {}", describe::format_node_id(info.node), describe::format_node_info(&info))?;
         }
-        print_counts(page, &view)?;
+        print_key_counts(page, &view)?;
         if self.checksum {
             print_checksums(page, &view)?;
         }
@@ -106,8 +107,8 @@ impl DataOptions {
                     writeln!(page, "db{db}: there is more; --limit {} shows it", self.limit.saturating_mul(10))?;
                     return Ok(());
                 }
-                let value = describe::value(at, &Bytes::copy_from_slice(bytes), describe::VALUE_BYTES_SHOWN_MAX);
-                writeln!(page, "{} = {value}", describe::key(at))?;
+                let value = describe::format_value(at, &Bytes::copy_from_slice(bytes), describe::VALUE_BYTES_SHOWN_MAX);
+                writeln!(page, "{} = {value}", describe::format_storage_key(at))?;
                 printed += 1;
             }
             cursor.advance()?;
@@ -117,7 +118,7 @@ impl DataOptions {
 }
 
 /// The ranges of which the node has a replica. After the first split, the initial user range may be on other nodes only.
-fn replicas(view: &RocksView) -> anyhow::Result<BTreeSet<RangeId>> {
+fn local_range_ids(view: &RocksView) -> anyhow::Result<BTreeSet<RangeId>> {
     let mut ranges = ranges_in(view)?;
     if ranges.last() > Some(&USER_RANGE) && RangeState::read(view, USER_RANGE)?.members.is_none() {
         ranges.remove(&USER_RANGE);
@@ -176,7 +177,7 @@ fn print_identity(page: &mut BufferedStdout, look: &Look) -> anyhow::Result<bool
     Ok(look.incarnation().is_ok())
 }
 
-fn print_counts(page: &mut BufferedStdout, view: &RocksView) -> anyhow::Result<()> {
+fn print_key_counts(page: &mut BufferedStdout, view: &RocksView) -> anyhow::Result<()> {
     let (ranges, mut counts) = (ranges_in(view)?, Vec::new());
     for db in 0..DATABASES {
         let mut count = 0;
@@ -198,18 +199,18 @@ fn print_counts(page: &mut BufferedStdout, view: &RocksView) -> anyhow::Result<(
 /// Prints each range's checksum, which is equal on replicas with the same applied index. Then prints a checksum of the user keys alone, which is
 /// independent of Raft state.
 fn print_checksums(page: &mut BufferedStdout, view: &RocksView) -> anyhow::Result<()> {
-    for range in replicas(view)? {
-        let sum = sum(view, spans_of(range, dstore_node::stored_shape(view, range)?.as_ref()))?;
+    for range in local_range_ids(view)? {
+        let sum = checksum_spans(view, spans_of(range, dstore_node::stored_descriptor(view, range)?.as_ref()))?;
         let applied = RangeState::read(view, range)?.applied.position;
         writeln!(page, "checksum     range {range} at {applied}: {sum}")?;
     }
     let keys = key::user_span();
     let keys = Spans::new(vec![Bytes::from(keys.start)..Bytes::from(keys.end)])?;
-    writeln!(page, "checksum     keys: {}", sum(view, keys)?)?;
+    writeln!(page, "checksum     keys: {}", checksum_spans(view, keys)?)?;
     Ok(())
 }
 
-fn sum(view: &RocksView, spans: Spans) -> anyhow::Result<SpanSum> {
+fn checksum_spans(view: &RocksView, spans: Spans) -> anyhow::Result<SpanSum> {
     let mut checksum = Checksum::of(Box::new(view.clone()), spans);
     loop {
         if let Some(sum) = checksum.step(CHECKSUM_STEP_BYTES)? {

@@ -10,13 +10,13 @@ use dstore_storage::log::inspect::{EntryReport, Inspection, RangeReport, inspect
 use dstore_storage::{LogIndex, RangeId};
 
 use super::stdout::BufferedStdout;
-use super::{Directory, describe};
+use super::{DataDirArg, describe};
 
 /// The options of `dstore debug log`.
 #[derive(Args)]
 pub struct LogOptions {
     #[command(flatten)]
-    directory: Directory,
+    directory: DataDirArg,
 
     /// Only this range: 0 is the system range, the others hold user data
     #[arg(long, value_name = "N")]
@@ -41,7 +41,7 @@ pub struct LogOptions {
 
 impl LogOptions {
     pub(super) fn print(&self, page: &mut BufferedStdout) -> anyhow::Result<ExitCode> {
-        let look = self.directory.look()?;
+        let look = self.directory.open_read_only()?;
         let path = look.log_dir();
         let log = inspect(&path).with_context(|| format!("there is no log in {}", look.path().display()))?;
         print_files(page, &log, &path.display().to_string())?;
@@ -77,7 +77,7 @@ impl LogOptions {
         let entries = report.entries.range(LogIndex(self.from)..=LogIndex(self.to));
         for (at, (index, entry)) in entries.take(self.entries).enumerate() {
             if at == 0 {
-                writeln!(page, "\nentries of {}", describe::range(range))?;
+                writeln!(page, "\nentries of {}", describe::format_range_id(range))?;
                 writeln!(page, "{:>10}  {:>6}  {:10} {:>10}  content", "index", "term", "kind", "bytes")?;
             }
             self.print_entry(page, log, (range, *index), entry)?;
@@ -96,13 +96,13 @@ impl LogOptions {
             Ok(entry) => Content::of(entry.kind, &entry.payload),
             Err(error) => Content::Unreadable(error.to_string()),
         };
-        let (name, text) = (content.name(), describe::content(&content));
+        let (name, text) = (content.name(), describe::summarize_log_entry(&content));
         let (term, bytes) = (report.term.0, report.payload_bytes);
         let line = format!("{:>10}  {term:>6}  {name:10} {bytes:>10}  {text}", index.0);
         writeln!(page, "{}", line.trim_end())?;
         if let (true, Content::Effects(effects)) = (self.ops, &content) {
             for op in &effects.ops {
-                writeln!(page, "{:>12}{}", "", describe::op(op, usize::MAX))?;
+                writeln!(page, "{:>12}{}", "", describe::format_write_op(op, usize::MAX))?;
             }
         }
         Ok(())
@@ -123,12 +123,12 @@ fn print_files(page: &mut BufferedStdout, log: &Inspection, path: &str) -> anyho
 
 fn print_range(page: &mut BufferedStdout, range: RangeId, report: &RangeReport) -> anyhow::Result<()> {
     let state = report.hard_state;
-    let vote = if state.vote == 0 { "nobody".to_owned() } else { describe::node(state.vote) };
+    let vote = if state.vote == 0 { "nobody".to_owned() } else { describe::format_node_id(state.vote) };
     let bytes: u64 = report.entries.values().map(|entry| u64::from(entry.payload_bytes)).sum();
     writeln!(
         page,
         "{}: term {}, voted for {vote}; begins behind {}, ends at {}: {} entries of {bytes} bytes",
-        describe::range(range),
+        describe::format_range_id(range),
         state.term,
         report.begin,
         report.last_position(),

@@ -20,15 +20,15 @@ use dstore_config::data_dir::{DataDir, DataDirError, Look};
 
 /// The argument of all subcommands.
 #[derive(Args)]
-pub(crate) struct Directory {
+pub(crate) struct DataDirArg {
     /// Data directory of a stopped node
     #[arg(value_name = "DIR")]
     dir: PathBuf,
 }
 
-impl Directory {
+impl DataDirArg {
     /// Locks the data directory, and opens it read-only.
-    fn look(&self) -> Result<Look, DataDirError> {
+    fn open_read_only(&self) -> Result<Look, DataDirError> {
         DataDir::look(&self.dir)
     }
 }

@@ -26,10 +26,10 @@ use dstore_storage::{Engine, EngineError, Log, LogOp, SegmentLog, SegmentOptions
 use dstore_storage_rocksdb::{RocksEngine, RocksOptions};
 
 use super::probe::running_nodes;
-use super::{Directory, data, describe, survivors};
+use super::{DataDirArg, data, describe, survivors};
 
 /// Delay before a write batch is retried after a RocksDB write stall.
-const BUSY_RETRY_INTERVAL: Duration = Duration::from_millis(5);
+const WRITE_STALL_RETRY_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The error if the one surviving node has a transaction's writes in only some of its ranges.
 const TORN_TRANSACTION_ERROR: &str = "this node has only a part of at least one transaction: the logs of its ranges end at different moments. \
@@ -45,7 +45,7 @@ const LOST_RANGES_ERROR: &str = "no survivor has the keys that are marked LOST. 
 #[derive(Args)]
 pub struct RecoverOptions {
     #[command(flatten)]
-    directory: Directory,
+    directory: DataDirArg,
 
     /// Only write which ranges this node has into a new file, for --with
     #[arg(long, value_name = "FILE", conflicts_with_all = ["with", "i_know_that_writes_may_be_lost"])]
@@ -83,10 +83,10 @@ struct Survivor {
 
 impl RecoverOptions {
     pub(super) fn run(&self) -> anyhow::Result<ExitCode> {
-        let look = self.directory.look()?;
+        let look = self.directory.open_read_only()?;
         let identity = look.identity().map_err(anyhow::Error::msg)?;
         let identity = identity.with_context(|| format!("{} is of no node yet", look.path().display()))?;
-        let (plan, founders) = cluster_of(&identity)?;
+        let (plan, founders) = bootstrap_plan_and_members(&identity)?;
         let log = inspect(&look.log_dir())?;
         if let Some(refusal) = &log.refusal {
             bail!("this log cannot be built on, choose another survivor: {refusal}");
@@ -95,22 +95,26 @@ impl RecoverOptions {
         if let Some(path) = &self.inventory {
             let is_begun = matches!(survivor.identity.membership, Membership::Recovering(_));
             ensure!(!is_begun, "a recovery of this node was interrupted: run it again, with the same files");
-            survivors::write(path, survivor.plan.cluster, &survivor.inventory(random::nonzero_u64()?, &founders)?)?;
+            survivors::write_inventory(
+                path,
+                survivor.plan.cluster,
+                &survivor.replica_inventory(random::nonzero_u64()?, &founders)?,
+            )?;
             say(&format!(
                 "{} is written. Copy it to all survivors, and recover each --with all inventories.\n",
                 path.display()
             ));
             Ok(ExitCode::SUCCESS)
         } else if self.with.is_empty() {
-            self.recover_alone(survivor, &founders)
+            self.recover_sole_survivor(survivor, &founders)
         } else {
-            self.recover_together(survivor, &founders)
+            self.recover_with_other_survivors(survivor, &founders)
         }
     }
 
-    fn recover_alone(&self, survivor: Survivor, founders: &[u64]) -> anyhow::Result<ExitCode> {
+    fn recover_sole_survivor(&self, survivor: Survivor, founders: &[u64]) -> anyhow::Result<ExitCode> {
         let recovery = Recovery::plan(&data::open(&survivor.look)?, &survivor.log, survivor.identity.node.0, founders)?;
-        say(&explain(&recovery, &survivor.identity));
+        say(&describe_recovery(&recovery, &survivor.identity));
         ensure!(!recovery.tears_transactions() || self.i_know_that_transactions_are_torn, TORN_TRANSACTION_ERROR);
         if !self
             .is_confirmed(&survivor, recovery.nodes.iter().map(|info| (info.node, &*info.peer_address)).collect())?
@@ -119,7 +123,7 @@ impl RecoverOptions {
         }
         let (node, plan) = plan_alone(survivor.address())?;
         let (cluster, membership) = (plan.cluster, Membership::Member(plan));
-        survivor.rewrite_as(Identity { node, membership }, |data, log, write| {
+        survivor.rewrite_with_new_identity(Identity { node, membership }, |data, log, write| {
             recovery.carry_out(node.0, data, log, write)
         })?;
         say(&format!(
@@ -129,14 +133,14 @@ impl RecoverOptions {
         Ok(ExitCode::SUCCESS)
     }
 
-    fn recover_together(&self, survivor: Survivor, founders: &[u64]) -> anyhow::Result<ExitCode> {
-        let (all, cluster) = survivors::read(&self.with, survivor.plan.cluster)?;
+    fn recover_with_other_survivors(&self, survivor: Survivor, founders: &[u64]) -> anyhow::Result<ExitCode> {
+        let (all, cluster) = survivors::read_inventories(&self.with, survivor.plan.cluster)?;
         let own = all.iter().find(|inventory| inventory.node == survivor.identity.node.0);
         let own = own.context("--with lacks the inventory of this node")?;
         let is_begun = matches!(survivor.identity.membership, Membership::Recovering(_));
-        ensure!(is_begun || survivor.inventory(own.successor, founders)? == *own, RecoveryError::Changed);
+        ensure!(is_begun || survivor.replica_inventory(own.successor, founders)? == *own, RecoveryError::Changed);
         let recovery = JointRecovery::plan(&all)?;
-        say(&survivors::explain(&recovery, &all, cluster));
+        say(&survivors::describe_joint_recovery(&recovery, &all, cluster));
         ensure!(recovery.lost().is_empty() || self.i_know_that_ranges_are_lost, LOST_RANGES_ERROR);
         ensure!(!recovery.tears_transactions() || self.i_know_that_transactions_are_torn, JOINT_TORN_TRANSACTION_ERROR);
         let nodes = all.iter().flat_map(|inventory| &inventory.nodes);
@@ -149,7 +153,7 @@ impl RecoverOptions {
         } else {
             (Membership::Expected(cluster), "with --join and the address of the first node")
         };
-        survivor.rewrite_as(Identity { node, membership }, |data, log, write| {
+        survivor.rewrite_with_new_identity(Identity { node, membership }, |data, log, write| {
             recovery.carry_out((own, founders), data, log, write)
         })?;
         say(&format!(
@@ -190,7 +194,7 @@ impl RecoverOptions {
         let living = running_nodes(&addresses)?;
         let mut text = String::new();
         for (node, address) in nodes.iter().filter(|(_, address)| living.contains(address)) {
-            let _ = writeln!(text, "STILL ANSWERS: node {} at {address}", describe::node(*node)); // writing to a `String` cannot fail
+            let _ = writeln!(text, "STILL ANSWERS: node {} at {address}", describe::format_node_id(*node)); // writing to a `String` cannot fail
         }
         if !text.is_empty() {
             say(&format!(
@@ -204,7 +208,7 @@ impl RecoverOptions {
 }
 
 /// The bootstrap record of a node's cluster, and the ids of the initial members. The list is empty if this node joined later.
-fn cluster_of(identity: &Identity) -> anyhow::Result<(&Plan, Vec<u64>)> {
+fn bootstrap_plan_and_members(identity: &Identity) -> anyhow::Result<(&Plan, Vec<u64>)> {
     match &identity.membership {
         Membership::Member(plan) | Membership::Recovering(plan) => {
             Ok((plan, plan.founders.iter().map(|founder| founder.node.0).collect()))
@@ -219,12 +223,12 @@ fn cluster_of(identity: &Identity) -> anyhow::Result<(&Plan, Vec<u64>)> {
 }
 
 /// Describes the result of the recovery.
-fn explain(recovery: &Recovery, identity: &Identity) -> String {
+fn describe_recovery(recovery: &Recovery, identity: &Identity) -> String {
     let mut text = format!("node {} goes on alone, under a new id, in a new cluster\n", node_text(identity.node));
     for found in &recovery.ranges {
         let RangeRecovery { range, term, applied, last, members, .. } = found;
         let behind = last.index.0.saturating_sub(applied.index.0);
-        let (name, members) = (describe::range(*range), describe::members(members));
+        let (name, members) = (describe::format_range_id(*range), describe::format_raft_members(members));
         // Writing to a `String` cannot fail.
         let _ = write!(text, "\n{name}: term {term}, {members}\n  the data is applied up to {applied}, ");
         let _ = writeln!(text, "the log ends at {last}");
@@ -236,7 +240,7 @@ fn explain(recovery: &Recovery, identity: &Identity) -> String {
         }
     }
     let lost = recovery.nodes.iter().filter(|info| info.node != identity.node.0);
-    let lost: Vec<String> = lost.map(|info| describe::node(info.node)).collect();
+    let lost: Vec<String> = lost.map(|info| describe::format_node_id(info.node)).collect();
     if !lost.is_empty() {
         let _ = write!(
             text,
@@ -256,13 +260,13 @@ impl Survivor {
         self.plan.address_of(self.identity.node)
     }
 
-    fn inventory(&self, successor: u64, founders: &[u64]) -> anyhow::Result<Inventory> {
+    fn replica_inventory(&self, successor: u64, founders: &[u64]) -> anyhow::Result<Inventory> {
         Ok(Inventory::of(&data::open(&self.look)?, &self.log, (self.identity.node.0, successor), founders)?)
     }
 
     /// Rewrites the data directory for a new node in a new cluster. The directory is marked as recovering meanwhile, so no node starts on a
     /// half-written state.
-    fn rewrite_as(
+    fn rewrite_with_new_identity(
         self,
         new: Identity,
         carry_out: impl FnOnce(&RocksEngine, &SegmentLog, &mut WriteBatch<'_>) -> Result<Vec<LogOp>, RecoveryError>,
@@ -281,10 +285,10 @@ impl Survivor {
             options.segment_bytes = bytes;
         }
         let log = SegmentLog::open(&dir.log_dir(), &options)?;
-        let ops = carry_out(&engine, &log, &mut |batch| write(&engine, batch))?;
+        let ops = carry_out(&engine, &log, &mut |batch| write_batch_with_retries(&engine, batch))?;
         // The recovered data must be durable before the Raft log is reset.
         engine.flush()?;
-        submit(&log, ops)?;
+        write_log_durably(&log, ops)?;
         Ok(dir.set_identity(new)?)
     }
 }
@@ -294,17 +298,17 @@ impl Survivor {
 /// # Errors
 ///
 /// The engine has failed.
-pub(crate) fn write(engine: &RocksEngine, batch: &[WriteOp]) -> Result<(), EngineError> {
+pub(crate) fn write_batch_with_retries(engine: &RocksEngine, batch: &[WriteOp]) -> Result<(), EngineError> {
     loop {
         match engine.write(batch) {
-            Err(EngineError::Busy(_)) => std::thread::sleep(BUSY_RETRY_INTERVAL),
+            Err(EngineError::Busy(_)) => std::thread::sleep(WRITE_STALL_RETRY_INTERVAL),
             result => return result,
         }
     }
 }
 
 /// Writes to the log and waits until it is durable.
-fn submit(log: &SegmentLog, ops: Vec<LogOp>) -> anyhow::Result<()> {
+fn write_log_durably(log: &SegmentLog, ops: Vec<LogOp>) -> anyhow::Result<()> {
     let (done, when_done) = channel();
     // The send fails only if the waiting thread is gone, so its error is ignored.
     let told = move |result| drop(done.send(result));

@@ -11,7 +11,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
-use dstore_backup::hash;
+use dstore_backup::sha256;
 use dstore_node::offline::{Chosen, Inventory, JointRecovery};
 use dstore_rpc::ClusterId;
 use prost::Message as _;
@@ -19,35 +19,35 @@ use prost::Message as _;
 use super::describe;
 use crate::cluster_id::derive_cluster_id;
 
-const MAGIC: &[u8] = b"dstore inventory 1\n";
+const INVENTORY_FILE_MAGIC: &[u8] = b"dstore inventory 1\n";
 
 /// Writes a surviving node's list of replicas into a new file, with a checksum.
-pub(super) fn write(path: &Path, cluster: ClusterId, inventory: &Inventory) -> anyhow::Result<()> {
-    let mut content = [MAGIC, &cluster.0.to_be_bytes(), &inventory.encode_to_vec()].concat();
-    content.extend(hash(&content));
+pub(super) fn write_inventory(path: &Path, cluster: ClusterId, inventory: &Inventory) -> anyhow::Result<()> {
+    let mut content = [INVENTORY_FILE_MAGIC, &cluster.0.to_be_bytes(), &inventory.encode_to_vec()].concat();
+    content.extend(sha256(&content));
     let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
     let written = file.and_then(|mut file| file.write_all(&content).and_then(|()| file.sync_all()));
     written.with_context(|| format!("cannot write {}", path.display()))
 }
 
-fn decode(content: &[u8]) -> Option<(ClusterId, Inventory)> {
-    let (body, _) = content.split_last_chunk().filter(|(body, sum)| hash(body) == **sum)?;
-    let (cluster, inventory) = body.strip_prefix(MAGIC)?.split_first_chunk()?;
+fn decode_inventory(content: &[u8]) -> Option<(ClusterId, Inventory)> {
+    let (body, _) = content.split_last_chunk().filter(|(body, sum)| sha256(body) == **sum)?;
+    let (cluster, inventory) = body.strip_prefix(INVENTORY_FILE_MAGIC)?.split_first_chunk()?;
     Some((ClusterId(u128::from_be_bytes(*cluster)), Inventory::decode(inventory).ok()?))
 }
 
 /// Reads the surviving nodes' inventory files, and derives the new cluster's id from them. So nodes that were given different files refuse each
 /// other.
-pub(super) fn read(paths: &[PathBuf], old: ClusterId) -> anyhow::Result<(Vec<Inventory>, ClusterId)> {
+pub(super) fn read_inventories(paths: &[PathBuf], old: ClusterId) -> anyhow::Result<(Vec<Inventory>, ClusterId)> {
     let mut all = Vec::<Inventory>::new();
     for path in paths {
         let shown = path.display();
         let content = std::fs::read(path).with_context(|| format!("cannot read {shown}"))?;
         let (cluster, inventory) =
-            decode(&content).with_context(|| format!("{shown} is no inventory, or is damaged"))?;
+            decode_inventory(&content).with_context(|| format!("{shown} is no inventory, or is damaged"))?;
         ensure!(cluster == old, "{shown} is of cluster {cluster}, and this node of cluster {old}");
         let is_new = all.iter().all(|other| other.node != inventory.node);
-        ensure!(is_new, "{shown} is a second inventory of node {}", describe::node(inventory.node));
+        ensure!(is_new, "{shown} is a second inventory of node {}", describe::format_node_id(inventory.node));
         all.push(inventory);
     }
     all.sort_by_key(|inventory| inventory.node);
@@ -56,21 +56,27 @@ pub(super) fn read(paths: &[PathBuf], old: ClusterId) -> anyhow::Result<(Vec<Inv
 }
 
 /// Describes the recovery plan: the new node ids, the replica kept for each range, and the lost ranges. The text is the same on all surviving nodes.
-pub(super) fn explain(recovery: &JointRecovery, survivors: &[Inventory], cluster: ClusterId) -> String {
+pub(super) fn describe_joint_recovery(recovery: &JointRecovery, survivors: &[Inventory], cluster: ClusterId) -> String {
     let mut lines = vec![format!("the survivors go on, under new ids, as cluster {cluster}")];
     lines.extend(survivors.iter().map(|Inventory { node, successor, .. }| {
         let part = if *successor == recovery.first() { "starts first" } else { "joins" };
-        format!("  node {} becomes {}, and {part}", describe::node(*node), describe::node(*successor))
-    }));
-    lines.extend(recovery.chosen().iter().map(|Chosen { new, survivor, last, stamp }| {
-        let (name, shape) = (describe::range(new.range), describe::shape(&new.shape));
         format!(
-            "{name}: {shape}\n  kept by node {}: its log ends at {last}, {}",
-            describe::node(*survivor),
-            describe::stamp(*stamp)
+            "  node {} becomes {}, and {part}",
+            describe::format_node_id(*node),
+            describe::format_node_id(*successor)
         )
     }));
-    lines.extend(recovery.lost().iter().map(|new| format!("LOST: all keys {}", describe::shape(&new.shape))));
+    lines.extend(recovery.chosen().iter().map(|Chosen { new, survivor, last, stamp }| {
+        let (name, shape) = (describe::format_range_id(new.range), describe::format_descriptor(&new.shape));
+        format!(
+            "{name}: {shape}\n  kept by node {}: its log ends at {last}, {}",
+            describe::format_node_id(*survivor),
+            describe::format_timestamp(*stamp)
+        )
+    }));
+    lines.extend(
+        recovery.lost().iter().map(|new| format!("LOST: all keys {}", describe::format_descriptor(&new.shape))),
+    );
     lines.join("\n")
         + "\n\nAll other nodes are GIVEN UP, and all other replicas are deleted.\n\
            - Writes that only those had are LOST, acknowledged or not: all behind the last entries above.\n\

@@ -1,14 +1,14 @@
-//! [`Catalog`]: the search indexes and dictionaries of an export. None is dropped silently: if the RDB file cannot hold one, the commands that create
+//! [`SearchCatalog`]: the search indexes and dictionaries of an export. None is dropped silently: if the RDB file cannot hold one, the commands that create
 //! it are printed.
 
 use bytes::Bytes;
 use dstore_search::{Dictionary, IndexDefinition, check_savable, save_dictionaries};
 use dstore_storage::Reader;
 
-use crate::restore::Definitions;
+use crate::restore::SearchDefinitions;
 
 #[derive(Default)]
-pub(super) struct Catalog {
+pub(super) struct SearchCatalog {
     /// The search indexes that go into the RDB file, each with its aliases.
     pub(super) indexes: Vec<(IndexDefinition, Vec<Bytes>)>,
     pub(super) dictionaries: Vec<(Bytes, Dictionary)>,
@@ -16,30 +16,35 @@ pub(super) struct Catalog {
     pub(super) left_out: Vec<String>,
 }
 
-impl Catalog {
+impl SearchCatalog {
     /// Reads the search definitions from restored data. If `has_search` is false, all of them go into `left_out`.
-    pub(super) fn read(data: &dyn Reader, has_search: bool) -> anyhow::Result<Catalog> {
-        let (mut catalog, Definitions { indexes, dictionaries }) = (Catalog::default(), Definitions::read(data)?);
+    pub(super) fn read(data: &dyn Reader, has_search: bool) -> anyhow::Result<SearchCatalog> {
+        let (mut catalog, SearchDefinitions { indexes, dictionaries }) =
+            (SearchCatalog::default(), SearchDefinitions::read(data)?);
         for (index, aliases) in indexes {
             if has_search && check_savable(&index, &aliases).is_ok() {
                 catalog.indexes.push((index, aliases));
             } else {
-                catalog.left_out.extend(index.commands().iter().map(line));
-                catalog.left_out.extend(aliases.iter().map(|alias| line([&b"FT.ALIASADD"[..], alias, index.name()])));
+                catalog.left_out.extend(index.to_create_commands().iter().map(format_command_line));
+                catalog.left_out.extend(
+                    aliases.iter().map(|alias| format_command_line([&b"FT.ALIASADD"[..], alias, index.name()])),
+                );
             }
         }
         for (name, dictionary) in dictionaries {
             if has_search && save_dictionaries(&[(name.clone(), dictionary.clone())]).is_ok() {
                 catalog.dictionaries.push((name, dictionary));
             } else {
-                catalog.left_out.push(line([&b"FT.DICTADD"[..], &name].into_iter().chain(dictionary.terms())));
+                catalog
+                    .left_out
+                    .push(format_command_line([&b"FT.DICTADD"[..], &name].into_iter().chain(dictionary.terms())));
             }
         }
         Ok(catalog)
     }
 }
 
-fn line(command: impl IntoIterator<Item = impl AsRef<[u8]>>) -> String {
+fn format_command_line(command: impl IntoIterator<Item = impl AsRef<[u8]>>) -> String {
     let words = command.into_iter().map(|word| {
         let text = word.as_ref().escape_ascii().to_string();
         if text.is_empty() || text.contains([' ', '\\']) { format!("\"{text}\"") } else { text }

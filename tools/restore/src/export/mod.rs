@@ -23,10 +23,10 @@ use dstore_storage::date::time;
 use dstore_storage_rocksdb::{RocksEngine, RocksOptions};
 use indicatif::HumanCount;
 
-use self::write::{ExportSummary, Format, write};
-use crate::backup::{back_up, low_priority_cluster};
+use self::write::{ExportSummary, RdbFormat, write_rdb_file};
+use crate::backup::{back_up, lower_priority_and_throttle};
 use crate::progress::ProgressLine;
-use crate::restore::{Restored, Source};
+use crate::restore::{BackupSelection, RestoreSummary};
 
 #[derive(Args)]
 #[command(
@@ -45,8 +45,8 @@ pub struct Export {
     file: Option<PathBuf>,
 
     /// Who will load it
-    #[arg(long = "for", value_enum, ignore_case = true, default_value_t = Loader::Redis)]
-    loader: Loader,
+    #[arg(long = "for", value_enum, ignore_case = true, default_value_t = TargetServer::Redis)]
+    loader: TargetServer,
 
     /// Leave out search indexes, dictionaries and suggestions, for a Redis without the search module
     #[arg(long)]
@@ -60,11 +60,11 @@ pub struct Export {
     rate: ByteSize,
 
     #[command(flatten)]
-    source: Source,
+    source: BackupSelection,
 }
 
 #[derive(Clone, Copy, ValueEnum)]
-enum Loader {
+enum TargetServer {
     /// The oldest Redis that has a form for all the data; if that is 7.2, Valkey too
     Redis,
     /// Valkey from 9.0 on
@@ -109,22 +109,22 @@ impl Export {
         if backups.is_none() {
             let target = self.connect.target()?;
             // Fail fast on a wrong address, which the backup would retry for a minute.
-            ClusterConnection::connect(target.clone())?.ask(&[b"PING"], false)?;
-            back_up(&own, &low_priority_cluster(target, self.rate))?;
+            ClusterConnection::connect(target.clone())?.call_with_retries(&[b"PING"], false)?;
+            back_up(&own, &lower_priority_and_throttle(target, self.rate))?;
         }
         let (store, choice) = self.source.open(backups.unwrap_or(&own))?;
         let (engine, mut line) =
             (RocksEngine::open(&scratch.join("data"), &RocksOptions::default())?, ProgressLine::new());
-        let Restored { last, state_ms, .. } = choice.restore(&store, &engine, &mut line)?;
+        let RestoreSummary { last, state_ms, .. } = choice.restore(&store, &engine, &mut line)?;
         let format = match self.loader {
-            Loader::Redis => None,
-            Loader::Valkey => Some(Format::Valkey),
-            Loader::Redis74 => Some(Format::Redis74),
-            Loader::Redis72 => Some(Format::Common),
+            TargetServer::Redis => None,
+            TargetServer::Valkey => Some(RdbFormat::Valkey),
+            TargetServer::Redis74 => Some(RdbFormat::Redis74),
+            TargetServer::Redis72 => Some(RdbFormat::Common),
         };
-        let has_search = !self.no_search && matches!(self.loader, Loader::Redis | Loader::Redis74);
+        let has_search = !self.no_search && matches!(self.loader, TargetServer::Redis | TargetServer::Redis74);
         let (partial, shown) = (scratch.join("partial"), || format!("cannot write {}", file.display()));
-        let written = write((&engine, last), format, has_search, &partial, &mut line).with_context(shown)?;
+        let written = write_rdb_file((&engine, last), format, has_search, &partial, &mut line).with_context(shown)?;
         drop(line);
         fs::rename(&partial, file).with_context(shown)?;
         sync_parent(file).with_context(shown)?;
@@ -135,16 +135,18 @@ impl Export {
             HumanCount(written.keys),
             time(state_ms)
         ));
-        Ok(report(&written))
+        Ok(print_export_summary(&written))
     }
 }
 
-fn report(written: &ExportSummary) -> ExitCode {
+fn print_export_summary(written: &ExportSummary) -> ExitCode {
     say(match written.format {
-        Format::Common => "Redis and Valkey load it from 7.2 on\n",
-        Format::Redis74 => "Redis loads it from 7.4 on. Valkey needs --for valkey\n",
-        Format::Redis88 => "Redis loads it from 8.8 on. An older one needs --for redis-7.4, and Valkey --for valkey\n",
-        Format::Valkey => "Valkey loads it from 9.0 on\n",
+        RdbFormat::Common => "Redis and Valkey load it from 7.2 on\n",
+        RdbFormat::Redis74 => "Redis loads it from 7.4 on. Valkey needs --for valkey\n",
+        RdbFormat::Redis88 => {
+            "Redis loads it from 8.8 on. An older one needs --for redis-7.4, and Valkey --for valkey\n"
+        }
+        RdbFormat::Valkey => "Valkey loads it from 9.0 on\n",
     });
     if written.documents > 0 {
         say(&format!(

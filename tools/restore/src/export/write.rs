@@ -8,7 +8,7 @@ use std::path::Path;
 
 use anyhow::{Context as _, bail};
 use bytes::Bytes;
-use dstore_import::Listing;
+use dstore_import::CappedListing;
 use dstore_kv::{Direction, LuaDialect, evaluate, load_elsewhere};
 use dstore_node::DATABASES;
 use dstore_rdb::{
@@ -24,21 +24,21 @@ use dstore_storage::layout::{Stamp, key};
 use dstore_storage_rocksdb::RocksEngine;
 use indicatif::HumanCount;
 
-use super::indexes::Catalog;
+use super::indexes::SearchCatalog;
 use crate::progress::ProgressLine;
 use crate::restore::OfflineView;
 
 /// Output is buffered up to this size before it is written to the file.
 const WRITE_BUFFER_BYTES: usize = 1 << 20;
 /// Maximum names that the report lists for each kind of omitted or changed data.
-const LISTED_MAX: usize = 20;
+const LISTED_NAMES_MAX: usize = 20;
 /// The RDB type byte of a stream with state that only Redis 8.8 knows.
-const STREAM_OF_8_8: u8 = 27;
-const MODULE_VALUE: u8 = 7;
+const RDB_TYPE_STREAM_REDIS_8_8: u8 = 27;
+const RDB_TYPE_MODULE: u8 = 7;
 
 /// An RDB format, named after the servers that load it. The formats of Redis are ordered from oldest to newest.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Format {
+pub(super) enum RdbFormat {
     #[default]
     Common,
     Redis74,
@@ -46,31 +46,31 @@ pub(super) enum Format {
     Valkey,
 }
 
-impl Format {
+impl RdbFormat {
     /// The oldest RDB format of Redis that holds this DUMP payload without loss.
-    fn needed_for(payload: &[u8]) -> Format {
+    fn oldest_for_payload(payload: &[u8]) -> RdbFormat {
         match payload.first() {
-            Some(&STREAM_OF_8_8) => Format::Redis88,
-            _ if has_field_deadlines(payload) => Format::Redis74,
-            _ => Format::Common,
+            Some(&RDB_TYPE_STREAM_REDIS_8_8) => RdbFormat::Redis88,
+            _ if has_field_deadlines(payload) => RdbFormat::Redis74,
+            _ => RdbFormat::Common,
         }
     }
 
     /// The Lua dialects of the servers that must be able to load a file of this format.
-    fn loaders(self) -> &'static [LuaDialect] {
+    fn target_lua_dialects(self) -> &'static [LuaDialect] {
         match self {
-            Format::Common => &[LuaDialect::Redis, LuaDialect::Valkey],
-            Format::Redis74 | Format::Redis88 => &[LuaDialect::Redis],
-            Format::Valkey => &[LuaDialect::Valkey],
+            RdbFormat::Common => &[LuaDialect::Redis, LuaDialect::Valkey],
+            RdbFormat::Redis74 | RdbFormat::Redis88 => &[LuaDialect::Redis],
+            RdbFormat::Valkey => &[LuaDialect::Valkey],
         }
     }
 
     fn writer(self) -> FileWriter {
         match self {
-            Format::Common => FileWriter::new(Dialect::Common, Packing::default()),
-            Format::Redis74 => FileWriter::new(Dialect::Redis, Packing::default()),
-            Format::Redis88 => FileWriter::for_redis_8_8(Packing::default()),
-            Format::Valkey => FileWriter::new(Dialect::Valkey, Packing::default()),
+            RdbFormat::Common => FileWriter::new(Dialect::Common, Packing::default()),
+            RdbFormat::Redis74 => FileWriter::new(Dialect::Redis, Packing::default()),
+            RdbFormat::Redis88 => FileWriter::for_redis_8_8(Packing::default()),
+            RdbFormat::Valkey => FileWriter::new(Dialect::Valkey, Packing::default()),
         }
     }
 }
@@ -78,40 +78,40 @@ impl Format {
 /// The summary of an export: what the RDB file holds, and what was omitted or changed.
 #[derive(Default)]
 pub(super) struct ExportSummary {
-    pub(super) format: Format,
+    pub(super) format: RdbFormat,
     pub(super) keys: u64,
     /// The number of exported keys that are JSON documents.
     pub(super) documents: u64,
     /// Hashes that are omitted, because the RDB format has no field expiry.
-    pub(super) left_out: Listing,
+    pub(super) left_out: CappedListing,
     /// Streams that are exported without the state that only Redis 8.8 knows.
-    pub(super) downgraded_streams: Listing,
+    pub(super) downgraded_streams: CappedListing,
     /// Function libraries that are omitted because they would keep the target server from starting, each with the reason.
-    pub(super) refused_libraries: Listing,
+    pub(super) refused_libraries: CappedListing,
     /// Function libraries with string escapes that the target server's Lua reads differently.
-    pub(super) changed_libraries: Listing,
+    pub(super) changed_libraries: CappedListing,
     /// Whether only a server with the search module can load the file.
     pub(super) needs_search: bool,
-    pub(super) suggestions_left_out: Listing,
-    pub(super) vector_sets_left_out: Listing,
+    pub(super) suggestions_left_out: CappedListing,
+    pub(super) vector_sets_left_out: CappedListing,
     /// The commands for the indexes and dictionaries that are left out.
     pub(super) search_commands: Vec<String>,
 }
 
 #[derive(Debug, thiserror::Error)]
 #[error("a value needs a newer format")]
-struct NeedsFormat(Format);
+struct FormatTooOldError(RdbFormat);
 
 /// Writes the data, as of the timestamp `last`, to an RDB file. Without a `chosen` format, uses the oldest that holds every value. The version is in
 /// the file's header, so the export restarts, at most twice, when a value needs a newer one.
-pub(super) fn write(
+pub(super) fn write_rdb_file(
     (engine, last): (&RocksEngine, Stamp),
-    chosen: Option<Format>,
+    chosen: Option<RdbFormat>,
     has_search: bool,
     path: &Path,
     line: &mut ProgressLine,
 ) -> anyhow::Result<ExportSummary> {
-    let mut format = chosen.unwrap_or(Format::Common);
+    let mut format = chosen.unwrap_or(RdbFormat::Common);
     loop {
         let written = ExportSummary { format, ..ExportSummary::default() };
         let writing = RdbExporter {
@@ -124,14 +124,14 @@ pub(super) fn write(
         };
         match writing.write_all(last, line) {
             Ok(written) => return Ok(written),
-            Err(error) => format = error.downcast::<NeedsFormat>()?.0,
+            Err(error) => format = error.downcast::<FormatTooOldError>()?.0,
         }
     }
 }
 
-fn list(listing: &mut Listing, line: impl std::fmt::Display) {
+fn add_to_listing(listing: &mut CappedListing, line: impl std::fmt::Display) {
     listing.count += 1;
-    if listing.lines.len() < LISTED_MAX {
+    if listing.lines.len() < LISTED_NAMES_MAX {
         listing.lines.push(line.to_string());
     }
 }
@@ -148,10 +148,10 @@ struct RdbExporter<'a> {
 
 impl RdbExporter<'_> {
     fn write_all(mut self, last: Stamp, line: &mut ProgressLine) -> anyhow::Result<ExportSummary> {
-        let Catalog { indexes, dictionaries, left_out } = Catalog::read(self.engine, self.has_search)?;
+        let SearchCatalog { indexes, dictionaries, left_out } = SearchCatalog::read(self.engine, self.has_search)?;
         self.written.search_commands = left_out;
         if !indexes.is_empty() || !dictionaries.is_empty() {
-            self.need_search()?;
+            self.require_search_module()?;
             self.rdb.module_data(save_indexes(&indexes)?);
         }
         self.write_functions()?;
@@ -168,9 +168,9 @@ impl RdbExporter<'_> {
     }
 
     /// Records that the file needs the search module. Fails if the format is older than Redis 7.4, in whose encoding the module's data is written.
-    fn need_search(&mut self) -> Result<(), NeedsFormat> {
+    fn require_search_module(&mut self) -> Result<(), FormatTooOldError> {
         self.written.needs_search = true;
-        if self.written.format == Format::Common { Err(NeedsFormat(Format::Redis74)) } else { Ok(()) }
+        if self.written.format == RdbFormat::Common { Err(FormatTooOldError(RdbFormat::Redis74)) } else { Ok(()) }
     }
 
     fn flush(&mut self) -> anyhow::Result<()> {
@@ -193,7 +193,7 @@ impl RdbExporter<'_> {
     /// Writes a function library, unless a target server would refuse it. `taken` has the function names that are already in the file.
     fn write_library(&mut self, name: &[u8], text: &[u8], taken: &mut BTreeSet<String>) -> anyhow::Result<()> {
         let (name, mut loaded) = (name.escape_ascii(), None);
-        for &dialect in self.written.format.loaders() {
+        for &dialect in self.written.format.target_lua_dialects() {
             let why = match load_elsewhere(text, dialect) {
                 Ok(library) => match library.functions.iter().find(|function| taken.contains(*function)) {
                     Some(function) => format!("another library has a function {function}"),
@@ -203,17 +203,19 @@ impl RdbExporter<'_> {
                     }
                 },
                 // Only Valkey refuses this library, and the user has not asked for Valkey: restart in a format for Redis only.
-                Err(_) if self.may_upgrade && loaded.is_some() => return Err(NeedsFormat(Format::Redis74).into()),
+                Err(_) if self.may_upgrade && loaded.is_some() => {
+                    return Err(FormatTooOldError(RdbFormat::Redis74).into());
+                }
                 Err(why) => why.replace(char::is_control, " "),
             };
             let is_for_valkey = dialect == LuaDialect::Redis && load_elsewhere(text, LuaDialect::Valkey).is_ok();
             let hint = if is_for_valkey { " (--for valkey keeps it)" } else { "" };
-            list(&mut self.written.refused_libraries, format_args!("{name}: {why}{hint}"));
+            add_to_listing(&mut self.written.refused_libraries, format_args!("{name}: {why}{hint}"));
             return Ok(());
         }
         if let Some(library) = loaded {
             if library.has_other_strings {
-                list(&mut self.written.changed_libraries, name);
+                add_to_listing(&mut self.written.changed_libraries, name);
             }
             taken.extend(library.functions);
         }
@@ -233,13 +235,13 @@ impl RdbExporter<'_> {
                 let name = Bytes::from(key::decode(data_key)?.key);
                 let head = Head::decode(record)?;
                 // Check that the format supports vector sets before running DUMP, which is slow for them.
-                if head.kind != Kind::VectorSet || self.written.format == Format::Redis88 {
+                if head.kind != Kind::VectorSet || self.written.format == RdbFormat::Redis88 {
                     self.write_key(db, &name, head.expires_at_ms, last)?;
                 } else if head.expires_at_ms.is_none_or(|ms| ms > last.ms()) {
                     if self.may_upgrade {
-                        return Err(NeedsFormat(Format::Redis88).into());
+                        return Err(FormatTooOldError(RdbFormat::Redis88).into());
                     }
-                    list(&mut self.written.vector_sets_left_out, name.escape_ascii());
+                    add_to_listing(&mut self.written.vector_sets_left_out, name.escape_ascii());
                 }
                 line.show(|_| format!("{} keys are written", HumanCount(self.written.keys)));
             }
@@ -251,7 +253,8 @@ impl RdbExporter<'_> {
     fn write_key(&mut self, db: u8, name: &Bytes, deadline_ms: Option<u64>, last: Stamp) -> anyhow::Result<()> {
         let spec = CommandSpec::of(CommandId::Dump);
         let args = [Bytes::from_static(b"DUMP"), name.clone()];
-        let outcome = OfflineView(self.engine).read(db, last, |view, context| evaluate(spec, &args, view, context))?;
+        let outcome = OfflineView(self.engine)
+            .with_read_context(db, last, |view, context| evaluate(spec, &args, view, context))?;
         let payload = match outcome.reply {
             Reply::Bulk(payload) => payload,
             Reply::Null => return Ok(()), // the key has expired
@@ -268,26 +271,26 @@ impl RdbExporter<'_> {
 
     /// Converts a DUMP payload to the file's RDB format. None if the format cannot hold the value.
     fn convert_payload(&mut self, name: &[u8], payload: Bytes) -> anyhow::Result<Option<Bytes>> {
-        let parts = payload.strip_prefix(&[MODULE_VALUE]).and_then(|parts| ModuleParts::new(parts, 0).ok());
+        let parts = payload.strip_prefix(&[RDB_TYPE_MODULE]).and_then(|parts| ModuleParts::new(parts, 0).ok());
         if parts.is_some_and(|parts| parts.name() == ModuleName::SUGGESTIONS) {
             if !self.has_search {
-                list(&mut self.written.suggestions_left_out, name.escape_ascii());
+                add_to_listing(&mut self.written.suggestions_left_out, name.escape_ascii());
                 return Ok(None);
             }
-            self.need_search()?;
+            self.require_search_module()?;
         }
         let hash =
             |dialect, ms_max: u64| Ok(Some(rewrite_hash(&payload, dialect, usize::MAX, &|ms| ms.min(ms_max))?.into()));
-        match (Format::needed_for(&payload), self.written.format) {
-            (needed, format) if self.may_upgrade && needed > format => Err(NeedsFormat(needed).into()),
-            (Format::Redis74, Format::Common) => {
-                list(&mut self.written.left_out, name.escape_ascii());
+        match (RdbFormat::oldest_for_payload(&payload), self.written.format) {
+            (needed, format) if self.may_upgrade && needed > format => Err(FormatTooOldError(needed).into()),
+            (RdbFormat::Redis74, RdbFormat::Common) => {
+                add_to_listing(&mut self.written.left_out, name.escape_ascii());
                 Ok(None)
             }
-            (Format::Redis74, Format::Valkey) => hash(Dialect::Valkey, u64::MAX),
-            (Format::Redis74, _) => hash(Dialect::Redis, REDIS_FIELD_DEADLINE_MS_MAX),
-            (Format::Redis88, format) if format != Format::Redis88 => {
-                list(&mut self.written.downgraded_streams, name.escape_ascii());
+            (RdbFormat::Redis74, RdbFormat::Valkey) => hash(Dialect::Valkey, u64::MAX),
+            (RdbFormat::Redis74, _) => hash(Dialect::Redis, REDIS_FIELD_DEADLINE_MS_MAX),
+            (RdbFormat::Redis88, format) if format != RdbFormat::Redis88 => {
+                add_to_listing(&mut self.written.downgraded_streams, name.escape_ascii());
                 Ok(Some(payload))
             }
             _ => Ok(Some(payload)),

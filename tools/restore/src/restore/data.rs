@@ -11,7 +11,7 @@ pub(crate) struct OfflineView<'a>(pub &'a RocksEngine);
 
 impl OfflineView<'_> {
     /// Calls `read` with a command context for database `db` at the timestamp `at`, without limits on reply size or work.
-    pub(crate) fn read<T>(&self, db: u8, at: Stamp, read: impl FnOnce(&dyn View, Context<'_>) -> T) -> T {
+    pub(crate) fn with_read_context<T>(&self, db: u8, at: Stamp, read: impl FnOnce(&dyn View, Context<'_>) -> T) -> T {
         thread_local! {
             /// The range state holds a cache and the ACL users. It is reused, so that they are not built again for each key.
             static STATE: RangeState = RangeState::default();
@@ -27,13 +27,13 @@ impl OfflineView<'_> {
     }
 }
 
-fn unreadable(error: dstore_storage::EngineError) -> ViewError {
+fn to_view_error(error: dstore_storage::EngineError) -> ViewError {
     ViewError::Unreadable(Box::new(error))
 }
 
 impl View for OfflineView<'_> {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ViewError> {
-        self.0.get(key).map_err(unreadable)
+        self.0.get(key).map_err(to_view_error)
     }
 
     fn scan(
@@ -42,12 +42,12 @@ impl View for OfflineView<'_> {
         direction: Direction,
         visit: &mut Visitor<'_>,
     ) -> Result<(), ViewError> {
-        let mut cursor = self.0.scan(span, direction).map_err(unreadable)?;
+        let mut cursor = self.0.scan(span, direction).map_err(to_view_error)?;
         while let Some((key, value)) = cursor.entry() {
             if visit(key, value).is_break() {
                 break;
             }
-            cursor.advance().map_err(unreadable)?;
+            cursor.advance().map_err(to_view_error)?;
         }
         Ok(())
     }

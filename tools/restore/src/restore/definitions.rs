@@ -1,4 +1,4 @@
-//! [`Definitions`]: reads the search catalog from restored data. Indexes and dictionaries are not keys, so export and undo must copy them separately.
+//! [`SearchDefinitions`]: reads the search catalog from restored data. Indexes and dictionaries are not keys, so export and undo must copy them separately.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -10,22 +10,22 @@ use dstore_storage::layout::library::catalog::{ALIAS, DICTIONARY_SPAN, INDEX, SP
 use dstore_storage::{Direction, Reader};
 
 /// The search indexes, aliases and dictionaries that a backup defines.
-pub(crate) struct Definitions {
+pub(crate) struct SearchDefinitions {
     /// Each index with its aliases.
     pub indexes: Vec<(IndexDefinition, Vec<Bytes>)>,
     /// The name and the terms of each dictionary.
     pub dictionaries: Vec<(Bytes, Dictionary)>,
 }
 
-impl Definitions {
+impl SearchDefinitions {
     /// Reads all search definitions from restored data.
     ///
     /// # Errors
     ///
     /// The engine has failed, or a definition is damaged.
-    pub(crate) fn read(data: &dyn Reader) -> anyhow::Result<Definitions> {
+    pub(crate) fn read(data: &dyn Reader) -> anyhow::Result<SearchDefinitions> {
         let (mut indexes, mut aliases) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
-        for (name, record) in records(data, SPAN)? {
+        for (name, record) in read_catalog_records(data, SPAN)? {
             if record.starts_with(&[ALIAS]) {
                 aliases.entry(record.slice(1..)).or_default().push(name);
             } else {
@@ -38,14 +38,15 @@ impl Definitions {
             let aliases = aliases.remove(index.name()).unwrap_or_default();
             (index, aliases)
         });
-        let dictionaries =
-            records(data, DICTIONARY_SPAN)?.into_iter().map(|(name, record)| (name, Dictionary::from_record(record)));
-        Ok(Definitions { indexes: indexes.collect(), dictionaries: dictionaries.collect() })
+        let dictionaries = read_catalog_records(data, DICTIONARY_SPAN)?
+            .into_iter()
+            .map(|(name, record)| (name, Dictionary::from_record(record)));
+        Ok(SearchDefinitions { indexes: indexes.collect(), dictionaries: dictionaries.collect() })
     }
 }
 
 /// Reads all records in one span of the search catalog, as pairs of name and value.
-fn records(data: &dyn Reader, span: Range<[u8; 3]>) -> anyhow::Result<Vec<(Bytes, Bytes)>> {
+fn read_catalog_records(data: &dyn Reader, span: Range<[u8; 3]>) -> anyhow::Result<Vec<(Bytes, Bytes)>> {
     let mut records = Vec::new();
     let mut cursor = data.scan(&span.start[..]..&span.end[..], Direction::Forward)?;
     while let Some((key, record)) = cursor.entry() {

@@ -10,18 +10,20 @@ use std::ops::{Bound, Range};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
-use dstore_backup::{Manifest, RangeBackup, Store, in_parallel};
+use dstore_backup::{Manifest, RangeBackup, Store, try_map_in_parallel};
 use dstore_kv::{Change, View, ViewError, Visitor};
 use dstore_node::offline::NewRange;
-use dstore_node::{AUTOMATIC_MAX, Entry, LEVEL, Phase, Shape, USER_RANGE, decode_level};
+use dstore_node::{
+    AUTO_UPGRADE_LEVEL_MAX, Entry, LEVEL_MAX, LocalDescriptor, SplitMergePhase, USER_RANGE, decode_level,
+};
 use dstore_storage::layout::head::Head;
 use dstore_storage::layout::{Stamp, key, local, tag};
 use dstore_storage::snapshot::Spans;
 use dstore_storage::{Direction, Engine, EngineError, RangeId, Reader, WriteOp};
 use dstore_storage_rocksdb::RocksEngine;
 
-use super::{RestoreError, bytes_progress};
-use crate::debug::recover::write;
+use super::{RestoreError, byte_progress_callback};
+use crate::debug::recover::write_batch_with_retries;
 use crate::progress::ProgressLine;
 
 /// Maximum expiry index records in one write batch.
@@ -46,16 +48,16 @@ pub(super) struct MultiRangeRestore<'a> {
 struct TargetRanges(BTreeMap<Bytes, (RangeId, Bytes)>);
 
 impl TargetRanges {
-    fn of(&self, data_key: &[u8]) -> Option<RangeId> {
+    fn range_of_key(&self, data_key: &[u8]) -> Option<RangeId> {
         let (_, (range, end)) = self.0.range::<[u8], _>((Bound::Unbounded, Bound::Included(data_key))).next_back()?;
         (*end > data_key).then_some(*range)
     }
 
     /// Translates a put or delete in an old range's expiry index into one in the target range's index. None if the key is outside `owned`, the old
     /// range's span, or outside all targets.
-    fn index(&self, owned: &Range<Bytes>, key: &[u8], value: Option<Bytes>) -> Option<WriteOp> {
+    fn translate_expiry_index_write(&self, owned: &Range<Bytes>, key: &[u8], value: Option<Bytes>) -> Option<WriteOp> {
         let (_, data_key) = local::decode_expiry(key).filter(|(_, key)| owned.start <= *key && *key < owned.end)?;
-        let key = local::moved_to(self.of(data_key)?, key);
+        let key = local::moved_to(self.range_of_key(data_key)?, key);
         Some(value.map_or(WriteOp::Delete { key: key.clone() }, |value| WriteOp::Put { key, value }))
     }
 }
@@ -91,7 +93,7 @@ impl<'a> MultiRangeRestore<'a> {
     }
 
     /// Restores only these ranges of the backup.
-    pub(super) fn only(engine: &'a RocksEngine, ranges: &[NewRange]) -> MultiRangeRestore<'a> {
+    pub(super) fn for_ranges(engine: &'a RocksEngine, ranges: &[NewRange]) -> MultiRangeRestore<'a> {
         let targets = ranges.iter().map(|new| (new.shape.span.start.clone(), (new.range, new.shape.span.end.clone())));
         MultiRangeRestore { targets: TargetRanges(targets.collect()), ..MultiRangeRestore::new(engine) }
     }
@@ -107,13 +109,13 @@ impl<'a> MultiRangeRestore<'a> {
         let mut wanted = Vec::new();
         for stored in &backup.ranges {
             let span = stored.data_span().map_err(RestoreError::Damaged)?;
-            wanted.extend(self.targets.of(&span.start).map(|_| stored));
+            wanted.extend(self.targets.range_of_key(&span.start).map(|_| stored));
             self.ranges.insert(RangeId(stored.range), SourceRange { span, keys: BTreeMap::new() });
             self.last = self.last.max(Stamp::from_u64(stored.stamp));
         }
         let (added, mut show) =
-            (AtomicU64::new(0), bytes_progress(line, wanted.iter().map(|stored| stored.bytes).sum()));
-        let records = in_parallel(
+            (AtomicU64::new(0), byte_progress_callback(line, wanted.iter().map(|stored| stored.bytes).sum()));
+        let records = try_map_in_parallel(
             &wanted,
             |(): &mut (), stored, has_failed| self.add_range(store, stored, (&added, has_failed)),
             || {
@@ -139,7 +141,7 @@ impl<'a> MultiRangeRestore<'a> {
         let (range, span) = (RangeId(stored.range), stored.data_span().map_err(RestoreError::Damaged)?);
         let spans = Spans::new(vec![span.clone()]).map_err(|error| RestoreError::Damaged(error.to_string()))?;
         let (mut stage, mut batch, mut records) = (self.engine.stage(&spans)?, Vec::new(), BTreeMap::new());
-        store.read::<RestoreError>(stored, |key, value| {
+        store.read_range_records::<RestoreError>(stored, |key, value| {
             added.fetch_add((key.len() + value.len()) as u64, Ordering::Relaxed);
             if has_failed.load(Ordering::Relaxed) {
                 return Err(RestoreError::Cancelled);
@@ -147,29 +149,33 @@ impl<'a> MultiRangeRestore<'a> {
                 stage.put(key, value)?;
             } else if local::decode_expiry(key).is_some() {
                 // During a split or merge, these include expiry records that are stored under the other range's id.
-                batch.extend(self.targets.index(&span, key, Some(Bytes::copy_from_slice(value))));
+                batch.extend(self.targets.translate_expiry_index_write(
+                    &span,
+                    key,
+                    Some(Bytes::copy_from_slice(value)),
+                ));
             } else if *key == local::level_key(range) || database_of_count_key(range, key).is_some() {
                 records.insert(Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));
             }
             if batch.len() == BATCH_RECORDS {
-                write(self.engine, &std::mem::take(&mut batch))?;
+                write_batch_with_retries(self.engine, &std::mem::take(&mut batch))?;
             }
             Ok(())
         })?;
         stage.commit(&[])?;
-        write(self.engine, &batch)?;
+        write_batch_with_retries(self.engine, &batch)?;
         Ok(records)
     }
 
     /// Applies a range's next log entry to the restored data. Writes to the old cluster's own state, such as its membership, are skipped.
-    pub(super) fn apply(&mut self, range: RangeId, entry: Entry) -> Result<(), RestoreError> {
-        let (shape, mut batch) = (entry.ops.last().and_then(Shape::written_by), Vec::new());
+    pub(super) fn apply_log_entry(&mut self, range: RangeId, entry: Entry) -> Result<(), RestoreError> {
+        let (shape, mut batch) = (entry.ops.last().and_then(LocalDescriptor::from_write_op), Vec::new());
         for op in entry.ops {
             let (WriteOp::Put { key, .. } | WriteOp::Delete { key } | WriteOp::DeleteRange { start: key, .. }) = &op;
             match &op {
-                _ if self.owner(range)?.span.contains(key) => {
+                _ if self.source_range_mut(range)?.span.contains(key) => {
                     // Always keep a range delete: it may begin before a target range and still overlap it.
-                    if op.key().is_none_or(|key| self.targets.of(key).is_some()) {
+                    if op.key().is_none_or(|key| self.targets.range_of_key(key).is_some()) {
                         batch.push(op);
                     }
                 }
@@ -177,11 +183,11 @@ impl<'a> MultiRangeRestore<'a> {
                 WriteOp::Put { value, .. } => batch.extend(self.apply_range_local(range, key, Some(value.clone()))?),
                 WriteOp::Delete { .. } => batch.extend(self.apply_range_local(range, key, None)?),
                 WriteOp::DeleteRange { .. } if *key == local::expiry_span(range).start => {
-                    write(self.engine, &std::mem::take(&mut batch))?;
+                    write_batch_with_retries(self.engine, &std::mem::take(&mut batch))?;
                     self.clear_expiry_index(range)?;
                 }
                 WriteOp::DeleteRange { .. } if *key == local::count_span(range).start => {
-                    self.owner(range)?.keys.clear()
+                    self.source_range_mut(range)?.keys.clear()
                 }
                 WriteOp::DeleteRange { .. } => {}
             }
@@ -190,25 +196,25 @@ impl<'a> MultiRangeRestore<'a> {
             self.apply_split_or_merge(range, shape)?;
         }
         self.last = self.last.max(entry.last_stamp);
-        Ok(write(self.engine, &batch)?)
+        Ok(write_batch_with_retries(self.engine, &batch)?)
     }
 
     /// Applies one write of a transaction that is committed, but only prepared in this range. It is idempotent, since the log may have applied the
     /// write already. `staged_at` is the timestamp at which a large value's records were written ahead of the commit, if any were.
-    pub(super) fn write_change(
+    pub(super) fn roll_forward_write(
         &mut self,
         range: RangeId,
         mut change: Change,
         staged_at: Option<Stamp>,
     ) -> Result<(), RestoreError> {
-        let (stamp, span, mut ops) = (self.last, self.owner(range)?.span.clone(), Vec::new());
+        let (stamp, span, mut ops) = (self.last, self.source_range_mut(range)?.span.clone(), Vec::new());
         match &mut change {
             Change::Emptied { db } => {
                 let emptied = db.map_or_else(key::user_span, key::db_span);
                 let (start, end) = (span.start.max(emptied.start.into()), span.end.min(emptied.end.into()));
-                self.owner(range)?.keys.retain(|counted, _| db.is_some_and(|db| db != *counted));
+                self.source_range_mut(range)?.keys.retain(|counted, _| db.is_some_and(|db| db != *counted));
                 ops.extend((start < end).then_some(WriteOp::DeleteRange { start, end }));
-                return self.apply(range, Entry { stamp, last_stamp: stamp, ops });
+                return self.apply_log_entry(range, Entry { stamp, last_stamp: stamp, ops });
             }
             Change::Key { key, record, was } => {
                 *was = self.engine.get(key)?.and_then(|stored| Head::decode(&stored).ok());
@@ -220,9 +226,15 @@ impl<'a> MultiRangeRestore<'a> {
             }
             Change::Sub { .. } => {}
         }
-        dstore_kv::settle([change], &dstore_kv::Owner { range, span }, stamp, &*self.owner(range)?, &mut ops)
-            .map_err(|error| RestoreError::Damaged(error.to_string()))?;
-        self.apply(range, Entry { stamp, last_stamp: stamp, ops })
+        dstore_kv::settle(
+            [change],
+            &dstore_kv::Owner { range, span },
+            stamp,
+            &*self.source_range_mut(range)?,
+            &mut ops,
+        )
+        .map_err(|error| RestoreError::Damaged(error.to_string()))?;
+        self.apply_log_entry(range, Entry { stamp, last_stamp: stamp, ops })
     }
 
     /// The key span of a range of the old cluster.
@@ -232,24 +244,24 @@ impl<'a> MultiRangeRestore<'a> {
 
     /// Removes the keys of one range from the new expiry index.
     fn clear_expiry_index(&mut self, range: RangeId) -> Result<(), RestoreError> {
-        let (owned, mut batch) = (self.owner(range)?.span.clone(), Vec::new());
+        let (owned, mut batch) = (self.source_range_mut(range)?.span.clone(), Vec::new());
         for (_, (target, _)) in
             self.targets.0.iter().filter(|(start, (_, end))| **start < owned.end && owned.start < *end)
         {
             let index = local::expiry_span(*target);
             let mut cursor = self.engine.scan(&index.start..&index.end, Direction::Forward)?;
             while let Some((key, _)) = cursor.entry() {
-                batch.extend(self.targets.index(&owned, key, None));
+                batch.extend(self.targets.translate_expiry_index_write(&owned, key, None));
                 if batch.len() == BATCH_RECORDS {
-                    write(self.engine, &std::mem::take(&mut batch))?;
+                    write_batch_with_retries(self.engine, &std::mem::take(&mut batch))?;
                 }
                 cursor.advance()?;
             }
         }
-        Ok(write(self.engine, &batch)?)
+        Ok(write_batch_with_retries(self.engine, &batch)?)
     }
 
-    fn owner(&mut self, range: RangeId) -> Result<&mut SourceRange, RestoreError> {
+    fn source_range_mut(&mut self, range: RangeId) -> Result<&mut SourceRange, RestoreError> {
         self.ranges.get_mut(&range).ok_or_else(|| RestoreError::Damaged(format!("it has no range {range}")))
     }
 
@@ -262,12 +274,14 @@ impl<'a> MultiRangeRestore<'a> {
         value: Option<Bytes>,
     ) -> Result<Option<WriteOp>, RestoreError> {
         if local::decode_expiry(key).is_some() {
-            let owned = self.owner(range)?.span.clone();
-            return Ok(self.targets.index(&owned, key, value));
+            let owned = self.source_range_mut(range)?.span.clone();
+            return Ok(self.targets.translate_expiry_index_write(&owned, key, value));
         } else if let Some(db) = database_of_count_key(range, key) {
-            self.owner(range)?.keys.insert(db, value.and_then(|count| local::decode_count(&count)).unwrap_or(0));
+            self.source_range_mut(range)?
+                .keys
+                .insert(db, value.and_then(|count| local::decode_count(&count)).unwrap_or(0));
         } else if let Some(level) = value.filter(|_| local::is_level(key)) {
-            if decode_level(&level) > LEVEL {
+            if decode_level(&level) > LEVEL_MAX {
                 return Err(RestoreError::Level(decode_level(&level)));
             }
             self.level = self.level.take().into_iter().chain([level]).max_by_key(|level| decode_level(level));
@@ -276,21 +290,21 @@ impl<'a> MultiRangeRestore<'a> {
     }
 
     /// Updates the old ranges' spans after a split or merge. The same log entry has already corrected the key counts of `range`.
-    fn apply_split_or_merge(&mut self, range: RangeId, shape: Shape) -> Result<(), RestoreError> {
-        match (&shape.phase, shape.child()) {
-            (Some(Phase::Divided(divided)), Some((child, Shape { span, .. }))) => {
+    fn apply_split_or_merge(&mut self, range: RangeId, shape: LocalDescriptor) -> Result<(), RestoreError> {
+        match (&shape.phase, shape.split_child()) {
+            (Some(SplitMergePhase::Divided(divided)), Some((child, LocalDescriptor { span, .. }))) => {
                 self.ranges
                     .insert(child, SourceRange { span, keys: (0..=u8::MAX).zip(divided.keys.clone()).collect() });
             }
-            (Some(Phase::Absorbed(absorbed)), _) => drop(self.ranges.remove(&RangeId(absorbed.range))),
+            (Some(SplitMergePhase::Absorbed(absorbed)), _) => drop(self.ranges.remove(&RangeId(absorbed.range))),
             _ => {}
         }
-        self.owner(range)?.span = shape.span;
+        self.source_range_mut(range)?.span = shape.span;
         Ok(())
     }
 
     /// Checks that the old ranges still cover the whole key space. Returns the newest timestamp in the restored data.
-    pub(super) fn last(&self) -> Result<Stamp, RestoreError> {
+    pub(super) fn checked_newest_timestamp(&self) -> Result<Stamp, RestoreError> {
         let ends: BTreeMap<_, _> = self.ranges.values().map(|owner| (&owner.span.start, &owner.span.end)).collect();
         let (first, end) = (Bytes::from_static(&[tag::USER]), Bytes::from_static(&[tag::USER + 1]));
         // The spans of all ranges except the metadata range must be contiguous.
@@ -302,8 +316,8 @@ impl<'a> MultiRangeRestore<'a> {
     }
 
     /// The feature level of the restored cluster. A restore does not finalize an upgrade.
-    pub(super) fn level(&self) -> u32 {
-        self.level.as_deref().map_or(0, decode_level).max(AUTOMATIC_MAX)
+    pub(super) fn feature_level(&self) -> u32 {
+        self.level.as_deref().map_or(0, decode_level).max(AUTO_UPGRADE_LEVEL_MAX)
     }
 
     /// Completes a restore into a single range: writes the summed key counts and the feature level.
@@ -314,7 +328,10 @@ impl<'a> MultiRangeRestore<'a> {
         }
         let counts = counts.into_iter().map(|(db, keys)| (local::count_key(USER_RANGE, db), local::encode_count(keys)));
         let records = counts.chain(self.level.map(|level| (local::level_key(USER_RANGE), level)));
-        write(self.engine, &records.map(|(key, value)| WriteOp::Put { key, value }).collect::<Vec<_>>())?;
+        write_batch_with_retries(
+            self.engine,
+            &records.map(|(key, value)| WriteOp::Put { key, value }).collect::<Vec<_>>(),
+        )?;
         Ok(())
     }
 }
@@ -326,7 +343,7 @@ fn database_of_count_key(range: RangeId, key: &[u8]) -> Option<u8> {
 
 #[cfg(test)]
 mod tests {
-    use dstore_node::{Absorbed, Divided, Seal};
+    use dstore_node::{AbsorbedRange, FreezePoint, SplitChildState};
     use dstore_storage_rocksdb::RocksOptions;
 
     use super::*;
@@ -347,7 +364,7 @@ mod tests {
 
     /// Applies a log entry, and returns the concatenated key names in the restored expiry index.
     fn after(merged: &mut MultiRangeRestore<'_>, range: RangeId, ops: Vec<WriteOp>) -> String {
-        merged.apply(range, Entry { stamp: Stamp::ZERO, last_stamp: Stamp::ZERO, ops }).unwrap();
+        merged.apply_log_entry(range, Entry { stamp: Stamp::ZERO, last_stamp: Stamp::ZERO, ops }).unwrap();
         let (start, end, mut names) = ([tag::RANGE_LOCAL], [tag::RANGE_LOCAL + 1], String::new());
         let mut cursor = merged.engine.scan(&start..&end, Direction::Forward).unwrap();
         while let Some((key, _)) = cursor.entry() {
@@ -369,26 +386,27 @@ mod tests {
         }
         let shape = |end: &Bytes, phase| WriteOp::Put {
             key: local::span_key(USER_RANGE),
-            value: Shape { span: start.clone()..end.clone(), generation: 4, phase: Some(phase) }.encode(),
+            value: LocalDescriptor { span: start.clone()..end.clone(), generation: 4, phase: Some(phase) }.encode(),
         };
-        let divided = Divided { child: CHILD.0, end: end.clone(), keys: vec![2], bytes: Vec::new(), expiring: None };
-        let absorbed = Absorbed { range: CHILD.0, seal: Seal { index: 9, term: 2 } };
+        let divided =
+            SplitChildState { child: CHILD.0, end: end.clone(), keys: vec![2], bytes: Vec::new(), expiring: None };
+        let absorbed = AbsorbedRange { range: CHILD.0, seal: FreezePoint { index: 9, term: 2 } };
         let index = local::expiry_span(USER_RANGE);
         let flush = WriteOp::DeleteRange { start: index.start.into(), end: index.end.into() };
         let (one, other) = (USER_RANGE, CHILD);
         for (range, ops, names) in [
             (one, vec![put(one, "a"), put(one, "i"), put(one, "j"), count(one, 3)], "aij"),
             (one, vec![put(other, "i"), put(other, "x"), delete(other, "j")], "aij"),
-            (one, vec![count(one, 1), shape(&cut, Phase::Divided(divided))], "aij"),
+            (one, vec![count(one, 1), shape(&cut, SplitMergePhase::Divided(divided))], "aij"),
             (one, vec![delete(one, "i"), delete(one, "j")], "aij"),
             (other, vec![delete(other, "j"), put(other, "k"), count(other, 3)], "aik"),
             (one, vec![put(one, "b"), flush, put(one, "c")], "cik"),
-            (one, vec![count(one, 4), shape(&end, Phase::Absorbed(absorbed))], "cik"),
+            (one, vec![count(one, 4), shape(&end, SplitMergePhase::Absorbed(absorbed))], "cik"),
             (one, vec![put(one, "i"), delete(other, "i"), delete(one, "k")], "ci"),
         ] {
             assert_eq!(after(&mut merged, range, ops), names);
         }
-        merged.last().unwrap();
+        merged.checked_newest_timestamp().unwrap();
         merged.finish().unwrap();
         assert_eq!(key_count(&engine, USER_RANGE, 0).unwrap(), 4);
     }
@@ -415,7 +433,7 @@ mod tests {
             (USER_RANGE, set("a", Head::string(1, None)), ""),
             (USER_RANGE, Change::Emptied { db: Some(0) }, ""),
         ] {
-            merged.write_change(range, change, Some(Stamp::from_ms(3))).unwrap();
+            merged.roll_forward_write(range, change, Some(Stamp::from_ms(3))).unwrap();
             assert_eq!(after(&mut merged, range, Vec::new()), indexed);
         }
         merged.finish().unwrap();

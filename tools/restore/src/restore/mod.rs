@@ -23,13 +23,13 @@ use bytes::Bytes;
 use clap::Args;
 use dstore_backup::{
     AccessMode, LogPrefixes, Manifest, RangeBackup, ReplayPlan, RestorePoint, Store, StoreError, StoreLocation,
-    TransactionResolution, in_parallel,
+    TransactionResolution, try_map_in_parallel,
 };
 use dstore_config::data_dir::DataDir;
 use dstore_config::identity::{Identity, Membership, Plan, node_text, plan_alone};
 use dstore_config::terminal::{complain, say};
 use dstore_node::offline::{NewRange, begin_restored, begin_system};
-use dstore_node::{Entry, EntryError, LEVEL, USER_RANGE, decode_level, ranges_in};
+use dstore_node::{Entry, EntryError, LEVEL_MAX, USER_RANGE, decode_level, ranges_in};
 use dstore_storage::date::time;
 use dstore_storage::layout::{Stamp, local};
 use dstore_storage::snapshot::Spans;
@@ -38,11 +38,11 @@ use dstore_storage_rocksdb::{RocksEngine, RocksOptions};
 use indicatif::{HumanBytes, HumanCount};
 
 pub(crate) use self::data::OfflineView;
-pub(crate) use self::definitions::Definitions;
+pub(crate) use self::definitions::SearchDefinitions;
 use self::merge::{MultiRangeRestore, key_count};
 pub(crate) use self::moment::Cutoff;
-use self::part::Part;
-use crate::debug::recover::write;
+use self::part::NodeRestorePart;
+use crate::debug::recover::write_batch_with_retries;
 use crate::progress::ProgressLine;
 
 /// The arguments of `dstore restore`.
@@ -53,7 +53,7 @@ pub struct Restore {
     place: StoreLocation,
 
     #[command(flatten)]
-    source: Source,
+    source: BackupSelection,
 
     /// Directory for the data of the node; it must be empty, or not exist
     #[arg(long, value_name = "DIR", required_unless_present = "nodes")]
@@ -65,18 +65,18 @@ pub struct Restore {
 
     /// Restore only this part, as --nodes has printed it
     #[arg(long, value_name = "PART", conflicts_with_all = ["at", "to"])]
-    part: Option<Part>,
+    part: Option<NodeRestorePart>,
 }
 
 /// Which state of the backups to restore.
 #[derive(Args)]
-pub(crate) struct Source {
+pub(crate) struct BackupSelection {
     /// Restore exactly this backup: its name, or the beginning of it, for the newest of these [default: everything that is archived]
     #[arg(long, value_name = "BACKUP", conflicts_with = "to")]
     at: Option<String>,
 
     /// Restore what was written until this time, in UTC unless it has an offset. It must be archived: see `dstore backup --follow`
-    #[arg(long, value_name = "YYYY-MM-DD HH:MM:SS", value_parser = moment::parse)]
+    #[arg(long, value_name = "YYYY-MM-DD HH:MM:SS", value_parser = moment::)]
     to: Option<u64>,
 
     /// Go on even if some ranges end earlier in the archive, and lack their parts of transactions
@@ -95,7 +95,7 @@ pub(crate) enum RestoreError {
     Entry(#[from] EntryError),
     #[error("the backup is damaged: {0}")]
     Damaged(String),
-    #[error("the backup needs a newer version of dstore: it has feature level {0}, and this version knows {LEVEL}")]
+    #[error("the backup needs a newer version of dstore: it has feature level {0}, and this version knows {LEVEL_MAX}")]
     Level(u32),
     #[error("another range has failed")]
     Cancelled,
@@ -107,11 +107,11 @@ pub(crate) struct RestorePlan {
     pub name: String,
     /// The backup's manifest, which lists its ranges and their chunks.
     pub manifest: Manifest,
-    replay: Replay,
+    replay: ReplayExtent,
 }
 
 /// How far the archived log is replayed after the backup.
-enum Replay {
+enum ReplayExtent {
     Nothing,
     /// For a cluster with one range: replay the entries up to this time, in milliseconds since the Unix epoch.
     ToTime(u64),
@@ -122,7 +122,7 @@ enum Replay {
 }
 
 /// The time of the restored state, and the number of log entries that were replayed.
-pub(crate) struct Restored {
+pub(crate) struct RestoreSummary {
     /// The newest write timestamp in the restored data.
     pub last: Stamp,
     /// The time of the state, in milliseconds since the Unix epoch.
@@ -135,15 +135,15 @@ impl RestorePlan {
         let replay = match until_ms {
             Some(ms) if manifest.uses_restore_points() => {
                 let route = store.plan_replay(&manifest, ms)?;
-                if let Some(prefixes) = store.prefixes((&manifest, &route), ms)? {
-                    Replay::BetweenPoints(Box::new(prefixes))
+                if let Some(prefixes) = store.consistent_log_prefixes((&manifest, &route), ms)? {
+                    ReplayExtent::BetweenPoints(Box::new(prefixes))
                 } else {
                     let settlement = store.resolve_transactions((&manifest, &route))?;
-                    Replay::ToPoint(route, settlement)
+                    ReplayExtent::ToPoint(route, settlement)
                 }
             }
-            Some(ms) => Replay::ToTime(ms),
-            None => Replay::Nothing,
+            Some(ms) => ReplayExtent::ToTime(ms),
+            None => ReplayExtent::Nothing,
         };
         Ok(RestorePlan { name, manifest, replay })
     }
@@ -151,10 +151,10 @@ impl RestorePlan {
     /// The lagging ranges and unresolved transactions, if the state to restore is not a consistent snapshot.
     fn inconsistency(&self) -> Option<&TransactionResolution> {
         match &self.replay {
-            Replay::ToPoint(_, settlement) => settlement.as_ref(),
-            Replay::BetweenPoints(prefixes) => Some(&prefixes.settlement)
+            ReplayExtent::ToPoint(_, settlement) => settlement.as_ref(),
+            ReplayExtent::BetweenPoints(prefixes) => Some(&prefixes.settlement)
                 .filter(|it| !it.behind.is_empty() || !it.undecided.is_empty() || !it.torn.is_empty()),
-            Replay::Nothing | Replay::ToTime(_) => None,
+            ReplayExtent::Nothing | ReplayExtent::ToTime(_) => None,
         }
     }
 
@@ -168,13 +168,13 @@ impl RestorePlan {
         store: &Store,
         engine: &RocksEngine,
         line: &mut ProgressLine,
-    ) -> anyhow::Result<Restored> {
+    ) -> anyhow::Result<RestoreSummary> {
         let manifest = &self.manifest;
         if !manifest.uses_restore_points() {
             let [range] = &manifest.ranges[..] else { bail!("the backup is damaged: it does not have one range") };
             let mut restoring = SingleRangeRestore::new(store, (manifest, range), engine)?;
             let entries = restoring.run(&self.replay, line)?;
-            return Ok(Restored { last: restoring.last, state_ms: restoring.state_ms, entries });
+            return Ok(RestoreSummary { last: restoring.last, state_ms: restoring.state_ms, entries });
         }
         let mut merged = MultiRangeRestore::new(engine);
         let restored = self.restore_ranges(store, &mut merged, line)?;
@@ -187,48 +187,48 @@ impl RestorePlan {
         store: &Store,
         merged: &mut MultiRangeRestore<'_>,
         line: &mut ProgressLine,
-    ) -> Result<Restored, RestoreError> {
+    ) -> Result<RestoreSummary, RestoreError> {
         merged.add_backup(store, &self.manifest, line)?;
         let mut entries = 0;
         let apply = |range, entry: Entry| {
             entries += 1;
             show_replay_progress(line, entry.stamp);
-            merged.apply(range, entry)
+            merged.apply_log_entry(range, entry)
         };
         match &self.replay {
-            Replay::ToPoint(route, settlement) => {
+            ReplayExtent::ToPoint(route, settlement) => {
                 store.replay((&self.manifest, route), apply)?;
-                settlement.iter().try_for_each(|settlement| partial::finish(settlement, merged))?;
+                settlement.iter().try_for_each(|settlement| partial::roll_forward_transactions(settlement, merged))?;
             }
-            Replay::BetweenPoints(prefixes) => {
-                store.replay_prefixes((&self.manifest, prefixes), apply)?;
-                partial::finish(&prefixes.settlement, merged)?;
+            ReplayExtent::BetweenPoints(prefixes) => {
+                store.replay_log_prefixes((&self.manifest, prefixes), apply)?;
+                partial::roll_forward_transactions(&prefixes.settlement, merged)?;
             }
-            Replay::Nothing | Replay::ToTime(_) => {}
+            ReplayExtent::Nothing | ReplayExtent::ToTime(_) => {}
         }
         if let Some(settlement) = self.inconsistency() {
-            line.note(&partial::report(settlement, |range| merged.span_of(range)));
+            line.print_message(&partial::describe_inconsistency(settlement, |range| merged.span_of(range)));
         }
-        Ok(Restored { last: merged.last()?, state_ms: self.point_state_ms(), entries })
+        Ok(RestoreSummary { last: merged.checked_newest_timestamp()?, state_ms: self.restore_point_time_ms(), entries })
     }
 
     /// The log positions at which the replay of a multi-range backup ends. None for a single range, or without replay.
-    fn point(&self) -> Option<&RestorePoint> {
+    fn restore_point(&self) -> Option<&RestorePoint> {
         match &self.replay {
-            Replay::ToPoint(route, _) => route.end(),
-            Replay::BetweenPoints(prefixes) => Some(&prefixes.end),
-            Replay::Nothing | Replay::ToTime(_) => None,
+            ReplayExtent::ToPoint(route, _) => route.last_restore_point(),
+            ReplayExtent::BetweenPoints(prefixes) => Some(&prefixes.end),
+            ReplayExtent::Nothing | ReplayExtent::ToTime(_) => None,
         }
     }
 
     /// The time to which a multi-range backup is restored, in milliseconds since the Unix epoch.
-    fn point_state_ms(&self) -> u64 {
-        self.manifest.state_ms().max(self.point().map_or(0, |point| point.at_ms))
+    fn restore_point_time_ms(&self) -> u64 {
+        self.manifest.snapshot_time_ms().max(self.restore_point().map_or(0, |point| point.at_ms))
     }
 }
 
 /// Returns a callback that takes a number of newly written bytes, and shows the progress towards `all` bytes.
-fn bytes_progress(line: &mut ProgressLine, all: u64) -> impl FnMut(u64) {
+fn byte_progress_callback(line: &mut ProgressLine, all: u64) -> impl FnMut(u64) {
     let mut written = 0;
     move |bytes| {
         written += bytes;
@@ -253,8 +253,8 @@ impl Restore {
     pub fn run(self) -> anyhow::Result<ExitCode> {
         match (&self.data_dir, &self.part) {
             (Some(path), None) => self.restore_all(path)?,
-            (Some(path), Some(part)) => self.restore_part(path, part)?,
-            (None, _) => self.print_parts(self.nodes.unwrap_or(1))?,
+            (Some(path), Some(part)) => self.restore_node_part(path, part)?,
+            (None, _) => self.print_node_parts(self.nodes.unwrap_or(1))?,
         }
         Ok(ExitCode::SUCCESS)
     }
@@ -264,9 +264,9 @@ impl Restore {
         let RestorePlan { name, manifest, .. } = &choice;
         let (node, plan) = plan_alone("")?;
         let identity = Identity { node, membership: Membership::Member(plan.clone()) };
-        let (Restored { state_ms, entries, .. }, keys) = fill_data_dir(path, identity, |engine, line| {
+        let (RestoreSummary { state_ms, entries, .. }, keys) = fill_data_dir(path, identity, |engine, line| {
             let restored = choice.restore(&store, engine, line)?;
-            write(engine, &begin_restored(USER_RANGE, node.0, restored.last))?;
+            write_batch_with_retries(engine, &begin_restored(USER_RANGE, node.0, restored.last))?;
             Ok(restored)
         })?;
         say(&format!(
@@ -275,7 +275,7 @@ impl Restore {
              dstore start --data-dir {} ...\n",
             time(state_ms),
             HumanCount(keys),
-            HumanBytes(manifest.bytes()),
+            HumanBytes(manifest.uncompressed_bytes()),
             HumanCount(entries),
             node_text(node),
             plan.cluster,
@@ -284,52 +284,53 @@ impl Restore {
         Ok(())
     }
 
-    fn print_parts(&self, count: u16) -> anyhow::Result<()> {
+    fn print_node_parts(&self, count: u16) -> anyhow::Result<()> {
         let (_, choice) = self.source.open(&self.place)?;
-        let parts = Part::all(count, (&choice.name, &choice.manifest), choice.point())?;
+        let parts = NodeRestorePart::plan_for_nodes(count, (&choice.name, &choice.manifest), choice.restore_point())?;
         say(&format!(
             "To restore the state of {} UTC, run one of these commands on each machine:\n",
-            time(choice.point_state_ms())
+            time(choice.restore_point_time_ms())
         ));
         for part in parts {
             say(&format!("  dstore restore {} --part {part} --data-dir DIR\n", self.place));
         }
         if let Some(settlement) = choice.inconsistency() {
-            complain(&format!("note: {}", partial::report(settlement, |_| None)));
+            complain(&format!("note: {}", partial::describe_inconsistency(settlement, |_| None)));
         }
         complain("note: the placement policy is not restored: give the node of part 1 its flags, such as --replicas");
         Ok(())
     }
 
-    fn restore_part(&self, path: &Path, part: &Part) -> anyhow::Result<()> {
-        let (store, (name, point_ms)) = (Store::open(&self.place, AccessMode::Reads)?, part.state());
+    fn restore_node_part(&self, path: &Path, part: &NodeRestorePart) -> anyhow::Result<()> {
+        let (store, (name, point_ms)) =
+            (Store::open(&self.place, AccessMode::Reads)?, part.backup_name_and_replay_ms());
         let choice = RestorePlan::new(&store, name.to_owned(), store.manifest(name)?, point_ms)?;
-        let (all, node) = (part.ranges(&choice.manifest)?, part.node());
+        let (all, node) = (part.assign_ranges_to_nodes(&choice.manifest)?, part.node_id());
         ensure!(
-            choice.point().map(|point| point.at_ms) == point_ms,
+            choice.restore_point().map(|point| point.at_ms) == point_ms,
             "the time of this part is not archived in {}",
             self.place
         );
         let own = Vec::from_iter(all.iter().filter(|range| range.node == node.0).cloned());
-        let cluster = part.cluster(&choice.manifest, choice.point());
+        let cluster = part.new_cluster_id(&choice.manifest, choice.restore_point());
         let (membership, how) = if part.is_first() {
             (Membership::Member(Plan::alone(cluster, node, "")), "first, without --peers")
         } else {
             (Membership::Expected(cluster), "with --join and the address of the first node")
         };
         let (restored, keys) = fill_data_dir(path, Identity { node, membership }, |engine, line| {
-            let mut merged = MultiRangeRestore::only(engine, &own);
+            let mut merged = MultiRangeRestore::for_ranges(engine, &own);
             let restored = choice.restore_ranges(&store, &mut merged, line)?;
-            let level = merged.level();
+            let level = merged.feature_level();
             let begin = |(): &mut (), range: &NewRange, _: &_| {
-                write(engine, &range.begin_restored(engine, restored.last, level)?)
+                write_batch_with_retries(engine, &range.begin_restored(engine, restored.last, level)?)
             };
-            in_parallel(&own, begin, || {
+            try_map_in_parallel(&own, begin, || {
                 line.show(|_| "counting the keys".to_owned());
                 Ok(())
             })?;
             if part.is_first() {
-                write(engine, &begin_system(engine, node.0, &all, level)?)?;
+                write_batch_with_retries(engine, &begin_system(engine, node.0, &all, level)?)?;
             }
             Ok(restored)
         })?;
@@ -354,9 +355,9 @@ impl Restore {
 fn fill_data_dir(
     path: &Path,
     identity: Identity,
-    restore: impl FnOnce(&RocksEngine, &mut ProgressLine) -> anyhow::Result<Restored>,
-) -> anyhow::Result<(Restored, u64)> {
-    let mut dir = empty_directory(path)?;
+    restore: impl FnOnce(&RocksEngine, &mut ProgressLine) -> anyhow::Result<RestoreSummary>,
+) -> anyhow::Result<(RestoreSummary, u64)> {
+    let mut dir = open_empty_data_dir(path)?;
     dir.set_identity(Identity { node: identity.node, membership: Membership::Restoring })?;
     let engine = RocksEngine::open(&dir.engine_dir(), &RocksOptions::default())?;
     let (restored, mut keys) = (restore(&engine, &mut ProgressLine::new())?, 0);
@@ -374,7 +375,7 @@ fn fill_data_dir(
 }
 
 /// Opens a data directory. Removes what an interrupted restore has left.
-fn empty_directory(path: &Path) -> anyhow::Result<DataDir> {
+fn open_empty_data_dir(path: &Path) -> anyhow::Result<DataDir> {
     let dir = DataDir::open(path)?;
     match dir.identity().map(|identity| &identity.membership) {
         None => {}
@@ -391,7 +392,7 @@ fn empty_directory(path: &Path) -> anyhow::Result<DataDir> {
     Ok(dir)
 }
 
-impl Source {
+impl BackupSelection {
     /// Opens the backup store, and chooses the backup and the log to restore according to `--at` and `--to`.
     ///
     /// # Errors
@@ -399,17 +400,17 @@ impl Source {
     /// No backup matches, its manifest is damaged, or the state has incomplete transactions that the user has not accepted.
     pub(crate) fn open(&self, place: &StoreLocation) -> anyhow::Result<(Store, RestorePlan)> {
         let store = Store::open(place, AccessMode::Reads)?;
-        let choice = self.choose(&store)?;
+        let choice = self.choose_restore_plan(&store)?;
         if let Some(settlement) = choice.inconsistency() {
-            partial::check(settlement, self.i_know_that_transactions_are_torn)?;
+            partial::check_torn_transactions(settlement, self.i_know_that_transactions_are_torn)?;
         }
         Ok((store, choice))
     }
 
-    fn choose(&self, store: &Store) -> anyhow::Result<RestorePlan> {
+    fn choose_restore_plan(&self, store: &Store) -> anyhow::Result<RestorePlan> {
         let (name, manifest) = match self.to {
             Some(until_ms) => backup_before(store, until_ms, |_| true)?,
-            None => backup_named(store, self.at.as_deref().unwrap_or_default())?,
+            None => backup_by_name_prefix(store, self.at.as_deref().unwrap_or_default())?,
         };
         RestorePlan::new(store, name, manifest, self.at.is_none().then_some(self.to.unwrap_or(u64::MAX)))
     }
@@ -426,18 +427,18 @@ pub(crate) fn backup_before(
     fits: impl Fn(&Manifest) -> bool,
 ) -> anyhow::Result<(String, Manifest)> {
     let mut resumes_ms = None;
-    for name in store.names()?.into_iter().rev() {
+    for name in store.backup_names()?.into_iter().rev() {
         let manifest = store.manifest(&name)?;
         // Compare the time of the backup's data, not its name: a restored cluster may have taken a backup here whose data is older, and follows
         // another history.
-        if manifest.state_ms() > until_ms {
-            resumes_ms = Some(manifest.state_ms().min(resumes_ms.unwrap_or(u64::MAX)));
+        if manifest.snapshot_time_ms() > until_ms {
+            resumes_ms = Some(manifest.snapshot_time_ms().min(resumes_ms.unwrap_or(u64::MAX)));
         } else if fits(&manifest) {
-            check_archived(store, &manifest, until_ms, resumes_ms)?;
+            check_log_archived_until(store, &manifest, until_ms, resumes_ms)?;
             return Ok((name, manifest));
         }
     }
-    bail!("there is no backup in {} from before {} UTC", store.place(), time(until_ms))
+    bail!("there is no backup in {} from before {} UTC", store.location(), time(until_ms))
 }
 
 /// The name and manifest of the newest backup whose name starts with `beginning`.
@@ -445,10 +446,10 @@ pub(crate) fn backup_before(
 /// # Errors
 ///
 /// No backup matches, or its manifest is damaged.
-pub(crate) fn backup_named(store: &Store, beginning: &str) -> anyhow::Result<(String, Manifest)> {
+pub(crate) fn backup_by_name_prefix(store: &Store, beginning: &str) -> anyhow::Result<(String, Manifest)> {
     // Accept a date and time too, by converting its separators to those of backup names.
-    let (beginning, shown) = (beginning.replace(' ', "T").replace(':', "-"), store.place());
-    let name = store.names()?.into_iter().rfind(|name| name.starts_with(&beginning));
+    let (beginning, shown) = (beginning.replace(' ', "T").replace(':', "-"), store.location());
+    let name = store.backup_names()?.into_iter().rfind(|name| name.starts_with(&beginning));
     let name = name.with_context(|| match &beginning[..] {
         "" => format!("there is no backup in {shown}"),
         _ => format!("there is no backup {beginning} in {shown}"),
@@ -458,10 +459,16 @@ pub(crate) fn backup_named(store: &Store, beginning: &str) -> anyhow::Result<(St
 }
 
 /// Checks that the archived log goes on until a time, before anything is written. `resumes_ms` is the time of the next backup.
-fn check_archived(store: &Store, manifest: &Manifest, until_ms: u64, resumes_ms: Option<u64>) -> anyhow::Result<()> {
+fn check_log_archived_until(
+    store: &Store,
+    manifest: &Manifest,
+    until_ms: u64,
+    resumes_ms: Option<u64>,
+) -> anyhow::Result<()> {
     let resumes = resumes_ms.map(|ms| format!("; the archive resumes at {} UTC", time(ms))).unwrap_or_default();
     if manifest.uses_restore_points() {
-        let end_ms = store.route_until_gap(manifest, u64::MAX)?.end_ms().unwrap_or(0).max(manifest.state_ms());
+        let end_ms =
+            store.plan_replay_until_gap(manifest, u64::MAX)?.end_ms().unwrap_or(0).max(manifest.snapshot_time_ms());
         ensure!(
             end_ms >= until_ms,
             "{} UTC is not archived: the log ends at {} UTC{resumes}",
@@ -516,13 +523,13 @@ impl<'a> SingleRangeRestore<'a> {
         let range = RangeId(backup.1.range);
         let spans = backup.1.spans().map_err(|why| anyhow::anyhow!("the backup of range {range} is damaged: {why}"))?;
         let (level_key, last) = (local::level_key(range), Stamp::from_u64(backup.1.stamp));
-        Ok(SingleRangeRestore { store, backup, engine, spans, level_key, last, state_ms: backup.0.state_ms() })
+        Ok(SingleRangeRestore { store, backup, engine, spans, level_key, last, state_ms: backup.0.snapshot_time_ms() })
     }
 
     /// Restores the backup, and replays the archived log. Returns the number of replayed entries.
-    fn run(&mut self, replay: &Replay, line: &mut ProgressLine) -> anyhow::Result<u64> {
-        self.write_records(&mut bytes_progress(line, self.backup.1.bytes))?;
-        let &Replay::ToTime(until_ms) = replay else { return Ok(0) };
+    fn run(&mut self, replay: &ReplayExtent, line: &mut ProgressLine) -> anyhow::Result<u64> {
+        self.write_records(&mut byte_progress_callback(line, self.backup.1.bytes))?;
+        let &ReplayExtent::ToTime(until_ms) = replay else { return Ok(0) };
         let entries = self.replay(until_ms, &mut |at| show_replay_progress(line, at))?;
         // Files may have been removed since the log was checked.
         ensure!(
@@ -535,16 +542,16 @@ impl<'a> SingleRangeRestore<'a> {
     }
 
     /// Fails if the record is a feature level (cluster format version) that this release does not support.
-    fn check_level(&self, key: &[u8], value: &[u8]) -> Result<(), RestoreError> {
+    fn check_feature_level(&self, key: &[u8], value: &[u8]) -> Result<(), RestoreError> {
         let level = if *key == *self.level_key { decode_level(value) } else { 0 };
-        if level > LEVEL { Err(RestoreError::Level(level)) } else { Ok(()) }
+        if level > LEVEL_MAX { Err(RestoreError::Level(level)) } else { Ok(()) }
     }
 
     /// Copies the backup's records into the engine. Calls `show` with the size of each.
     fn write_records(&self, show: &mut dyn FnMut(u64)) -> Result<(), RestoreError> {
         let mut stage = self.engine.stage(&self.spans)?;
-        self.store.read::<RestoreError>(self.backup.1, |key, value| {
-            self.check_level(key, value)?;
+        self.store.read_range_records::<RestoreError>(self.backup.1, |key, value| {
+            self.check_feature_level(key, value)?;
             stage.put(key, value)?;
             show((key.len() + value.len()) as u64);
             Ok(())
@@ -553,7 +560,7 @@ impl<'a> SingleRangeRestore<'a> {
     }
 
     /// Applies a log entry's writes within the backed-up spans. The other writes concern the old cluster's own state, and are skipped.
-    fn apply(&self, mut ops: Vec<WriteOp>) -> Result<(), RestoreError> {
+    fn apply_log_writes(&self, mut ops: Vec<WriteOp>) -> Result<(), RestoreError> {
         ops.retain(|op| match op {
             WriteOp::Put { key, .. } | WriteOp::Delete { key } | WriteOp::DeleteRange { start: key, .. } => {
                 self.spans.contain(key)
@@ -561,10 +568,10 @@ impl<'a> SingleRangeRestore<'a> {
         });
         for op in &ops {
             if let WriteOp::Put { key, value } = op {
-                self.check_level(key, value)?;
+                self.check_feature_level(key, value)?;
             }
         }
-        Ok(write(self.engine, &ops)?)
+        Ok(write_batch_with_retries(self.engine, &ops)?)
     }
 
     /// Applies the archived log entries up to a time, as a node applies them. Returns their number.
@@ -580,7 +587,7 @@ impl<'a> SingleRangeRestore<'a> {
             if last_stamp.ms() > until_ms {
                 return Ok(ControlFlow::Break(()));
             }
-            self.apply(ops)?;
+            self.apply_log_writes(ops)?;
             (entries, last) = (entries + 1, last_stamp);
             show(stamp);
             Ok(ControlFlow::Continue(()))

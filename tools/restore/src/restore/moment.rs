@@ -7,7 +7,7 @@ use std::str::FromStr;
 use dstore_storage::date::{parse_time, time};
 use dstore_storage::layout::Stamp;
 
-const NO_TIME: &str = "this is no time such as 2026-12-23 16:29:04, or 2026-12-23T17:29:04.5+01:00";
+const TIME_SYNTAX_ERROR: &str = "this is no time such as 2026-12-23 16:29:04, or 2026-12-23T17:29:04.5+01:00";
 
 /// A cutoff between two hybrid timestamps. A plain time means the end of its millisecond. `TIME#N` means just before the logical counter N within
 /// that millisecond.
@@ -24,7 +24,7 @@ impl Cutoff {
     }
 
     /// The physical time of the last timestamp before the cutoff, in milliseconds since the Unix epoch.
-    pub(crate) fn ms(self) -> u64 {
+    pub(crate) fn physical_ms(self) -> u64 {
         Stamp::from_u64(self.end.as_u64().saturating_sub(1)).ms()
     }
 }
@@ -32,8 +32,8 @@ impl Cutoff {
 impl fmt::Display for Cutoff {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.end.as_u64() % (1 << Stamp::LOGICAL_BITS) {
-            0 => f.write_str(&time(self.ms())),
-            counter => write!(f, "{}#{counter}", time(self.ms())),
+            0 => f.write_str(&time(self.physical_ms())),
+            counter => write!(f, "{}#{counter}", time(self.physical_ms())),
         }
     }
 }
@@ -43,34 +43,36 @@ impl FromStr for Cutoff {
 
     fn from_str(text: &str) -> Result<Cutoff, String> {
         let whole = 1 << Stamp::LOGICAL_BITS;
-        let (text, counter) = split_counter(text).unwrap_or((text, whole));
-        let ms = Some(parse_ms(text)?).filter(|ms| *ms < Stamp::MS_MAX && counter <= whole).ok_or(NO_TIME)?;
+        let (text, counter) = split_logical_counter(text).unwrap_or((text, whole));
+        let ms = Some(parse_datetime_ms(text)?)
+            .filter(|ms| *ms < Stamp::MS_MAX && counter <= whole)
+            .ok_or(TIME_SYNTAX_ERROR)?;
         Ok(Cutoff::before(Stamp::from_u64(Stamp::from_ms(ms).as_u64() + counter)))
     }
 }
 
 /// Splits `TIME#N` into the time and the logical counter. A `#` in the message of a pasted log line is ignored.
-fn split_counter(text: &str) -> Option<(&str, u64)> {
+fn split_logical_counter(text: &str) -> Option<(&str, u64)> {
     let (time, counter) = text.split_once('#').filter(|(time, _)| !time.contains("Z "))?;
     Some((time, counter.trim_end_matches("UTC").trim().parse().unwrap_or(u64::MAX)))
 }
 
 /// Parses a [`Cutoff`], and rounds it down to the last millisecond that lies completely before it.
-pub(super) fn parse(text: &str) -> Result<u64, String> {
-    match split_counter(text) {
+pub(super) fn parse_cutoff_floor_ms(text: &str) -> Result<u64, String> {
+    match split_logical_counter(text) {
         Some(_) => Ok(text.parse::<Cutoff>()?.end.ms().saturating_sub(1)),
-        None => parse_ms(text),
+        None => parse_datetime_ms(text),
     }
 }
 
 /// Parses a date and time into milliseconds since the Unix epoch. The time is in UTC unless it has an offset.
-fn parse_ms(text: &str) -> Result<u64, String> {
+fn parse_datetime_ms(text: &str) -> Result<u64, String> {
     let text = text.to_ascii_uppercase().replace("UTC", "").replace("GMT", "");
     // If a whole log line was pasted, ignore the text after its timestamp.
     let text = text.split_once("Z ").map_or(&*text, |(time, _)| time);
     let clock_at = text.find(':').unwrap_or(text.len());
     let (text, offset_ms) = match text[clock_at..].find(['+', '-']).map(|at| text.split_at(clock_at + at)) {
-        Some((text, offset)) => (text, offset_ms(offset).ok_or(NO_TIME)?),
+        Some((text, offset)) => (text, parse_utc_offset_ms(offset).ok_or(TIME_SYNTAX_ERROR)?),
         None => (text, 0),
     };
     if let Some(word) = text.split(|c: char| !c.is_alphabetic()).find(|word| word.len() > 1) {
@@ -83,15 +85,15 @@ fn parse_ms(text: &str) -> Result<u64, String> {
     if let Some(fraction) = parts.get_mut(6) {
         *fraction = format!("{fraction:0<3.3}");
     }
-    let ms = parse_time(&parts.join(" ")).filter(|_| !text.contains('+')).ok_or(NO_TIME)?;
+    let ms = parse_time(&parts.join(" ")).filter(|_| !text.contains('+')).ok_or(TIME_SYNTAX_ERROR)?;
     if time(ms)[8..10].parse::<u64>() != parts[2].parse() {
         return Err(format!("that month has no day {}", parts[2]));
     }
-    Ok(ms.checked_add_signed(-offset_ms).ok_or(NO_TIME)?)
+    Ok(ms.checked_add_signed(-offset_ms).ok_or(TIME_SYNTAX_ERROR)?)
 }
 
 /// Parses a UTC offset such as `+01`, `+0100` or `-01:30`. The name of the zone may follow.
-fn offset_ms(text: &str) -> Option<i64> {
+fn parse_utc_offset_ms(text: &str) -> Option<i64> {
     let digits = text[1..].trim_end_matches(|c: char| !c.is_ascii_digit()).replace(':', "");
     let number = i64::from(digits.parse::<u16>().ok()?);
     let (hours, minutes) = if digits.len() <= 2 { (number, 0) } else { (number / 100, number % 100) };
@@ -116,7 +118,7 @@ mod tests {
             ("2026-12-22T23:29:04-03:30", "02:59:04.000"),
             ("2026-12-23", "00:00:00.000"),
         ] {
-            assert_eq!(parse(text).map(time), Ok(format!("2026-12-23 {expected}")), "{text}");
+            assert_eq!(parse_cutoff_floor_ms(text).map(time), Ok(format!("2026-12-23 {expected}")), "{text}");
         }
     }
 
@@ -124,7 +126,10 @@ mod tests {
     fn a_counter_names_a_place_within_a_millisecond() {
         for (counter, text) in [(0, "1970-01-01 00:00:01.999"), (7, "1970-01-01 00:00:02.000#7")] {
             let moment = Cutoff::before(Stamp::from_u64(Stamp::from_ms(2000).as_u64() + counter));
-            assert_eq!((moment.to_string(), text.parse(), parse(text)), (text.to_owned(), Ok(moment), Ok(1999)));
+            assert_eq!(
+                (moment.to_string(), text.parse(), parse_cutoff_floor_ms(text)),
+                (text.to_owned(), Ok(moment), Ok(1999))
+            );
         }
         for text in ["2026-12-23 16:29#", "2026-12-23 16:29#x", "2026-12-23 16:29#9999999", "9999-01-01"] {
             assert!(text.parse::<Cutoff>().is_err(), "{text}");
@@ -134,7 +139,7 @@ mod tests {
     #[test]
     fn nothing_is_guessed() {
         for text in ["", "2026-12-23 4:29 PM", "2026-12-23 16:29 CET", "01/02/2026", "2026-02-30", "2026-12-23 16+01"] {
-            assert!(parse(text).is_err(), "{text}");
+            assert!(parse_cutoff_floor_ms(text).is_err(), "{text}");
         }
     }
 }

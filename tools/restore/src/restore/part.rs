@@ -1,4 +1,4 @@
-//! [`Part`]: one node's share of a restore onto several nodes.
+//! [`NodeRestorePart`]: one node's share of a restore onto several nodes.
 //!
 //! The restores do not talk to each other. Each derives all ids, and the node of each range, from its part and from the backup. The
 //! cluster's id covers the restored state, so nodes with different states refuse each other.
@@ -11,7 +11,7 @@ use anyhow::ensure;
 use dstore_backup::{Manifest, RestorePoint};
 use dstore_config::random;
 use dstore_node::offline::NewRange;
-use dstore_node::{METADATA_RANGE, Shape};
+use dstore_node::{LocalDescriptor, METADATA_RANGE};
 use dstore_rpc::{ClusterId, NodeId};
 use dstore_storage::RangeId;
 
@@ -19,7 +19,7 @@ use crate::cluster_id::derive_cluster_id;
 
 /// The value of `--part`: one node's share of a restore onto several nodes. Its text form is `NUMBER/COUNT/BACKUP/POINT/NONCE`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Part {
+pub(super) struct NodeRestorePart {
     /// This node's number among the restored nodes, from 1 to `count`.
     number: u16,
     count: u16,
@@ -30,20 +30,22 @@ pub(super) struct Part {
     nonce: u64,
 }
 
-impl Part {
+impl NodeRestorePart {
     /// Plans a restore onto `count` nodes, and returns one part for each node.
-    pub(super) fn all(
+    pub(super) fn plan_for_nodes(
         count: u16,
         (backup, manifest): (&str, &Manifest),
         point: Option<&RestorePoint>,
-    ) -> anyhow::Result<Vec<Part>> {
-        check_ranges(count, manifest)?;
+    ) -> anyhow::Result<Vec<NodeRestorePart>> {
+        check_enough_ranges(count, manifest)?;
         let (nonce, point_ms) = (random::nonzero_u64()?, point.map_or(0, |point| point.at_ms));
-        Ok((1..=count).map(|number| Part { number, count, backup: backup.to_owned(), point_ms, nonce }).collect())
+        Ok((1..=count)
+            .map(|number| NodeRestorePart { number, count, backup: backup.to_owned(), point_ms, nonce })
+            .collect())
     }
 
     /// The name of the backup to restore, and the time up to which its log is replayed, if any.
-    pub(super) fn state(&self) -> (&str, Option<u64>) {
+    pub(super) fn backup_name_and_replay_ms(&self) -> (&str, Option<u64>) {
         (&self.backup, (self.point_ms > 0).then_some(self.point_ms))
     }
 
@@ -51,25 +53,25 @@ impl Part {
         self.number == 1
     }
 
-    pub(super) fn cluster(&self, manifest: &Manifest, point: Option<&RestorePoint>) -> ClusterId {
+    pub(super) fn new_cluster_id(&self, manifest: &Manifest, point: Option<&RestorePoint>) -> ClusterId {
         let ranges = manifest.ranges.iter().flat_map(|range| [range.range, range.index, range.crc32c.into()]);
         let point = point.iter().flat_map(|point| &point.indexes).flat_map(|(range, index)| [*range, *index]);
         let numbers = [self.nonce, self.count.into()].into_iter().chain(ranges).chain(point);
         derive_cluster_id(&Vec::from_iter(numbers.flat_map(u64::to_be_bytes)))
     }
 
-    pub(super) fn node(&self) -> NodeId {
-        self.node_of(self.number)
+    pub(super) fn node_id(&self) -> NodeId {
+        self.node_id_of_part(self.number)
     }
 
-    fn node_of(&self, number: u16) -> NodeId {
+    fn node_id_of_part(&self, number: u16) -> NodeId {
         NodeId(derive_cluster_id([self.nonce, number.into()].map(u64::to_be_bytes).as_flattened()).0 as u64 | 1)
     }
 
     /// Assigns each range of the backup to a node. Range 1 and the metadata range go to the first node. The others go, largest first, to the node
     /// with the least data.
-    pub(super) fn ranges(&self, manifest: &Manifest) -> anyhow::Result<Vec<NewRange>> {
-        check_ranges(self.count, manifest)?;
+    pub(super) fn assign_ranges_to_nodes(&self, manifest: &Manifest) -> anyhow::Result<Vec<NewRange>> {
+        check_enough_ranges(self.count, manifest)?;
         let (mut stored, mut ranges) = (Vec::from_iter(&manifest.ranges), Vec::new());
         stored.sort_by_key(|range| (range.range > METADATA_RANGE.0, Reverse(range.bytes)));
         let generation = stored.iter().map(|range| range.range).max().unwrap_or(0);
@@ -78,14 +80,15 @@ impl Part {
             let allowed = if range.range > METADATA_RANGE.0 { &mut loads[..] } else { &mut loads[..1] };
             let (bytes, number) = allowed.iter_mut().min().expect("there is a part");
             *bytes = bytes.saturating_add(range.bytes);
-            let shape = Shape { span: range.data_span().map_err(anyhow::Error::msg)?, generation, phase: None };
-            ranges.push(NewRange { range: RangeId(range.range), shape, node: self.node_of(*number).0 });
+            let shape =
+                LocalDescriptor { span: range.data_span().map_err(anyhow::Error::msg)?, generation, phase: None };
+            ranges.push(NewRange { range: RangeId(range.range), shape, node: self.node_id_of_part(*number).0 });
         }
         Ok(ranges)
     }
 }
 
-fn check_ranges(count: u16, manifest: &Manifest) -> anyhow::Result<()> {
+fn check_enough_ranges(count: u16, manifest: &Manifest) -> anyhow::Result<()> {
     ensure!(
         manifest.uses_restore_points(),
         "the backup has one range: restore it onto one node, with --data-dir alone"
@@ -98,21 +101,27 @@ fn check_ranges(count: u16, manifest: &Manifest) -> anyhow::Result<()> {
     Ok(())
 }
 
-impl fmt::Display for Part {
+impl fmt::Display for NodeRestorePart {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}/{}/{}/{}/{:016x}", self.number, self.count, self.backup, self.point_ms, self.nonce)
     }
 }
 
-impl FromStr for Part {
+impl FromStr for NodeRestorePart {
     type Err = &'static str;
 
-    fn from_str(text: &str) -> Result<Part, &'static str> {
+    fn from_str(text: &str) -> Result<NodeRestorePart, &'static str> {
         let parse = || {
             let [number, count, backup, point_ms, nonce] = Vec::from_iter(text.split('/'))[..] else { return None };
             let nonce = u64::from_str_radix(nonce, 16).ok().filter(|_| nonce.len() == 16)?;
             let (number, count, point_ms) = (number.parse().ok()?, count.parse().ok()?, point_ms.parse().ok()?);
-            (1..=count).contains(&number).then(|| Part { number, count, backup: backup.to_owned(), point_ms, nonce })
+            (1..=count).contains(&number).then(|| NodeRestorePart {
+                number,
+                count,
+                backup: backup.to_owned(),
+                point_ms,
+                nonce,
+            })
         };
         parse().ok_or("this is no part that `dstore restore --nodes` has printed")
     }

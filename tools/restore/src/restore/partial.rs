@@ -16,7 +16,7 @@ use super::merge::MultiRangeRestore;
 use crate::debug::describe;
 
 /// Rolls forward the committed transactions that are still only prepared in some ranges.
-pub(super) fn finish(
+pub(super) fn roll_forward_transactions(
     settlement: &TransactionResolution,
     merged: &mut MultiRangeRestore<'_>,
 ) -> Result<(), RestoreError> {
@@ -25,40 +25,51 @@ pub(super) fn finish(
         for change in &part.changes {
             let change =
                 change.to_change().ok_or_else(|| RestoreError::Damaged("a transaction is malformed".to_owned()))?;
-            merged.write_change(*range, change, staged_at)?;
+            merged.roll_forward_write(*range, change, staged_at)?;
         }
     }
     Ok(())
 }
 
 /// Fails if a committed transaction would be restored in only some of its ranges, unless the user accepts that.
-pub(crate) fn check(settlement: &TransactionResolution, accepts_torn: bool) -> anyhow::Result<()> {
+pub(crate) fn check_torn_transactions(settlement: &TransactionResolution, accepts_torn: bool) -> anyhow::Result<()> {
     ensure!(
         accepts_torn || settlement.torn.is_empty(),
         "the archive has only a part of at least one transaction, so nothing was restored.\n{}\n\
          To keep the later writes, accept the damage with --i-know-that-transactions-are-torn",
-        report(settlement, |_| None)
+        describe_inconsistency(settlement, |_| None)
     );
     Ok(())
 }
 
 /// Describes the lagging ranges and incomplete transactions of a restore. `span_of` gives a range's key span, if it is known.
-pub(crate) fn report(settlement: &TransactionResolution, span_of: impl Fn(RangeId) -> Option<Range<Bytes>>) -> String {
+pub(crate) fn describe_inconsistency(
+    settlement: &TransactionResolution,
+    span_of: impl Fn(RangeId) -> Option<Range<Bytes>>,
+) -> String {
     let mut lines = vec!["The ranges of this state do not end at one moment.".to_owned()];
     for (&range, &end_ms) in &settlement.behind {
         let keys = match span_of(RangeId(range)) {
             _ if range == METADATA_RANGE.0 => " (users, scripts and settings)".to_owned(),
-            Some(span) => format!(" (from {} to {})", bound(&span.start), bound(&span.end)),
+            Some(span) => format!(" (from {} to {})", format_range_bound(&span.start), format_range_bound(&span.end)),
             None => String::new(),
         };
         lines.push(format!("  range {range}{keys} ends earlier: it may lack writes after {} UTC", time(end_ms)));
     }
     for open in &settlement.undecided {
-        lines.push(format!("  transaction {} was not finished, and is left out: {}", open.id, keys(open)));
+        lines.push(format!(
+            "  transaction {} was not finished, and is left out: {}",
+            open.id,
+            format_transaction_keys(open)
+        ));
     }
     for open in &settlement.torn {
         let missing = Vec::from_iter(open.missing.iter().map(|range| format!("range {range}"))).join(", ");
-        lines.push(format!("  TORN: transaction {} lacks its part in {missing}, and wrote {}", open.id, keys(open)));
+        lines.push(format!(
+            "  TORN: transaction {} lacks its part in {missing}, and wrote {}",
+            open.id,
+            format_transaction_keys(open)
+        ));
     }
     if settlement.torn.is_empty() {
         lines.push("  No transaction is torn.".to_owned());
@@ -67,19 +78,19 @@ pub(crate) fn report(settlement: &TransactionResolution, span_of: impl Fn(RangeI
     lines.join("\n")
 }
 
-fn bound(key: &[u8]) -> String {
+fn format_range_bound(key: &[u8]) -> String {
     match key {
         [tag::USER] => "the start".to_owned(),
-        [tag::USER, db, name @ ..] => format!("db{db} {}", describe::quoted(name, usize::MAX)),
+        [tag::USER, db, name @ ..] => format!("db{db} {}", describe::quote_truncated(name, usize::MAX)),
         _ => "the end".to_owned(),
     }
 }
 
-fn keys(open: &OpenTransaction) -> String {
+fn format_transaction_keys(open: &OpenTransaction) -> String {
     let name = |key: &Bytes| match key[..] {
         [tag::USER] => "all keys".to_owned(),
         [tag::USER, db] => format!("all keys of db{db}"),
-        _ => describe::key(key),
+        _ => describe::format_storage_key(key),
     };
     Vec::from_iter(open.keys.iter().map(name)).join(", ")
 }
@@ -94,11 +105,11 @@ mod tests {
     fn a_torn_transaction_is_named_and_needs_consent() {
         let mut settlement =
             TransactionResolution { complete_ms: 1000, behind: [(4, 2000)].into(), ..TransactionResolution::default() };
-        check(&settlement, false).unwrap();
+        check_torn_transactions(&settlement, false).unwrap();
         let keys = [Bytes::copy_from_slice(&key::encode(0, b"account"))].into();
         settlement.torn.push(OpenTransaction { id: Default::default(), keys, missing: vec![4] });
-        check(&settlement, true).unwrap();
-        let refusal = check(&settlement, false).unwrap_err().to_string();
+        check_torn_transactions(&settlement, true).unwrap();
+        let refusal = check_torn_transactions(&settlement, false).unwrap_err().to_string();
         for words in ["range 4 ends earlier", "lacks its part in range 4", "account", "--to '1970-01-01 00:00:01.000'"]
         {
             assert!(refusal.contains(words), "{refusal}");

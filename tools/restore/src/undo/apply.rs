@@ -18,8 +18,8 @@ use indicatif::HumanCount;
 use super::old_state::OldState;
 use super::scope::Scope;
 use super::tally::OutcomeCounts;
-use crate::debug::describe::quoted;
-use crate::restore::Definitions;
+use crate::debug::describe::quote_truncated;
+use crate::restore::SearchDefinitions;
 
 /// A batch is sent when it reaches `BATCH_KEYS` keys or `BATCH_BYTES` bytes.
 const BATCH_KEYS: usize = 512;
@@ -28,7 +28,7 @@ const BATCH_BYTES: u64 = 256 << 10;
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Appended to the key prefix to form the upper bound of the scan for newly created keys.
-const LAST_SUFFIX: [u8; 1024] = [u8::MAX; 1024];
+const SCAN_UPPER_BOUND_SUFFIX: [u8; 1024] = [u8::MAX; 1024];
 
 /// Keys of one database, each with its old state if it has one.
 type Batch = (u8, Vec<(Bytes, Option<OldKey>)>);
@@ -52,13 +52,13 @@ impl WritePhase<'_> {
     pub(super) fn run(&self, removes_newer: bool) -> anyhow::Result<()> {
         let mut writer = Writer::new(self.target, self.state, self.rules)?;
         self.remove_temporary_keys(&mut writer)?;
-        self.in_parallel(|send| self.send_old_keys(send))?;
+        self.run_batches_in_parallel(|send| self.send_old_keys(send))?;
         // Delete newer keys only if no restore has failed: after a RENAME, the newer key may be the only copy of a value.
         if removes_newer && lock(self.tally).failures() == 0 {
-            self.in_parallel(|send| self.send_newer_keys(&mut writer, send))?;
+            self.run_batches_in_parallel(|send| self.send_newer_keys(&mut writer, send))?;
         }
         self.remove_temporary_keys(&mut writer)?;
-        let (are_defined, failures) = (self.define(&mut writer)?, lock(self.tally).failures());
+        let (are_defined, failures) = (self.restore_search_definitions(&mut writer)?, lock(self.tally).failures());
         ensure!(failures == 0, "the cluster has refused {} of the keys", HumanCount(failures));
         ensure!(are_defined, "the cluster has refused an index, an alias or a dictionary");
         Ok(())
@@ -75,7 +75,7 @@ impl WritePhase<'_> {
     fn send_old_keys(&self, send: &mut BatchSink<'_>) -> anyhow::Result<()> {
         for db in self.scope.databases.clone() {
             let (mut keys, mut bytes) = (Vec::new(), 0);
-            self.state.each_key(self.scope, db, |name, old| {
+            self.state.for_each_key(self.scope, db, |name, old| {
                 keys.push((name, Some(old)));
                 bytes += old.bytes;
                 if keys.len() < BATCH_KEYS && bytes < BATCH_BYTES {
@@ -91,13 +91,13 @@ impl WritePhase<'_> {
 
     fn send_newer_keys(&self, writer: &mut Writer<'_>, send: &mut BatchSink<'_>) -> anyhow::Result<()> {
         // The scan's end key must keep the prefix, since the user's ACL may allow only keys with that prefix.
-        let end = [self.scope.prefix(), &LAST_SUFFIX].concat();
+        let end = [self.scope.prefix(), &SCAN_UPPER_BOUND_SUFFIX].concat();
         for db in self.scope.databases.clone() {
             let mut start = self.scope.prefix().to_vec();
-            while let names @ [.., last] = &writer.names(db.into(), &start, &end)?[..] {
+            while let names @ [.., last] = &writer.read_key_name_page(db.into(), &start, &end)?[..] {
                 let mut keys = Vec::new();
                 for name in names {
-                    if self.scope.has(name) && !self.state.key_existed(db, name)? {
+                    if self.scope.selects_key(name) && !self.state.key_existed(db, name)? {
                         keys.push((name.clone(), None));
                     }
                 }
@@ -113,7 +113,10 @@ impl WritePhase<'_> {
     }
 
     /// Runs one worker thread per connection on the batches that `produce` sends. The first error stops all workers.
-    fn in_parallel(&self, produce: impl FnOnce(&mut BatchSink<'_>) -> anyhow::Result<()>) -> anyhow::Result<()> {
+    fn run_batches_in_parallel(
+        &self,
+        produce: impl FnOnce(&mut BatchSink<'_>) -> anyhow::Result<()>,
+    ) -> anyhow::Result<()> {
         let ((queue, batches), failure) = (sync_channel(self.connections), Mutex::new(None));
         // The last worker drops the receiver, so that the producer does not wait for ever.
         let batches = Arc::new(Mutex::new(batches));
@@ -126,7 +129,7 @@ impl WritePhase<'_> {
         std::thread::scope(|threads| {
             let workers = std::iter::repeat_n(batches, self.connections).enumerate();
             let workers = Vec::from_iter(
-                workers.map(|(number, batches)| threads.spawn(move || note(self.work(number, &batches)))),
+                workers.map(|(number, batches)| threads.spawn(move || note(self.run_worker(number, &batches)))),
             );
             note(produce(&mut |batch| {
                 ensure!(!self.rules.is_stopped.load(Ordering::Relaxed) && queue.send(batch).is_ok(), "interrupted");
@@ -145,22 +148,23 @@ impl WritePhase<'_> {
         lock(&failure).take().map_or(Ok(()), Err)
     }
 
-    fn work(&self, number: usize, batches: &Mutex<Receiver<Batch>>) -> anyhow::Result<()> {
+    fn run_worker(&self, number: usize, batches: &Mutex<Receiver<Batch>>) -> anyhow::Result<()> {
         let mut target = self.target.clone();
         target.addresses.rotate_left(number % self.target.addresses.len());
         let mut writer = Writer::new(&target, self.state, self.rules)?;
         loop {
             let Ok((db, keys)) = lock(batches).recv() else { return Ok(()) };
-            writer.set_back(db.into(), keys, &mut |name, fate| lock(self.tally).add(db, name, &fate))?;
+            writer.revert_keys(db.into(), keys, &mut |name, fate| lock(self.tally).add(db, name, &fate))?;
         }
     }
 
     /// Creates the missing indexes, aliases and dictionaries, unless a pattern limits the undo. False if one is refused.
-    fn define(&self, writer: &mut Writer<'_>) -> anyhow::Result<bool> {
-        let (Definitions { indexes, dictionaries }, mut all) = (Definitions::read(&self.state.engine)?, Vec::new());
+    fn restore_search_definitions(&self, writer: &mut Writer<'_>) -> anyhow::Result<bool> {
+        let (SearchDefinitions { indexes, dictionaries }, mut all) =
+            (SearchDefinitions::read(&self.state.engine)?, Vec::new());
         for (index, aliases) in indexes {
             let name = Bytes::copy_from_slice(index.name());
-            all.push(("index", ["FT.INFO".into(), name.clone()], index.commands()));
+            all.push(("index", ["FT.INFO".into(), name.clone()], index.to_create_commands()));
             for alias in aliases {
                 all.push((
                     "alias",
@@ -177,10 +181,10 @@ impl WritePhase<'_> {
         let mut are_defined = true;
         for (what, probe, commands) in all {
             let table = if probe[0] == "FT.INFO" { catalog::SPAN } else { catalog::DICTIONARY_SPAN };
-            if self.state.is_protected(&[&table.start[..], &probe[1]].concat())? {
+            if self.state.has_newer_change(&[&table.start[..], &probe[1]].concat())? {
                 continue;
             }
-            let outcome = match writer.define(&probe, &commands, self.scope.pattern.is_none())? {
+            let outcome = match writer.create_missing_definition(&probe, &commands, self.scope.pattern.is_none())? {
                 None => "is missing too. Only an undo without --match creates it".to_owned(),
                 Some(KeyOutcome::Added) if self.rules.is_dry => "would be created again".to_owned(),
                 Some(KeyOutcome::Added) => "is created again".to_owned(),
@@ -190,7 +194,7 @@ impl WritePhase<'_> {
                 }
                 Some(_) => continue,
             };
-            say(&format!("The {what} {} {outcome}.\n", quoted(&probe[1], usize::MAX)));
+            say(&format!("The {what} {} {outcome}.\n", quote_truncated(&probe[1], usize::MAX)));
         }
         Ok(are_defined)
     }

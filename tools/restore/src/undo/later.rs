@@ -12,9 +12,9 @@ use dstore_storage::date::time;
 
 use super::old_state::OldState;
 
-/// Minimum pause between two polls of the log archive. After a slow poll, the pause is `PAUSE_FACTOR` times its duration.
-const PAUSE_MIN: Duration = Duration::from_millis(250);
-const PAUSE_FACTOR: u32 = 4;
+/// Minimum pause between two polls of the log archive. After a slow poll, the pause is `POLL_PAUSE_FACTOR` times its duration.
+const POLL_PAUSE_MIN: Duration = Duration::from_millis(250);
+const POLL_PAUSE_FACTOR: u32 = 4;
 
 /// Polls the log archive for newer deletions and stream updates, and marks their keys so that the undo leaves them alone.
 pub(super) struct ArchiveWatcher<'a> {
@@ -25,10 +25,10 @@ pub(super) struct ArchiveWatcher<'a> {
 }
 
 impl ArchiveWatcher<'_> {
-    fn read(&mut self) -> anyhow::Result<()> {
-        self.tails
-            .iter_mut()
-            .try_for_each(|tail| tail.read(self.store, &mut |change| self.state.record_newer_change(change)))
+    fn poll_archive(&mut self) -> anyhow::Result<()> {
+        self.tails.iter_mut().try_for_each(|tail| {
+            tail.read_new_changes(self.store, &mut |change| self.state.record_newer_change(change))
+        })
     }
 
     /// Polls the log archive once before `work`, and in the background while it runs. A failed poll sets `is_stopped`.
@@ -37,15 +37,15 @@ impl ArchiveWatcher<'_> {
         is_stopped: &AtomicBool,
         work: impl FnOnce() -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
-        self.read()?;
+        self.poll_archive()?;
         let ((working, ended), later) = (channel::<()>(), &mut self);
         let result = std::thread::scope(|threads| {
             let reader = threads.spawn(move || {
-                let mut pause = PAUSE_MIN;
+                let mut pause = POLL_PAUSE_MIN;
                 while ended.recv_timeout(pause) == Err(RecvTimeoutError::Timeout) {
                     let began = Instant::now();
-                    later.read().inspect_err(|_| is_stopped.store(true, Ordering::Relaxed))?;
-                    pause = PAUSE_MIN.max(began.elapsed() * PAUSE_FACTOR);
+                    later.poll_archive().inspect_err(|_| is_stopped.store(true, Ordering::Relaxed))?;
+                    pause = POLL_PAUSE_MIN.max(began.elapsed() * POLL_PAUSE_FACTOR);
                 }
                 Ok(())
             });

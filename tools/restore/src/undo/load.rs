@@ -1,4 +1,4 @@
-//! [`Loader`]: rebuilds the keys that an undo selects, as of its target time, in a temporary RocksDB. It reads only a backup and the log archive,
+//! [`OldStateLoader`]: rebuilds the keys that an undo selects, as of its target time, in a temporary RocksDB. It reads only a backup and the log archive,
 //! never the cluster.
 
 use std::ops::Range;
@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::ensure;
 use bytes::Bytes;
-use dstore_backup::{Effects, Manifest, Replayed, Store};
-use dstore_node::{LEVEL, decode_level};
+use dstore_backup::{Manifest, ReplayEnd, Store, WritesAroundCutoff};
+use dstore_node::{LEVEL_MAX, decode_level};
 use dstore_storage::date::time;
 use dstore_storage::layout::head::Head;
 use dstore_storage::layout::library::catalog::{DICTIONARY_SPAN, SPAN};
@@ -17,7 +17,7 @@ use dstore_storage_rocksdb::RocksEngine;
 use indicatif::HumanBytes;
 
 use super::scope::Scope;
-use crate::debug::recover::write;
+use crate::debug::recover::write_batch_with_retries;
 use crate::progress::ProgressLine;
 use crate::restore::{Cutoff, RestoreError, show_replay_progress};
 
@@ -25,7 +25,7 @@ use crate::restore::{Cutoff, RestoreError, show_replay_progress};
 const BATCH_BYTES: usize = 1 << 20;
 
 /// Loads the selected keys from a backup, and replays their archived writes up to the undo's target time.
-pub(super) struct Loader<'a> {
+pub(super) struct OldStateLoader<'a> {
     store: &'a Store,
     /// The storage key spans to load: the selected user keys, and the search definitions.
     spans: Vec<Range<Bytes>>,
@@ -36,14 +36,14 @@ pub(super) struct Loader<'a> {
 }
 
 /// Fails if the record is a feature level (cluster format version) that this release does not support.
-fn check_level(key: &[u8], value: &[u8]) -> Result<(), RestoreError> {
+fn check_feature_level(key: &[u8], value: &[u8]) -> Result<(), RestoreError> {
     let level = if local::is_level(key) { decode_level(value) } else { 0 };
-    if level > LEVEL { Err(RestoreError::Level(level)) } else { Ok(()) }
+    if level > LEVEL_MAX { Err(RestoreError::Level(level)) } else { Ok(()) }
 }
 
 /// Whether `op` writes a member record that does not belong to its key's current value. Such a record is invisible, unless a transaction commits the
 /// value that it belongs to.
-fn may_be_staged(engine: &RocksEngine, op: &WriteOp) -> anyhow::Result<bool> {
+fn may_write_staged_member(engine: &RocksEngine, op: &WriteOp) -> anyhow::Result<bool> {
     let Some(record) = op.key().filter(|key| key::is_users(key) && key::is_head(key) == Ok(false)) else {
         return Ok(false);
     };
@@ -52,8 +52,8 @@ fn may_be_staged(engine: &RocksEngine, op: &WriteOp) -> anyhow::Result<bool> {
     Ok(head.and_then(|head| head.sub_records()).is_none_or(|current| !record.starts_with(&current.prefix(name))))
 }
 
-impl<'a> Loader<'a> {
-    pub(super) fn new(store: &'a Store, scope: &Scope, is_stopped: &'a AtomicBool) -> Loader<'a> {
+impl<'a> OldStateLoader<'a> {
+    pub(super) fn new(store: &'a Store, scope: &Scope, is_stopped: &'a AtomicBool) -> OldStateLoader<'a> {
         let mut spans = Vec::from_iter(scope.databases.clone().map(|db| scope.span(db)));
         if scope.databases.contains(&0) {
             spans.extend(
@@ -61,7 +61,7 @@ impl<'a> Loader<'a> {
                     .map(|span| Bytes::copy_from_slice(&span.start)..Bytes::copy_from_slice(&span.end)),
             );
         }
-        Loader { store, spans, is_stopped, line: ProgressLine::new(), entries: 0 }
+        OldStateLoader { store, spans, is_stopped, line: ProgressLine::new(), entries: 0 }
     }
 
     /// Copies the selected keys from a backup into `engine`. Returns the number of backup bytes read.
@@ -74,29 +74,29 @@ impl<'a> Loader<'a> {
         for range in &backup.ranges {
             read_bytes += self.store.read_spans(range, &spans, |key, value| {
                 ensure!(!self.is_stopped.load(Ordering::Relaxed), "interrupted");
-                check_level(key, value)?;
+                check_feature_level(key, value)?;
                 batch.push(WriteOp::Put { key: Bytes::copy_from_slice(key), value: Bytes::copy_from_slice(value) });
                 batch_bytes += key.len() + value.len();
                 if batch_bytes >= BATCH_BYTES {
-                    write(engine, &std::mem::take(&mut batch))?;
+                    write_batch_with_retries(engine, &std::mem::take(&mut batch))?;
                     found_bytes += std::mem::take(&mut batch_bytes) as u64;
                     self.line.show(|_| format!("reading the backup: {} so far", HumanBytes(found_bytes)));
                 }
                 Ok(())
             })?;
         }
-        write(engine, &batch)?;
+        write_batch_with_retries(engine, &batch)?;
         Ok(read_bytes)
     }
 
     /// Drops a log entry's writes that lie outside the selected key spans.
-    fn filter_to_scope(&mut self, mut effects: Effects) -> anyhow::Result<Effects> {
+    fn filter_to_scope(&mut self, mut effects: WritesAroundCutoff) -> anyhow::Result<WritesAroundCutoff> {
         ensure!(!self.is_stopped.load(Ordering::Relaxed), "interrupted");
         self.entries += 1;
         show_replay_progress(&mut self.line, effects.stamp);
         for op in &effects.earlier {
             if let WriteOp::Put { key, value } = op {
-                check_level(key, value)?;
+                check_feature_level(key, value)?;
             }
         }
         let is_wanted = |op: &WriteOp| match op {
@@ -114,22 +114,22 @@ impl<'a> Loader<'a> {
         backup: &Manifest,
         moment: Cutoff,
         engine: &RocksEngine,
-    ) -> anyhow::Result<Replayed> {
-        let replayed = self.store.replay_around(backup, moment.end, |effects| {
-            let Effects { earlier, later, .. } = self.filter_to_scope(effects)?;
+    ) -> anyhow::Result<ReplayEnd> {
+        let replayed = self.store.replay_split_at_timestamp(backup, moment.end, |effects| {
+            let WritesAroundCutoff { earlier, later, .. } = self.filter_to_scope(effects)?;
             if !earlier.is_empty() {
-                write(engine, &earlier)?;
+                write_batch_with_retries(engine, &earlier)?;
             }
             for op in later {
-                if may_be_staged(engine, &op)? {
-                    write(engine, &[op])?;
+                if may_write_staged_member(engine, &op)? {
+                    write_batch_with_retries(engine, &[op])?;
                 }
             }
             anyhow::Ok(())
         })?;
         // Files may have been removed since the log was checked.
         ensure!(
-            replayed.end_ms >= moment.ms(),
+            replayed.end_ms >= moment.physical_ms(),
             "{moment} UTC is not archived: the log ends at {} UTC",
             time(replayed.end_ms)
         );

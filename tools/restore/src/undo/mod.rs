@@ -24,12 +24,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use anyhow::{Context as _, bail, ensure};
 use clap::Args;
-use dstore_backup::{AccessMode, ChangeReader, Manifest, Store, StoreLocation, hash};
+use dstore_backup::{AccessMode, ChangeReader, Manifest, Store, StoreLocation, sha256};
 use dstore_client::access::ConnectArgs;
 use dstore_client::link::ClusterConnection;
 use dstore_config::terminal::say;
 use dstore_import::Target;
-use dstore_import::undo::{UndoOptions, evicts, identify};
+use dstore_import::undo::{UndoOptions, has_eviction_enabled, read_cluster_id_and_time};
 use dstore_node::DATABASES;
 use dstore_storage::layout::Stamp;
 use dstore_storage_rocksdb::{RocksEngine, RocksOptions};
@@ -38,12 +38,12 @@ use signal_hook::consts::{SIGINT, SIGTERM};
 
 use self::apply::WritePhase;
 use self::later::ArchiveWatcher;
-use self::load::Loader;
+use self::load::OldStateLoader;
 use self::old_state::OldState;
 use self::scope::Scope;
 use self::tally::OutcomeCounts;
 use self::work_dir::WorkDir;
-use crate::restore::{Cutoff, backup_before, backup_named, partial};
+use crate::restore::{Cutoff, backup_before, backup_by_name_prefix, partial};
 
 /// The arguments of `dstore undo`.
 #[derive(Args)]
@@ -125,7 +125,7 @@ fn end_of_millisecond(ms: u64) -> Cutoff {
 }
 
 /// Returns a flag that the first SIGINT or SIGTERM sets. A second signal ends the process at once.
-fn stop_flag() -> std::io::Result<Arc<AtomicBool>> {
+fn register_stop_signals() -> std::io::Result<Arc<AtomicBool>> {
     let is_stopped = Arc::new(AtomicBool::new(false));
     for signal in [SIGINT, SIGTERM] {
         signal_hook::flag::register_conditional_default(signal, is_stopped.clone())?;
@@ -143,18 +143,18 @@ impl Undo {
     pub fn run(self) -> anyhow::Result<ExitCode> {
         let target = self.connect.target()?;
         // Fail fast on a wrong address or password, which later steps would retry for minutes.
-        ClusterConnection::connect(target.clone())?.ask(&[b"PING"], false)?;
-        let (cluster, now_ms) = identify(&target)?;
-        let origin = self.origin(&cluster)?;
+        ClusterConnection::connect(target.clone())?.call_with_retries(&[b"PING"], false)?;
+        let (cluster, now_ms) = read_cluster_id_and_time(&target)?;
+        let origin = self.choose_undo_source(&cluster)?;
         let scope = Scope::new(self.db, self.pattern.clone().map(OsString::into_vec));
-        let sum = hash(format!("{cluster} {} {scope:?}", origin.moment).as_bytes());
+        let sum = sha256(format!("{cluster} {} {scope:?}", origin.moment).as_bytes());
         let id = format!("{:016x}", u64::from_be_bytes(sum.as_chunks().0[0]));
-        let (parent, is_stopped) = (self.work_dir.clone().unwrap_or_else(std::env::temp_dir), stop_flag()?);
+        let (parent, is_stopped) = (self.work_dir.clone().unwrap_or_else(std::env::temp_dir), register_stop_signals()?);
         let work = WorkDir::create(&parent, &id)
             .with_context(|| format!("cannot work in {} (--work-dir)", parent.display()))?;
 
         let now = end_of_millisecond(now_ms);
-        let keep_after = self.begin(&work, now)?;
+        let keep_after = self.record_first_run_start(&work, now)?;
         let rules = UndoOptions {
             overwrites: self.overwrite,
             is_dry: self.dry_run,
@@ -165,27 +165,30 @@ impl Undo {
         };
         let is_same_cluster = origin.backup.cluster_id() == cluster;
         let engine = RocksEngine::open(&work.path.join("data"), &RocksOptions::default())?;
-        let state = OldState::new(engine, origin.moment, Stamp::from_ms(now.ms()), is_same_cluster);
-        self.load(&origin, Loader::new(&origin.store, &scope, &rules.is_stopped), &state)?;
+        let state = OldState::new(engine, origin.moment, Stamp::from_ms(now.physical_ms()), is_same_cluster);
+        self.load_old_state(&origin, OldStateLoader::new(&origin.store, &scope, &rules.is_stopped), &state)?;
         let clusters = BTreeSet::from([&cluster[..], origin.backup.cluster_id()]);
         let tails = clusters.into_iter().map(|cluster| ChangeReader::new(cluster, keep_after.end)).collect();
-        self.apply(&target, &scope, ArchiveWatcher { store: &origin.store, state: &state, tails }, &rules)
-            .inspect_err(|_| {
-                say(&format!(
-                    "If you change --to, --db or --match for the next run, add --keep-after '{keep_after}'.\n"
-                ));
-            })?;
+        self.revert_cluster_keys(
+            &target,
+            &scope,
+            ArchiveWatcher { store: &origin.store, state: &state, tails },
+            &rules,
+        )
+        .inspect_err(|_| {
+            say(&format!("If you change --to, --db or --match for the next run, add --keep-after '{keep_after}'.\n"));
+        })?;
         if !self.dry_run {
-            work.finish();
+            work.remove_start_time();
         }
         Ok(ExitCode::SUCCESS)
     }
 
     /// Records the start time of this undo's first run, for reruns. Returns the time after which clients' writes must not be reverted.
-    fn begin(&self, work: &WorkDir, now: Cutoff) -> anyhow::Result<Cutoff> {
-        let began = work.began().unwrap_or(now);
+    fn record_first_run_start(&self, work: &WorkDir, now: Cutoff) -> anyhow::Result<Cutoff> {
+        let began = work.read_start_time().unwrap_or(now);
         if !self.dry_run {
-            work.begin(began)?;
+            work.save_start_time(began)?;
         }
         let keep_after = self.keep_after.unwrap_or(began).min(now);
         let why =
@@ -194,24 +197,26 @@ impl Undo {
         Ok(keep_after)
     }
 
-    fn origin(&self, cluster: &str) -> anyhow::Result<UndoSource> {
+    fn choose_undo_source(&self, cluster: &str) -> anyhow::Result<UndoSource> {
         let store = Store::open(&self.place, AccessMode::Reads)?;
         let (name, backup) = match self.to {
             Some(moment) => {
                 let is_earlier =
                     |backup: &Manifest| backup.ranges.iter().all(|range| range.stamp < moment.end.as_u64());
                 // Several clusters may share the backup store, so prefer a backup of this cluster.
-                backup_before(&store, moment.ms(), |backup| is_earlier(backup) && backup.cluster_id() == cluster)
-                    .or_else(|_| backup_before(&store, moment.ms(), is_earlier))?
+                backup_before(&store, moment.physical_ms(), |backup| {
+                    is_earlier(backup) && backup.cluster_id() == cluster
+                })
+                .or_else(|_| backup_before(&store, moment.physical_ms(), is_earlier))?
             }
-            None => backup_named(&store, self.at.as_deref().unwrap_or_default())?,
+            None => backup_by_name_prefix(&store, self.at.as_deref().unwrap_or_default())?,
         };
         ensure!(
             self.other_cluster || backup.cluster_id() == cluster,
             "the backup {name} is of cluster {}, but --connect names cluster {cluster}. If that is meant, add --other-cluster",
             backup.cluster_id()
         );
-        let moment = self.to.unwrap_or_else(|| end_of_millisecond(backup.state_ms()));
+        let moment = self.to.unwrap_or_else(|| end_of_millisecond(backup.snapshot_time_ms()));
         if self.keep_after.is_some_and(|after| after <= moment) {
             bail!("--keep-after must be later than {moment} UTC, and later than the mistake");
         }
@@ -219,28 +224,33 @@ impl Undo {
     }
 
     /// Loads the old keys into `state` from the backup and the log archive, and prints how much was read.
-    fn load(&self, origin: &UndoSource, mut loader: Loader<'_>, state: &OldState) -> anyhow::Result<()> {
+    fn load_old_state(
+        &self,
+        origin: &UndoSource,
+        mut loader: OldStateLoader<'_>,
+        state: &OldState,
+    ) -> anyhow::Result<()> {
         let UndoSource { name, backup, moment, .. } = origin;
         let (read_bytes, mut notes) = (loader.add_backup(backup, &state.engine)?, String::new());
         if self.to.is_some()
             && let Some(settlement) = loader.replay(backup, *moment, &state.engine)?.settlement
         {
-            partial::check(&settlement, self.i_know_that_transactions_are_torn)?;
-            notes += &format!("{}\n", partial::report(&settlement, |_| None));
+            partial::check_torn_transactions(&settlement, self.i_know_that_transactions_are_torn)?;
+            notes += &format!("{}\n", partial::describe_inconsistency(&settlement, |_| None));
         }
         let entries = loader.entries;
         drop(loader);
         say(&format!(
             "Read {} of {} ({:.1} %) of the backup {name}, and {} log entries.\n{notes}",
             HumanBytes(read_bytes),
-            HumanBytes(backup.bytes()),
-            read_bytes as f64 * 100.0 / backup.bytes().max(1) as f64,
+            HumanBytes(backup.uncompressed_bytes()),
+            read_bytes as f64 * 100.0 / backup.uncompressed_bytes().max(1) as f64,
             HumanCount(entries)
         ));
         Ok(())
     }
 
-    fn apply(
+    fn revert_cluster_keys(
         &self,
         target: &Target,
         scope: &Scope,
@@ -250,11 +260,11 @@ impl Undo {
         let (state, mut old_keys) = (later.state, 0);
         for db in scope.databases.clone() {
             let before = old_keys;
-            state.each_key(scope, db, |_, _| {
+            state.for_each_key(scope, db, |_, _| {
                 old_keys += 1;
                 Ok(())
             })?;
-            if old_keys > before && evicts(target, db)? {
+            if old_keys > before && has_eviction_enabled(target, db)? {
                 let danger =
                     format!("database {db} evicts keys when it is full, so the old keys may push newer ones out");
                 ensure!(

@@ -7,7 +7,7 @@ use std::sync::{Mutex, PoisonError};
 
 use anyhow::{Context as _, bail};
 use bytes::Bytes;
-use dstore_backup::LaterChange;
+use dstore_backup::ClientChange;
 use dstore_import::undo::{BackupReader, ElementSink, OldKey};
 use dstore_kv::Traversal;
 use dstore_rdb::StreamExtras;
@@ -18,11 +18,11 @@ use dstore_storage::{Direction, Reader, WriteOp};
 use dstore_storage_rocksdb::RocksEngine;
 
 use super::scope::Scope;
-use crate::debug::recover::write;
+use crate::debug::recover::write_batch_with_retries;
 use crate::restore::{Cutoff, OfflineView};
 
 /// The prefix of the marker records for keys with a newer change that the undo must keep. No storage key of a node begins with this byte.
-const PROTECTED_TAG: &[u8] = &[0xfe];
+const NEWER_CHANGE_MARKER_PREFIX: &[u8] = &[0xfe];
 
 /// The old values that an undo restores, and markers for the keys that it must leave alone.
 pub(super) struct OldState {
@@ -43,13 +43,13 @@ impl OldState {
 
     /// Records a newer deletion, flush or stream write, so that the undo does not revert it. Other writes need no record, since they raise the key's
     /// version.
-    pub(super) fn record_newer_change(&self, change: LaterChange<'_>) -> anyhow::Result<()> {
+    pub(super) fn record_newer_change(&self, change: ClientChange<'_>) -> anyhow::Result<()> {
         let is_stream = |record: Bytes| Head::decode(&record).is_ok_and(|head| head.kind == Kind::Stream);
         let data_key = match change {
-            LaterChange::Deleted(key) => key,
-            LaterChange::Written(key) if self.engine.get(key)?.is_some_and(is_stream) => key,
-            LaterChange::Written(_) => return Ok(()),
-            LaterChange::Flushed(span) => {
+            ClientChange::Deleted(key) => key,
+            ClientChange::Written(key) if self.engine.get(key)?.is_some_and(is_stream) => key,
+            ClientChange::Written(_) => return Ok(()),
+            ClientChange::Flushed(span) => {
                 self.flushed
                     .lock()
                     .unwrap_or_else(PoisonError::into_inner)
@@ -57,31 +57,31 @@ impl OldState {
                 return Ok(());
             }
         };
-        Ok(write(
+        Ok(write_batch_with_retries(
             &self.engine,
-            &[WriteOp::Put { key: [PROTECTED_TAG, data_key].concat().into(), value: Bytes::new() }],
+            &[WriteOp::Put { key: [NEWER_CHANGE_MARKER_PREFIX, data_key].concat().into(), value: Bytes::new() }],
         )?)
     }
 
     /// Whether a key or search definition has a recorded newer change that the undo must not revert.
-    pub(super) fn is_protected(&self, data_key: &[u8]) -> anyhow::Result<bool> {
+    pub(super) fn has_newer_change(&self, data_key: &[u8]) -> anyhow::Result<bool> {
         let flushed = self.flushed.lock().unwrap_or_else(PoisonError::into_inner);
         Ok(flushed.iter().any(|[start, end]| (&start[..]..&end[..]).contains(&data_key))
-            || self.engine.get(&[PROTECTED_TAG, data_key].concat())?.is_some())
+            || self.engine.get(&[NEWER_CHANGE_MARKER_PREFIX, data_key].concat())?.is_some())
     }
 
-    fn was_live(&self, head: &Head) -> bool {
-        head.expires_at_ms.is_none_or(|ms| ms > self.moment.ms())
+    fn was_unexpired(&self, head: &Head) -> bool {
+        head.expires_at_ms.is_none_or(|ms| ms > self.moment.physical_ms())
     }
 
     /// Whether a key existed, unexpired, at the undo's target time.
     pub(super) fn key_existed(&self, db: u8, name: &[u8]) -> anyhow::Result<bool> {
         let head = self.engine.get(&key::encode(db, name))?.map(|record| Head::decode(&record)).transpose()?;
-        Ok(head.is_some_and(|head| self.was_live(&head)))
+        Ok(head.is_some_and(|head| self.was_unexpired(&head)))
     }
 
     /// Visits the selected keys of database `db` that existed at the undo's target time, in key order.
-    pub(super) fn each_key(
+    pub(super) fn for_each_key(
         &self,
         scope: &Scope,
         db: u8,
@@ -92,10 +92,12 @@ impl OldState {
         while let Some((data_key, record)) = cursor.entry() {
             if key::is_head(data_key)? {
                 let (name, head) = (key::decode(data_key)?.key, Head::decode(record)?);
-                if scope.has(&name) && self.was_live(&head) {
-                    let mut old = self.describe(data_key, &head)?;
+                if scope.selects_key(&name) && self.was_unexpired(&head) {
+                    let mut old = self.read_key_metadata(data_key, &head)?;
                     old.bytes += record.len() as u64;
-                    if head.members_expire_from_ms.is_some_and(|ms| ms <= self.now.ms()) && self.is_empty(db, &name)? {
+                    if head.members_expire_from_ms.is_some_and(|ms| ms <= self.now.ms())
+                        && self.have_all_fields_expired(db, &name)?
+                    {
                         old.deadline_ms = Some(0);
                     }
                     visit(name.into(), old)?;
@@ -107,9 +109,9 @@ impl OldState {
     }
 
     /// Whether all fields of a hash have expired.
-    fn is_empty(&self, db: u8, name: &[u8]) -> anyhow::Result<bool> {
+    fn have_all_fields_expired(&self, db: u8, name: &[u8]) -> anyhow::Result<bool> {
         let mut is_empty = true;
-        OfflineView(&self.engine).read(db, self.now, |view, context| {
+        OfflineView(&self.engine).with_read_context(db, self.now, |view, context| {
             dstore_kv::each_element(name, view, context, &mut |_| {
                 is_empty = false;
                 ControlFlow::Break(())
@@ -118,7 +120,7 @@ impl OldState {
         Ok(is_empty)
     }
 
-    fn describe(&self, data_key: &[u8], head: &Head) -> anyhow::Result<OldKey> {
+    fn read_key_metadata(&self, data_key: &[u8], head: &Head) -> anyhow::Result<OldKey> {
         let mut bytes = data_key.len() as u64;
         if let Some(chunked) = head.chunked {
             bytes += chunked.len;
@@ -135,7 +137,7 @@ impl OldState {
             version: (self.is_same_cluster && head.kind != Kind::Stream).then_some(head.version),
             deadline_ms: head.expires_at_ms.map(|ms| i64::try_from(ms).unwrap_or(i64::MAX)),
             bytes,
-            is_protected: self.is_protected(data_key)?,
+            is_protected: self.has_newer_change(data_key)?,
         })
     }
 }
@@ -143,8 +145,10 @@ impl OldState {
 impl BackupReader for OldState {
     fn call(&self, database: u64, args: &[Bytes]) -> anyhow::Result<Reply> {
         let spec = CommandSpec::find(args).context("there is no such command")?;
-        let outcome = OfflineView(&self.engine)
-            .read(database.try_into()?, self.now, |view, context| dstore_kv::evaluate(spec, args, view, context))?;
+        let outcome =
+            OfflineView(&self.engine).with_read_context(database.try_into()?, self.now, |view, context| {
+                dstore_kv::evaluate(spec, args, view, context)
+            })?;
         match outcome.reply {
             Reply::Error(text) => bail!("key {} cannot be read: {}", args[1].escape_ascii(), text.escape_ascii()),
             reply => Ok(reply),
@@ -158,7 +162,7 @@ impl BackupReader for OldState {
         sink: &mut ElementSink<'_>,
     ) -> anyhow::Result<Option<StreamExtras>> {
         let mut taken = Ok(());
-        let walked = OfflineView(&self.engine).read(database.try_into()?, self.now, |view, context| {
+        let walked = OfflineView(&self.engine).with_read_context(database.try_into()?, self.now, |view, context| {
             dstore_kv::each_element(name, view, context, &mut |element| {
                 taken = sink(element);
                 if taken.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }

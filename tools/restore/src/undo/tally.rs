@@ -2,20 +2,20 @@
 //! bounded.
 
 use dstore_config::terminal::say;
-use dstore_import::Listing;
+use dstore_import::CappedListing;
 use dstore_import::undo::KeyOutcome;
 use indicatif::HumanCount;
 
-use crate::debug::describe::quoted;
+use crate::debug::describe::quote_truncated;
 use crate::progress::ProgressLine;
 
 /// Maximum keys that the summary names for each outcome that needs the user's attention.
-const LISTED_MAX: usize = 10;
+const LISTED_KEYS_MAX: usize = 10;
 /// The summary truncates key names to this length.
-const NAME_BYTES_MAX: usize = 200;
+const SHOWN_KEY_BYTES_MAX: usize = 200;
 
 /// For each outcome of a key: its label in the output of `--list`, and its line in the summary.
-const ROWS: [(&str, &str); 8] = [
+const OUTCOME_LABELS: [(&str, &str); 8] = [
     ("add", "brought back"),
     ("overwrite", "set back"),
     ("remove", "removed"),
@@ -26,9 +26,9 @@ const ROWS: [(&str, &str); 8] = [
     ("failed", "FAILED"),
 ];
 /// The index of the first outcome in `ROWS` for which the summary also lists key names.
-const FIRST_LISTED: usize = 5;
+const FIRST_OUTCOME_LISTING_KEYS: usize = 5;
 
-fn row(fate: &KeyOutcome) -> usize {
+fn outcome_index(fate: &KeyOutcome) -> usize {
     match fate {
         KeyOutcome::Added => 0,
         KeyOutcome::Replaced => 1,
@@ -43,7 +43,7 @@ fn row(fate: &KeyOutcome) -> usize {
 
 /// The number of keys with each outcome of an undo, and examples of those that were not restored.
 pub(super) struct OutcomeCounts {
-    rows: [Listing; ROWS.len()],
+    rows: [CappedListing; OUTCOME_LABELS.len()],
     /// The number of selected keys at the undo's target time: the total of the progress display.
     old_keys: u64,
     lists_all: bool,
@@ -58,15 +58,15 @@ impl OutcomeCounts {
     pub(super) fn add(&mut self, db: u8, name: &[u8], fate: &KeyOutcome) {
         let shown = |bytes_max| {
             let why = if let KeyOutcome::Failed(why) = fate { format!(": {why}") } else { String::new() };
-            format!("db{db} {}{why}", quoted(name, bytes_max))
+            format!("db{db} {}{why}", quote_truncated(name, bytes_max))
         };
-        let listing = &mut self.rows[row(fate)];
+        let listing = &mut self.rows[outcome_index(fate)];
         listing.count += 1;
         if self.lists_all && *fate != KeyOutcome::Same {
-            self.line.note(&format!("{} {}", ROWS[row(fate)].0, shown(usize::MAX)));
+            self.line.print_message(&format!("{} {}", OUTCOME_LABELS[outcome_index(fate)].0, shown(usize::MAX)));
         }
-        if row(fate) >= FIRST_LISTED && listing.lines.len() < LISTED_MAX {
-            listing.lines.push(shown(NAME_BYTES_MAX));
+        if outcome_index(fate) >= FIRST_OUTCOME_LISTING_KEYS && listing.lines.len() < LISTED_KEYS_MAX {
+            listing.lines.push(shown(SHOWN_KEY_BYTES_MAX));
         }
         self.show_progress();
     }
@@ -81,20 +81,22 @@ impl OutcomeCounts {
     }
 
     pub(super) fn failures(&self) -> u64 {
-        self.rows[row(&KeyOutcome::Failed(String::new()))].count
+        self.rows[outcome_index(&KeyOutcome::Failed(String::new()))].count
     }
 
     pub(super) fn print(self, heading: &str) {
         drop(self.line);
         say(&format!("{heading}\n"));
-        for (at, Listing { count, lines }) in self.rows.iter().enumerate().filter(|(at, it)| *at == 0 || it.count > 0) {
-            say(&format!("{:>11} {}\n", HumanCount(*count).to_string(), ROWS[at].1));
+        for (at, CappedListing { count, lines }) in
+            self.rows.iter().enumerate().filter(|(at, it)| *at == 0 || it.count > 0)
+        {
+            say(&format!("{:>11} {}\n", HumanCount(*count).to_string(), OUTCOME_LABELS[at].1));
             let more = (!lines.is_empty() && *count > lines.len() as u64).then_some("... (--list names all)");
             for line in lines.iter().map(String::as_str).chain(more) {
                 say(&format!("{:14}{line}\n", ""));
             }
         }
-        let has = |fate| self.rows[row(&fate)].count > 0;
+        let has = |fate| self.rows[outcome_index(&fate)].count > 0;
         if has(KeyOutcome::Removed) && (has(KeyOutcome::Differs) || has(KeyOutcome::Protected)) {
             say(
                 "Warning: if a key that is not set back was renamed to a removed key, its old value is only in the backup.\n",

@@ -45,24 +45,24 @@ impl WorkDir {
         Ok(WorkDir { path, _lock: lock })
     }
 
-    fn began_file(&self) -> PathBuf {
+    fn start_time_path(&self) -> PathBuf {
         self.path.with_extension("began")
     }
 
     /// The start time of an earlier, unfinished run of the same undo, if there is one.
-    pub(super) fn began(&self) -> Option<Cutoff> {
-        fs::read_to_string(self.began_file()).ok()?.parse().ok()
+    pub(super) fn read_start_time(&self) -> Option<Cutoff> {
+        fs::read_to_string(self.start_time_path()).ok()?.parse().ok()
     }
 
-    pub(super) fn begin(&self, moment: Cutoff) -> std::io::Result<()> {
+    pub(super) fn save_start_time(&self, moment: Cutoff) -> std::io::Result<()> {
         let new = self.path.join("began");
         fs::write(&new, moment.to_string())?;
-        fs::rename(new, self.began_file())
+        fs::rename(new, self.start_time_path())
     }
 
-    pub(super) fn finish(&self) {
+    pub(super) fn remove_start_time(&self) {
         // The error is ignored: with a stale start time, a later undo only leaves more keys alone, and says so.
-        let _ = fs::remove_file(self.began_file());
+        let _ = fs::remove_file(self.start_time_path());
     }
 }
 

@@ -54,11 +54,11 @@ impl Digest {
 
     /// The type of the value. None if there is no value, or nothing is left of it at `time_ms`.
     pub fn kind_at(&self, time_ms: i64) -> Option<Kind> {
-        self.kind.filter(|kind| *kind != Kind::Hash || self.content_at(time_ms) != (0, 0))
+        self.kind.filter(|kind| *kind != Kind::Hash || self.content_hashes_at(time_ms) != (0, 0))
     }
 
     /// The ordered and the unordered hash, without the fields that have expired at `time_ms`.
-    pub fn content_at(&self, time_ms: i64) -> (u64, u64) {
+    pub fn content_hashes_at(&self, time_ms: i64) -> (u64, u64) {
         let living = self.expiring.range(time_ms.saturating_add(1)..);
         (self.sequence, living.fold(self.sum, |sum, (_, step)| sum.wrapping_add(*step)))
     }
@@ -119,7 +119,7 @@ impl Digest {
     }
 
     /// The number of elements, if the value is a vector set. Otherwise 0.
-    pub fn vectors(&self) -> u64 {
+    pub fn vector_count(&self) -> u64 {
         self.vectors
     }
 
@@ -129,7 +129,7 @@ impl Digest {
     }
 
     /// Adds a field of an entry of a stream.
-    pub fn add_entry_field(&mut self, id: [u8; 16], name: &[u8], value: &[u8]) {
+    pub fn add_stream_entry_field(&mut self, id: [u8; 16], name: &[u8], value: &[u8]) {
         self.add_ordered(Kind::Stream, (id, name, value));
     }
 
@@ -140,7 +140,7 @@ impl Digest {
             StreamPart::Node(node) => {
                 for entry in node.entries() {
                     for (name, value) in entry.fields {
-                        self.add_entry_field(entry.id.to_bytes(), &name.text(), &value.text());
+                        self.add_stream_entry_field(entry.id.to_bytes(), &name.text(), &value.text());
                     }
                 }
             }
@@ -187,7 +187,7 @@ mod tests {
     fn at(time_ms: i64, elements: &[Element<'_>]) -> (Option<Kind>, (u64, u64)) {
         let mut digest = Digest::new(0, |ms| ms);
         elements.iter().for_each(|element| digest.add(*element));
-        (digest.kind_at(time_ms), digest.content_at(time_ms))
+        (digest.kind_at(time_ms), digest.content_hashes_at(time_ms))
     }
 
     #[test]

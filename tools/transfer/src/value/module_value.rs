@@ -6,11 +6,11 @@ use dstore_storage::layout::head;
 
 use crate::command::Key;
 use crate::digest::Digest;
-use crate::pieces::Sink;
+use crate::pieces::CommandSink;
 use crate::types;
 
 /// An upper bound on the encoding overhead around a JSON document's string.
-const FRAME_BYTES: usize = 64;
+const JSON_OVERHEAD_BYTES_MAX: usize = 64;
 
 /// A decoded value of a module.
 pub trait ModuleValue {
@@ -18,33 +18,33 @@ pub trait ModuleValue {
     fn digest(&self, digest: &mut Digest);
 
     /// Passes the commands to `sink` that create the value as the new key `to`.
-    fn pieces(&self, to: &Key, sink: &mut Sink<'_>) -> anyhow::Result<()>;
+    fn pieces(&self, to: &Key, sink: &mut CommandSink<'_>) -> anyhow::Result<()>;
 }
 
 /// The result of decoding a module's value. None for an unknown type or encoding.
-pub type Decoded = Result<Option<Box<dyn ModuleValue>>, RdbError>;
+pub type ModuleDecodeResult = Result<Option<Box<dyn ModuleValue>>, RdbError>;
 
 /// Decodes the values of one module's type.
 pub(crate) struct ModuleDecoder {
     /// Whether a value that begins with these bytes can be of this decoder's module type.
     pub(crate) matches_prefix: fn(&[u8]) -> bool,
     /// Decodes a whole value, with a limit on the length of its strings.
-    pub(crate) read: fn(&[u8], usize) -> Decoded,
+    pub(crate) read: fn(&[u8], usize) -> ModuleDecodeResult,
 }
 
 fn decoder_for(start: &[u8]) -> Option<&'static ModuleDecoder> {
     head::Kind::ALL
         .iter()
-        .filter_map(|kind| types::transfer_of(*kind).module.as_ref())
+        .filter_map(|kind| types::transfer_ops_for(*kind).module.as_ref())
         .find(|decoder| (decoder.matches_prefix)(start))
 }
 
 /// Whether a value that begins with these bytes has to be kept for [`read`].
 pub fn matches_prefix(start: &[u8], string_bytes_max: usize) -> bool {
-    start.len() <= string_bytes_max + FRAME_BYTES && decoder_for(start).is_some()
+    start.len() <= string_bytes_max + JSON_OVERHEAD_BYTES_MAX && decoder_for(start).is_some()
 }
 
 /// Decodes a whole value of a module.
-pub fn read(value: &[u8], string_bytes_max: usize) -> Decoded {
+pub fn decode(value: &[u8], string_bytes_max: usize) -> ModuleDecodeResult {
     decoder_for(value).map_or(Ok(None), |decoder| (decoder.read)(value, string_bytes_max))
 }

@@ -11,12 +11,12 @@ use dstore_storage::layout::head;
 use crate::command::Key;
 use crate::digest::Digest;
 use crate::module_value::ModuleValue;
-use crate::pieces::{CommandBuilder, Sink};
-use crate::reply::string;
+use crate::pieces::{CommandBuilder, CommandSink};
+use crate::reply::parse_string;
 use crate::{module_value, types};
 
 /// Every node accepts arguments of this size.
-pub const VALUE_BYTES_MIN: usize = 1 << 20;
+pub const VALUE_LIMIT_BYTES_MIN: usize = 1 << 20;
 /// An upper bound on the length of any string that a node stores.
 pub const STRING_BYTES_MAX: usize = 1 << 30;
 
@@ -72,46 +72,46 @@ pub struct OldValue<'a> {
 }
 
 impl OldValue<'_> {
-    pub(crate) fn ask(&self, name: &str, args: &[&[u8]]) -> anyhow::Result<Option<Bytes>> {
-        match self.past.call(self.key.database, &self.key.command(name, args).args)? {
+    pub(crate) fn run_read_command(&self, name: &str, args: &[&[u8]]) -> anyhow::Result<Option<Bytes>> {
+        match self.past.call(self.key.database, &self.key.build_command(name, args).args)? {
             Reply::Null => Ok(None),
             Reply::Parts(parts) => Ok(Some(parts.concat().into())),
-            reply => string(&reply).map(Some),
+            reply => parse_string(&reply).map(Some),
         }
     }
 
     /// Whether the value is too large for one payload of `payload_bytes_max`, and so needs several commands.
     pub fn is_large(&self, payload_bytes_max: usize) -> bool {
-        self.old.bytes > types::transfer_of(self.old.kind).small_bytes_max.unwrap_or(payload_bytes_max as u64)
+        self.old.bytes > types::transfer_ops_for(self.old.kind).small_bytes_max.unwrap_or(payload_bytes_max as u64)
     }
 
     /// Whether the cluster can return a value of this type without DUMP.
-    pub fn has_pages(&self) -> bool {
-        types::transfer_of(self.old.kind).has_pages
+    pub fn supports_paged_reads(&self) -> bool {
+        types::transfer_ops_for(self.old.kind).has_pages
     }
 
     /// The RESTORE payload of a small value. None if the value is gone, as when all its fields have expired.
-    pub fn payload(&self) -> anyhow::Result<Option<Bytes>> {
-        (types::transfer_of(self.old.kind).payload)(self)
+    pub fn dump_payload(&self) -> anyhow::Result<Option<Bytes>> {
+        (types::transfer_ops_for(self.old.kind).payload)(self)
     }
 
     fn decode_module(&self) -> anyhow::Result<Option<Box<dyn ModuleValue>>> {
-        let Some(payload) = self.payload()? else { return Ok(None) };
+        let Some(payload) = self.dump_payload()? else { return Ok(None) };
         // The RDB version and the checksum follow the value.
         let (value, _) = payload.split_last_chunk::<10>().context("a payload is cut short")?;
-        module_value::read(value, STRING_BYTES_MAX)?.context("a value has an unknown form").map(Some)
+        module_value::decode(value, STRING_BYTES_MAX)?.context("a value has an unknown form").map(Some)
     }
 
     /// Digests the old value for a comparison at `now_ms`.
     pub fn digest(&self, now_ms: i64) -> anyhow::Result<Digest> {
         let mut digest = Digest::new(now_ms, |ms| ms);
-        (types::transfer_of(self.old.kind).digest_old)(self, &mut digest)?;
+        (types::transfer_ops_for(self.old.kind).digest_old)(self, &mut digest)?;
         Ok(digest)
     }
 
     /// Passes the commands to `sink` that create the value as the new key `to`, without its deadline.
-    pub fn pieces(&self, to: &Key, directory: &Path, sink: &mut Sink<'_>) -> anyhow::Result<()> {
-        (types::transfer_of(self.old.kind).pieces)(self, to, directory, sink)
+    pub fn emit_create_commands(&self, to: &Key, directory: &Path, sink: &mut CommandSink<'_>) -> anyhow::Result<()> {
+        (types::transfer_ops_for(self.old.kind).pieces)(self, to, directory, sink)
     }
 
     /// Digests a collection, element by element.
@@ -124,12 +124,12 @@ impl OldValue<'_> {
     }
 
     /// Makes the commands that create a collection.
-    pub(crate) fn element_pieces(
+    pub(crate) fn emit_collection_commands(
         &self,
         kind: Kind,
         to: &Key,
         directory: &Path,
-        sink: &mut Sink<'_>,
+        sink: &mut CommandSink<'_>,
     ) -> anyhow::Result<()> {
         let mut pieces = CommandBuilder::new(to, kind, directory, STRING_BYTES_MAX)?;
         let extras =
@@ -146,7 +146,7 @@ impl OldValue<'_> {
     }
 
     /// Makes the commands that create a module's value.
-    pub(crate) fn module_pieces(&self, to: &Key, sink: &mut Sink<'_>) -> anyhow::Result<()> {
+    pub(crate) fn emit_module_commands(&self, to: &Key, sink: &mut CommandSink<'_>) -> anyhow::Result<()> {
         self.decode_module()?.map_or(Ok(()), |value| value.pieces(to, sink))
     }
 }

@@ -6,11 +6,11 @@ use dstore_storage::layout::head;
 
 use crate::command::{Command, Key};
 use crate::digest::Digest;
-use crate::reply::{page, string};
+use crate::reply::{parse_scan_page, parse_string};
 use crate::types;
 
 /// Maximum elements in a page. The page size doubles only while replies stay below `PAGE_BYTES`.
-const COUNT_MAX: usize = 1024;
+const PAGE_ELEMENTS_MAX: usize = 1024;
 pub(crate) const PAGE_BYTES: usize = 1 << 20;
 
 /// A connection to the cluster that reconnects after network failures. It is a trait because the client is in a crate above this one.
@@ -33,8 +33,8 @@ pub struct PageReader<'a> {
 }
 
 /// The GETRANGE or LRANGE for `count` bytes or items, starting at index `from`.
-pub(crate) fn index_range(key: &Key, name: &str, from: usize, count: usize) -> Command {
-    key.command(name, &[from.to_string().as_bytes(), (from + count - 1).to_string().as_bytes()])
+pub(crate) fn index_range_command(key: &Key, name: &str, from: usize, count: usize) -> Command {
+    key.build_command(name, &[from.to_string().as_bytes(), (from + count - 1).to_string().as_bytes()])
 }
 
 impl<'a> PageReader<'a> {
@@ -49,7 +49,7 @@ impl<'a> PageReader<'a> {
     }
 
     /// Reads the next page with the command that `ask` builds for a page size. Halves the page size after each error reply.
-    pub(crate) fn read(&mut self, ask: impl Fn(usize) -> Command) -> anyhow::Result<Reply> {
+    pub(crate) fn read_page(&mut self, ask: impl Fn(usize) -> Command) -> anyhow::Result<Reply> {
         let reply = loop {
             if self.count == 1 {
                 break self.cluster.call(&ask(1))?;
@@ -60,16 +60,17 @@ impl<'a> PageReader<'a> {
             }
         };
         self.count =
-            if reply.bytes_len() < PAGE_BYTES { COUNT_MAX.min(self.count * 2) } else { self.count.div_ceil(2) };
+            if reply.bytes_len() < PAGE_BYTES { PAGE_ELEMENTS_MAX.min(self.count * 2) } else { self.count.div_ceil(2) };
         Ok(reply)
     }
 
     /// The next page of HSCAN, SSCAN or ZSCAN that is not empty.
-    pub fn scan(&mut self, name: &str) -> anyhow::Result<Option<Vec<Bytes>>> {
+    pub fn next_scan_page(&mut self, name: &str) -> anyhow::Result<Option<Vec<Bytes>>> {
         let key = self.key;
         while let Some(cursor) = self.cursor.take() {
-            let (next, items) =
-                page(&self.read(|count| key.command(name, &[&cursor, b"COUNT", count.to_string().as_bytes()]))?)?;
+            let (next, items) = parse_scan_page(
+                &self.read_page(|count| key.build_command(name, &[&cursor, b"COUNT", count.to_string().as_bytes()]))?,
+            )?;
             self.cursor = (next != "0").then_some(next);
             if !items.is_empty() {
                 return Ok(Some(items));
@@ -81,9 +82,9 @@ impl<'a> PageReader<'a> {
     /// Adds the whole value to a digest.
     pub fn digest(mut self, digest: &mut Digest) -> anyhow::Result<()> {
         let key = self.key;
-        let name = string(&self.call(&key.command("TYPE", &[]))?)?;
+        let name = parse_string(&self.call(&key.build_command("TYPE", &[]))?)?;
         match head::Kind::ALL.iter().find(|kind| name == kind.name()) {
-            Some(kind) => (types::transfer_of(*kind).digest_pages)(&mut self, key, digest)?,
+            Some(kind) => (types::transfer_ops_for(*kind).digest_pages)(&mut self, key, digest)?,
             None if name == "none" => {}
             // A type of a newer cluster must not pass for a missing key.
             None => digest.set_unreadable(),

@@ -12,11 +12,11 @@ use crate::command::{Command, Key};
 use crate::command_file::CommandFile;
 
 /// A command takes no more elements beyond these limits on its arguments and bytes.
-const ARGS_MAX: usize = 1000;
-const BYTES_MAX: usize = 128 << 10;
+const COMMAND_ARGS_MAX: usize = 1000;
+const COMMAND_BYTES_MAX: usize = 128 << 10;
 
 /// A callback that receives the generated commands.
-pub type Sink<'a> = dyn FnMut(Command) -> anyhow::Result<()> + 'a;
+pub type CommandSink<'a> = dyn FnMut(Command) -> anyhow::Result<()> + 'a;
 
 /// Turns the elements of one value into commands.
 pub struct CommandBuilder {
@@ -24,12 +24,12 @@ pub struct CommandBuilder {
     /// The pending command, to which further elements are appended. `open_bytes` is the size of its elements.
     open: Command,
     open_bytes: usize,
-    stream: Option<Stream>,
+    stream: Option<StreamCommandBuilder>,
 }
 
 /// A large stream under construction. RESTORE first creates it with only its consumer groups, since no other command creates a pending entry whose
 /// message was deleted. The entries are added afterwards. The groups come last in an RDB, so the entries are buffered on disk.
-struct Stream {
+struct StreamCommandBuilder {
     entries: CommandFile,
     writer: ValueWriter,
     groups: Vec<u8>,
@@ -43,24 +43,28 @@ impl CommandBuilder {
         if kind == Kind::Stream {
             let mut groups = Vec::new();
             let writer = ValueWriter::new(Shape::new(kind, 0), Dialect::Common, Packing::default(), &mut groups)?;
-            stream =
-                Some(Stream { entries: CommandFile::new(directory)?, writer, groups, groups_bytes_max: bytes_max });
+            stream = Some(StreamCommandBuilder {
+                entries: CommandFile::new(directory)?,
+                writer,
+                groups,
+                groups_bytes_max: bytes_max,
+            });
         }
-        Ok(CommandBuilder { key: key.clone(), open: key.command("DEL", &[]), open_bytes: 0, stream })
+        Ok(CommandBuilder { key: key.clone(), open: key.build_command("DEL", &[]), open_bytes: 0, stream })
     }
 
     /// Adds an element of a collection.
-    pub fn add(&mut self, element: Element<'_>, sink: &mut Sink<'_>) -> anyhow::Result<()> {
+    pub fn add(&mut self, element: Element<'_>, sink: &mut CommandSink<'_>) -> anyhow::Result<()> {
         match (element, &mut self.stream) {
-            (Element::Item(item), _) => self.extend("RPUSH", &[&item.text()], sink),
-            (Element::Member(member), _) => self.extend("SADD", &[&member.text()], sink),
+            (Element::Item(item), _) => self.extend_or_begin_command("RPUSH", &[&item.text()], sink),
+            (Element::Member(member), _) => self.extend_or_begin_command("SADD", &[&member.text()], sink),
             (Element::Scored { member, score }, _) => {
-                self.extend("ZADD", &[&ScoreText::new(score), &member.text()], sink)
+                self.extend_or_begin_command("ZADD", &[&ScoreText::new(score), &member.text()], sink)
             }
             (Element::Field { name, value, deadline_ms: None }, _) => {
-                self.extend("HSET", &[&name.text(), &value.text()], sink)
+                self.extend_or_begin_command("HSET", &[&name.text(), &value.text()], sink)
             }
-            (Element::Field { name, value, deadline_ms: Some(ms) }, _) => self.begin(
+            (Element::Field { name, value, deadline_ms: Some(ms) }, _) => self.begin_command(
                 "HSETEX",
                 &[b"PXAT", ms.to_string().as_bytes(), b"FIELDS", b"1", &name.text(), &value.text()],
                 sink,
@@ -71,39 +75,47 @@ impl CommandBuilder {
     }
 
     /// Completes the value, and passes its remaining commands to `sink`.
-    pub fn finish(self, extras: Option<StreamExtras>, sink: &mut Sink<'_>) -> anyhow::Result<()> {
+    pub fn finish(self, extras: Option<StreamExtras>, sink: &mut CommandSink<'_>) -> anyhow::Result<()> {
         sink(self.open)?;
-        let Some(Stream { entries, writer, mut groups, .. }) = self.stream else { return Ok(()) };
+        let Some(StreamCommandBuilder { entries, writer, mut groups, .. }) = self.stream else { return Ok(()) };
         let version = writer.finish(&mut groups);
         seal_payload(&mut groups, version);
         if let Some(extras) = extras {
             groups = extras.add_to(&groups)?;
         }
-        sink(self.key.command("RESTORE", &[b"0", &groups]))?;
+        sink(self.key.build_command("RESTORE", &[b"0", &groups]))?;
         entries.read()?.try_for_each(|command| sink(command?))
     }
 
-    fn begin(&mut self, name: &str, args: &[&[u8]], sink: &mut Sink<'_>) -> anyhow::Result<()> {
+    fn begin_command(&mut self, name: &str, args: &[&[u8]], sink: &mut CommandSink<'_>) -> anyhow::Result<()> {
         self.open_bytes = args.iter().map(|arg| arg.len()).sum();
-        sink(std::mem::replace(&mut self.open, self.key.command(name, args)))
+        sink(std::mem::replace(&mut self.open, self.key.build_command(name, args)))
     }
 
     /// Appends arguments to the pending command if it has this name and stays within the size limits. Otherwise starts a new command.
-    fn extend(&mut self, name: &str, args: &[&[u8]], sink: &mut Sink<'_>) -> anyhow::Result<()> {
+    fn extend_or_begin_command(
+        &mut self,
+        name: &str,
+        args: &[&[u8]],
+        sink: &mut CommandSink<'_>,
+    ) -> anyhow::Result<()> {
         self.open_bytes += args.iter().map(|arg| arg.len()).sum::<usize>();
-        if !self.open.is(&[name]) || self.open.args.len() >= ARGS_MAX || self.open_bytes > BYTES_MAX {
-            return self.begin(name, args, sink);
+        if !self.open.has_name_in(&[name])
+            || self.open.args.len() >= COMMAND_ARGS_MAX
+            || self.open_bytes > COMMAND_BYTES_MAX
+        {
+            return self.begin_command(name, args, sink);
         }
         self.open.args.extend(args.iter().map(|arg| Bytes::copy_from_slice(arg)));
         Ok(())
     }
 }
 
-impl Stream {
+impl StreamCommandBuilder {
     fn add(&mut self, key: &Key, mut part: StreamPart<'_>) -> anyhow::Result<()> {
         if let StreamPart::Node(node) = part {
             for entry in node.entries() {
-                let mut command = key.command("XADD", &[entry.id.to_string().as_bytes()]);
+                let mut command = key.build_command("XADD", &[entry.id.to_string().as_bytes()]);
                 for (name, value) in entry.fields {
                     command.args.extend([name, value].map(|text| Bytes::copy_from_slice(&text.text())));
                     ensure!(
@@ -118,7 +130,7 @@ impl Stream {
         if let StreamPart::Totals { last_id, deleted_id, added, groups, .. } = part {
             let (last, deleted, added) = (last_id.to_string(), deleted_id.to_string(), added.to_string());
             let about = [last.as_bytes(), b"ENTRIESADDED", added.as_bytes(), b"MAXDELETEDID", deleted.as_bytes()];
-            self.entries.push(&key.command("XSETID", &about))?;
+            self.entries.push(&key.build_command("XSETID", &about))?;
             let zero = StreamId::default();
             part = StreamPart::Totals { entries: 0, last_id: zero, first_id: zero, deleted_id: zero, added: 0, groups };
         }
@@ -165,7 +177,7 @@ mod tests {
             |name: &'static str, deadline_ms| Element::Field { name: name.into(), value: "1".into(), deadline_ms };
         let fields = [field("f", Some(7)), field("g", None)];
         assert_eq!(shown(&commands(Kind::Hash, &fields)), ["DEL k", "HSETEX k PXAT 7 FIELDS 1 f 1", "HSET k g 1"]);
-        let long = vec![0; BYTES_MAX];
+        let long = vec![0; COMMAND_BYTES_MAX];
         assert_eq!(commands(Kind::List, &[Element::Item(long[..].into()); 3]).len(), 4);
     }
 

@@ -58,10 +58,10 @@ pub(crate) fn run() -> anyhow::Result<()> {
             "{round:>6}{:>14.0}{:>10.1}{:>14.3}{:>10.3}{:>10.3}{:>12.3}",
             run.figures.rate,
             run.cpu_us,
-            hot.at(0.5),
-            hot.at(0.99),
-            hot.at(0.999),
-            hot.at(1.0)
+            hot.quantile_ms(0.5),
+            hot.quantile_ms(0.99),
+            hot.quantile_ms(0.999),
+            hot.quantile_ms(1.0)
         );
     }
     Ok(())

@@ -69,7 +69,7 @@ fn under_writers(cluster: &Cluster, keys: usize, name: &str, action: impl FnOnce
     let latencies = writers.join().map_err(|_| anyhow!("the writers have panicked"))??;
     let seconds = begun.elapsed().as_secs_f64();
     let (rate, [p999_ms, longest_ms]) =
-        (latencies.total() as f64 / seconds, [0.999, 1.0].map(|part| latencies.at(part)));
+        (latencies.sample_count() as f64 / seconds, [0.999, 1.0].map(|part| latencies.quantile_ms(part)));
     println!("{name:<10}{seconds:>8.1}{rate:>10.0}{p999_ms:>10.1}{longest_ms:>12.0}");
     Ok(latencies)
 }
@@ -98,7 +98,7 @@ pub(crate) fn run() -> anyhow::Result<()> {
     }
     print_ratios(&[
         ("moves-rate".into(), middle(&rates) / TARGET_MB_PER_SECOND),
-        ("moves-p999".into(), resting.at(0.999) / changing.at(0.999)),
+        ("moves-p999".into(), resting.quantile_ms(0.999) / changing.quantile_ms(0.999)),
     ]);
     Ok(())
 }

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use anyhow::bail;
-use dstore_load::{Histogram, LoadGenerator, NULL_REPLY, Target, drive};
+use dstore_load::{Histogram, LoadGenerator, NULL_REPLY, Target, run_load};
 use dstore_testkit::client::pack;
 use dstore_testkit::powerloss::{Choose, Seeded};
 use dstore_testkit::process::PATIENCE;
@@ -118,7 +118,7 @@ impl Crowd<'_> {
         }
         let (random, latencies) = (Seeded::new(self.seed), Histogram::default());
         let mut play = Play { shape, keys: self.keys, random, goes_on, latencies, heard: Instant::now() };
-        drive(&target, self.connections, shape.commands.len(), &mut play)?;
+        run_load(&target, self.connections, shape.commands.len(), &mut play)?;
         Ok(play.latencies)
     }
 

@@ -62,7 +62,7 @@ pub(crate) fn run() -> anyhow::Result<()> {
         let words = if verb == "ranges" { vec![verb] } else { vec![verb, &middle] };
         let (took, latencies) = under_writers(&cluster, keys, &words)?;
         let memory_mib = cluster.nodes().map(|node| usage::memory_mib(cluster.pid(node))).fold(0., f64::max);
-        let [p999_ms, longest_ms] = [0.999, 1.0].map(|part| latencies.at(part));
+        let [p999_ms, longest_ms] = [0.999, 1.0].map(|part| latencies.quantile_ms(part));
         println!("{name:<12}{:>8.1}{p999_ms:>12.0}{longest_ms:>12.0}{memory_mib:>12.0}", took.as_secs_f64());
         ensure!(memory_mib <= (MEMORY_MIB * 5 / 4 + 128) as f64, "a node has exceeded its memory bound");
     }

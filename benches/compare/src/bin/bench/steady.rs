@@ -47,7 +47,8 @@ pub(crate) fn run() -> anyhow::Result<()> {
         let memory = usage::memory_mib(server.pid());
         println!("{minute:>6}{rate:>10.0}{p50_ms:>10.1}{p999_ms:>10.1}{data:>12.2}{all:>14.2}{memory:>14.0}");
     }
-    let (requests, [p99, p999, longest]) = (latencies.total(), [0.99, 0.999, 1.0].map(|part| latencies.at(part)));
+    let (requests, [p99, p999, longest]) =
+        (latencies.sample_count(), [0.99, 0.999, 1.0].map(|part| latencies.quantile_ms(part)));
     println!(
         "\n{requests} requests: p99 {p99:.1} ms, p99.9 {p999:.1} ms, longest {longest:.0} ms; files {space_max:.2} at most"
     );

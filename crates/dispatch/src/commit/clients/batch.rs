@@ -17,10 +17,10 @@ use crate::commit::context::Context;
 use crate::commit::outbox::{Outbox, Output};
 use crate::commit::queue::QueueId;
 use crate::commit::transaction::{Event, Transaction};
-use crate::evaluation::{Evaluation, EvaluationRequest, MemberResult, Members, Regroup};
+use crate::evaluation::{BatchRequests, Evaluation, EvaluationRequest, MemberResult, Regroup};
 
 /// A batch is slow after one retry interval, plus one per this many commands. On a saturated node, a large batch takes long without any fault.
-const COMMANDS_PER_INTERVAL: usize = 64;
+const COMMANDS_PER_RETRY_INTERVAL: usize = 64;
 const SLOW_BATCH_INTERVALS_MAX: usize = 4;
 
 /// One request in a batched transaction, with its retry state at the coordinator.
@@ -114,7 +114,7 @@ impl BatchClient {
         let outdated = BatchFailure::Regroup(Regroup::Outdated);
         match event {
             Event::Begun => transaction.advance_locks(context),
-            Event::Reserved(range, reserved) => self.handle_reserved(range, reserved, transaction, context),
+            Event::Reserved(range, reserved) => self.handle_partial_try_lock(range, reserved, transaction, context),
             Event::Locked => {
                 let members = Some(self.members(context.commits).into());
                 transaction.begin_evaluation(
@@ -123,36 +123,36 @@ impl BatchClient {
                 );
             }
             Event::Evaluated(mut evaluation) => {
-                self.note_evaluation(&mut evaluation);
-                transaction.check(evaluation, context);
+                self.update_members_from_evaluation(&mut evaluation);
+                transaction.precheck_evaluation(evaluation, context);
             }
             Event::Checked(mut evaluation, participants) => {
-                evaluation.set_participant_flags(self.is_tracking(), !self.woken.is_empty());
-                transaction.send(evaluation, participants, context);
+                evaluation.set_participant_flags(self.has_client_tracking(), !self.woken.is_empty());
+                transaction.send_prepare_or_validate(evaluation, participants, context);
             }
             Event::Confirmed { has_written } => {
-                let evaluation = transaction.conclude(
+                let evaluation = transaction.finish_and_take_evaluation(
                     has_written,
                     self.members.iter().map(|member| &*member.inner.request.batch),
                     context,
                 );
-                self.succeed(*evaluation, &mut context.outbox);
+                self.send_results(*evaluation, &mut context.outbox);
             }
-            Event::Regroup(how) => self.give_up(BatchFailure::Regroup(how), transaction, context),
+            Event::Regroup(how) => self.abort_attempt(BatchFailure::Regroup(how), transaction, context),
             // The range has no leader. Evaluating again will exclude the requests that need it.
             Event::Refused(Refusal { why: Some(RefusalReason::Stalled(range)), .. })
                 if context.outbox.ranges.participant(RangeId(range)).is_none() =>
             {
-                self.give_up(outdated, transaction, context)
+                self.abort_attempt(outdated, transaction, context)
             }
-            Event::Refused(refusal) => self.give_up(BatchFailure::Refused(refusal), transaction, context),
+            Event::Refused(refusal) => self.abort_attempt(BatchFailure::Refused(refusal), transaction, context),
             Event::Obstructed(obstacle) if dstore_wire::planted!(context.commits, BatchPastLeaderless) => {
                 transaction.back_off(obstacle, context)
             }
             Event::Obstructed(_) | Event::Lagged | Event::Failed(_) => {
-                self.give_up(BatchFailure::RunUnbatched, transaction, context)
+                self.abort_attempt(BatchFailure::RunUnbatched, transaction, context)
             }
-            Event::Reshaped { is_void: true } => self.give_up(outdated, transaction, context),
+            Event::Reshaped { is_void: true } => self.abort_attempt(outdated, transaction, context),
             Event::Lost => {
                 transaction.end(context);
                 self.fail_as_ambiguous(&mut context.outbox);
@@ -164,7 +164,7 @@ impl BatchClient {
     }
 
     /// Handles a try-lock that got only some keys: the batch goes on without the requests whose keys are locked by others.
-    fn handle_reserved(
+    fn handle_partial_try_lock(
         &mut self,
         range: RangeId,
         Reserved { grant, taken }: Reserved,
@@ -178,14 +178,19 @@ impl BatchClient {
             member.taken.is_some()
         }));
         let Some(first) = self.members.first() else {
-            return self.give_up(BatchFailure::Regroup(Regroup::Outdated), transaction, context);
+            return self.abort_attempt(BatchFailure::Regroup(Regroup::Outdated), transaction, context);
         };
         transaction.work = first.inner.request.batch.clone();
         transaction.handle_verdict(range, Verdict::Granted(grant), context);
     }
 
     /// Aborts the batch's attempt, and records `failure` and the keys that it used.
-    pub(super) fn give_up(&mut self, failure: BatchFailure, transaction: &mut Transaction, context: &mut Context<'_>) {
+    pub(super) fn abort_attempt(
+        &mut self,
+        failure: BatchFailure,
+        transaction: &mut Transaction,
+        context: &mut Context<'_>,
+    ) {
         let parts = transaction.evaluation.iter_mut().flat_map(|evaluation| std::mem::take(&mut evaluation.parts));
         self.locks = parts.map(|(range, (locks, _))| (range, locks)).collect();
         self.failure = Some(failure);
@@ -202,15 +207,16 @@ impl BatchClient {
     /// Whether the batch has run longer than expected for its number of commands.
     pub(in crate::commit) fn is_slow(&self, now: Time, interval: Duration) -> bool {
         let commands: usize = self.members.iter().map(|member| member.inner.request.batch.commands().count()).sum();
-        now.since(self.began) >= interval * (1 + commands / COMMANDS_PER_INTERVAL).min(SLOW_BATCH_INTERVALS_MAX) as u32
+        now.since(self.began)
+            >= interval * (1 + commands / COMMANDS_PER_RETRY_INTERVAL).min(SLOW_BATCH_INTERVALS_MAX) as u32
     }
 
-    fn members(&self, commits: &Commits) -> Members {
+    fn members(&self, commits: &Commits) -> BatchRequests {
         let all = self.members.iter().map(|member| member.inner.clone()).collect();
-        Members { all, home: self.queue.and_then(QueueId::home), outcomes: commits.outcomes() }
+        BatchRequests { all, home: self.queue.and_then(QueueId::contended_range), outcomes: commits.outcomes() }
     }
 
-    fn is_tracking(&self) -> bool {
+    fn has_client_tracking(&self) -> bool {
         self.members
             .iter()
             .map(|member| &member.inner)
@@ -227,22 +233,22 @@ impl BatchClient {
         forwarded.ticket.is_some_and(|ticket| tickets.all.contains(&ticket))
     }
 
-    fn note_evaluation(&mut self, evaluation: &mut Evaluation) {
+    fn update_members_from_evaluation(&mut self, evaluation: &mut Evaluation) {
         self.woken = std::mem::take(&mut evaluation.woken);
         self.postponed.extend(self.members.drain(evaluation.results.len() - self.woken.len()..));
         self.ranges = evaluation.parts.keys().copied().collect();
     }
 
     /// Sends the results of an evaluation that is validated or committed.
-    fn succeed(&mut self, evaluation: Evaluation, outbox: &mut Outbox<'_>) {
+    fn send_results(&mut self, evaluation: Evaluation, outbox: &mut Outbox<'_>) {
         let mut results = evaluation.results.into_iter();
         for (member, mut result) in self.members.drain(..).zip(&mut results) {
             match result.done.pop_if(|_| result.blocks) {
                 Some(nothing) => self.blocked.push((member, nothing)),
-                None => send(member.inner, result, outbox),
+                None => send_member_result(member.inner, result, outbox),
             }
         }
-        self.woken.drain(..).zip(results).for_each(|(woken, result)| send(woken.member, result, outbox));
+        self.woken.drain(..).zip(results).for_each(|(woken, result)| send_member_result(woken.member, result, outbox));
     }
 
     /// Tells all requests and woken clients that the commit timed out with an unknown outcome.
@@ -252,7 +258,7 @@ impl BatchClient {
     }
 }
 
-fn send(
+fn send_member_result(
     Member { request, .. }: Member,
     MemberResult { done, script_calls, .. }: MemberResult,
     outbox: &mut Outbox<'_>,

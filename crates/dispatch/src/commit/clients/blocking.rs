@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dstore_raft::Time;
-use dstore_range::blocking::{Awaited, Found, is_move, timeout_reply};
+use dstore_range::blocking::{StillBlockedReason, WakeCondition, is_blocking_move, timeout_reply};
 use dstore_resp::Reply;
 use dstore_storage::RangeId;
 use dstore_transaction::messages::batch::Ticket;
@@ -18,7 +18,7 @@ use dstore_transaction::{Member, awaited_keys};
 use dstore_wire::messages::UNBLOCKED;
 use dstore_wire::{Done, Hint, Refused};
 
-use super::single::SingleClient;
+use super::single::UnbatchedClient;
 use crate::commit::context::Context;
 use crate::commit::transaction::{Event, StallCause, Transaction};
 use crate::evaluation::{Evaluation, EvaluationRequest};
@@ -26,7 +26,7 @@ use crate::evaluation::{Evaluation, EvaluationRequest};
 /// The state of a blocking command.
 #[derive(Debug)]
 pub(super) struct BlockingClient {
-    pub(super) single: SingleClient,
+    pub(super) single: UnbatchedClient,
     /// If the command was forwarded: the range that it went to, and that leader's permission to commit it.
     forwarded: Option<(RangeId, Ticket)>,
     /// When the command times out.
@@ -45,7 +45,7 @@ pub(super) struct BlockingClient {
 
 impl BlockingClient {
     /// A client that waits for data for at most `timeout` after its arrival.
-    pub(super) fn new(single: SingleClient, timeout: Option<Duration>) -> BlockingClient {
+    pub(super) fn new(single: UnbatchedClient, timeout: Option<Duration>) -> BlockingClient {
         let batch = &single.request.batch;
         BlockingClient {
             until: timeout.map_or(Time::default(), |timeout| batch.items[0].arrived + timeout),
@@ -60,7 +60,7 @@ impl BlockingClient {
     }
 
     /// Takes over the commit permission and the timeout reply of a forwarded command whose first, batched attempt found no data.
-    pub(super) fn after_batch(self, forwarded: Option<(RangeId, Ticket)>, nothing: Done) -> BlockingClient {
+    pub(super) fn with_batched_attempt(self, forwarded: Option<(RangeId, Ticket)>, nothing: Done) -> BlockingClient {
         BlockingClient { forwarded, nothing: Some(nothing), ..self }
     }
 
@@ -69,7 +69,7 @@ impl BlockingClient {
             Event::Begun if self.only_needs_requeue(context) => self.rejoin_wait_queues(transaction, context),
             Event::Locked => {
                 let request = EvaluationRequest {
-                    forwarded: self.forwarded(),
+                    forwarded: self.forwarded_request(),
                     ..self.single.evaluation_request(transaction, context.now)
                 };
                 transaction.begin_evaluation(request, context);
@@ -78,8 +78,8 @@ impl BlockingClient {
                 evaluation.set_participant_flags(false, self.was_woken);
                 if !self.keeps_waiting(&evaluation, context) {
                     self.single.handle(Event::Checked(evaluation, participants), transaction, context);
-                } else if evaluation.writes() && !self.has_found_nothing {
-                    transaction.send(evaluation, participants, context);
+                } else if evaluation.has_writes() && !self.has_found_nothing {
+                    transaction.send_prepare_or_validate(evaluation, participants, context);
                 } else {
                     self.block(&participants, &mut evaluation, transaction, context);
                     transaction.evaluation = Some(evaluation);
@@ -111,7 +111,7 @@ impl BlockingClient {
                     mark!(TransactionWoken);
                     self.was_woken = true;
                     transaction.locking.release_all_except(subject.range, &mut context.outbox);
-                    transaction.forget_conflicts();
+                    transaction.reset_conflict_count();
                 }
                 transaction.handle_verdict(subject.range, verdict, context);
             }
@@ -120,7 +120,7 @@ impl BlockingClient {
                 Some(nothing) => self.single.answer(Ok(vec![nothing]), transaction, context),
                 None => transaction.begin_attempt(context),
             },
-            Event::Timeout => renew(transaction, context),
+            Event::Timeout => renew_wait_queue_entries(transaction, context),
             other => self.single.handle(other, transaction, context),
         }
     }
@@ -129,8 +129,13 @@ impl BlockingClient {
     fn found_no_data(&self, evaluation: &Evaluation) -> bool {
         let batch = &self.single.request.batch;
         // If BLMOVE was woken because its source has data, a WRONGTYPE error refers to its destination.
-        let blames_destination = self.was_woken && batch.waiting_command().is_some_and(is_move);
-        Found::of(&batch.items[0].work, &evaluation.done[0], self.has_found_nothing && !blames_destination).is_some()
+        let blames_destination = self.was_woken && batch.waiting_command().is_some_and(is_blocking_move);
+        StillBlockedReason::from_result(
+            &batch.items[0].work,
+            &evaluation.done[0],
+            self.has_found_nothing && !blames_destination,
+        )
+        .is_some()
     }
 
     pub(super) fn keeps_waiting(&self, evaluation: &Evaluation, context: &Context<'_>) -> bool {
@@ -152,7 +157,7 @@ impl BlockingClient {
         for (participant, (locks, part)) in participants.iter().zip(evaluation.parts.values_mut()) {
             let keys = keys.iter().filter(|key| locks.reads.has(key)).cloned().collect();
             let part = Part { changes: Vec::new(), ..std::mem::take(part) };
-            transaction.locking.ask(
+            transaction.locking.send_lock_request(
                 *participant,
                 Action::Wait(Wait { part, keys, ..wait.clone() }.into()),
                 &mut context.outbox,
@@ -197,8 +202,8 @@ impl BlockingClient {
             let Some(participant) = range.and_then(|range| context.outbox.ranges.participant(range)) else {
                 return false;
             };
-            if !transaction.locking.has(participant.range) {
-                transaction.locking.ask(
+            if !transaction.locking.has_request_in_range(participant.range) {
+                transaction.locking.send_lock_request(
                     participant,
                     Action::Wait(Wait { keys, ..wait.clone() }.into()),
                     &mut context.outbox,
@@ -211,8 +216,8 @@ impl BlockingClient {
     /// Makes the transaction idle. Returns the awaited encoded keys, and a template for the Wait of each range.
     fn begin_wait(&mut self, transaction: &mut Transaction, context: &mut Context<'_>) -> (Vec<Bytes>, Wait) {
         let command = self.single.request.batch.waiting_command().expect("it has found nothing");
-        transaction.locking.release_priority(&mut context.outbox);
-        let kind = Awaited::by(command).encode();
+        transaction.locking.release_wait_queue_priority(&mut context.outbox);
+        let kind = WakeCondition::for_command(command).encode();
         let claim_interval_ms =
             dstore_kv::claim_interval(command.spec, &command.args).map(|interval| interval.as_millis() as u32);
         let waited_us = context.now.since(self.single.request.batch.items[0].arrived).as_micros() as u64;
@@ -225,7 +230,7 @@ impl BlockingClient {
     }
 
     /// If the command was forwarded: the range that it went to, and the request.
-    pub(super) fn forwarded(&self) -> Option<(RangeId, Member)> {
+    pub(super) fn forwarded_request(&self) -> Option<(RangeId, Member)> {
         self.forwarded
             .map(|(home, ticket)| (home, Member { request: self.single.request.clone(), ticket: Some(ticket) }))
     }
@@ -235,7 +240,7 @@ impl BlockingClient {
     }
 
     /// The time of the next renewal or of the command's timeout. All blocked clients renew at the same times, so that they share messages.
-    pub(super) fn wait_timer(&self, timer: Time) -> Time {
+    pub(super) fn next_renewal_or_timeout(&self, timer: Time) -> Time {
         let step = self.renewal_step.as_nanos() as u64;
         timer.as_nanos().checked_next_multiple_of(step).map_or(timer, Time::from_nanos).min(self.until)
     }
@@ -259,7 +264,7 @@ impl BlockingClient {
 }
 
 /// Renews a client's entries in the leaders' wait queues, or begins a new attempt if a leader's term has ended.
-pub(super) fn renew(transaction: &mut Transaction, context: &mut Context<'_>) {
+pub(super) fn renew_wait_queue_entries(transaction: &mut Transaction, context: &mut Context<'_>) {
     if !transaction.locking.renew(&mut context.outbox) {
         transaction.begin_attempt(context);
     }

@@ -39,7 +39,7 @@ impl FeedClient {
         let is_behind = self.is_catching_up(transaction);
         match event {
             Event::Begun => {
-                self.following.repeat();
+                self.following.schedule_resend();
                 self.is_behind = false;
                 transaction.advance_locks(context);
             }
@@ -54,14 +54,14 @@ impl FeedClient {
                 transaction.timer = transaction.deadline().min(context.now + context.election_timeout);
                 transaction.evaluation = Some(evaluation);
                 transaction.locking.release(&[], &mut context.outbox);
-                self.follow(transaction, context);
+                self.reply_or_catch_up(transaction, context);
             }
-            Event::Applied => self.follow(transaction, context),
+            Event::Applied => self.reply_or_catch_up(transaction, context),
             Event::Answer(subject, verdict) if is_behind => match verdict {
                 _ if !self.following.matches_answer(subject) => {}
                 Verdict::Granted(end) => {
                     self.following.record_last_version(subject.range, end.changed_at);
-                    self.follow(transaction, context);
+                    self.reply_or_catch_up(transaction, context);
                 }
                 Verdict::No(_) => transaction.begin_attempt(context),
                 other => transaction.handle_verdict(subject.range, other, context),
@@ -82,7 +82,7 @@ impl FeedClient {
     }
 
     /// Replies if the last read has all acknowledged changes, and otherwise takes the next step to catch up.
-    fn follow(&mut self, transaction: &mut Transaction, context: &mut Context<'_>) {
+    fn reply_or_catch_up(&mut self, transaction: &mut Transaction, context: &mut Context<'_>) {
         let Some(evaluation @ Evaluation { feed: Some(read), .. }) = transaction.evaluation.as_deref() else { return };
         let participants: Vec<Participant> =
             match read.ranges.keys().map(|range| context.outbox.ranges.participant(*range).ok_or(*range)).collect() {
@@ -98,7 +98,7 @@ impl FeedClient {
             FeedAction::Answer if self.blocking.keeps_waiting(evaluation, context) => {
                 let wait = Action::FeedWait(FeedWait { prefix: read.prefix.clone(), cursor: read.cursor }.into());
                 for participant in participants {
-                    transaction.locking.ask(participant, wait.clone(), &mut context.outbox);
+                    transaction.locking.send_lock_request(participant, wait.clone(), &mut context.outbox);
                 }
                 self.following = FeedCatchUp::default();
                 transaction.go_idle(None);
@@ -151,7 +151,7 @@ impl FeedCatchUp {
             *self = FeedCatchUp { asked, ..FeedCatchUp::default() };
         }
         let id = *self.id.get_or_insert_with(|| {
-            let id = outbox.next_id();
+            let id = outbox.next_transaction_id();
             participants
                 .iter()
                 .for_each(|participant| outbox.send(*participant, (id, name), Action::FeedEnd(read.prefix.clone())));
@@ -163,7 +163,8 @@ impl FeedCatchUp {
         } else if read.complete_to >= self.goal {
             return FeedAction::Answer;
         }
-        let ranges = || read.ranges.iter().map(|(range, state)| (*range, state, outbox.ranges.applied(*range)));
+        let ranges =
+            || read.ranges.iter().map(|(range, state)| (*range, state, outbox.ranges.local_applied_timestamp(*range)));
         let next = match ranges().find(|(.., local)| local.is_some_and(|at| at < self.goal)) {
             Some((range, ..)) => FeedAction::Await(range),
             None if ranges()
@@ -175,7 +176,7 @@ impl FeedCatchUp {
         };
         if !std::mem::replace(&mut self.has_sent_goal, true) {
             for (participant, (range, state)) in participants.iter().zip(&read.ranges) {
-                if outbox.ranges.applied(*range).unwrap_or(state.stamp) < self.goal {
+                if outbox.ranges.local_applied_timestamp(*range).unwrap_or(state.stamp) < self.goal {
                     outbox.send(*participant, (id, name), Action::Pass(self.goal));
                 }
             }
@@ -201,7 +202,7 @@ impl FeedCatchUp {
     }
 
     /// Makes the next attempt resend its messages, which may have been lost. A target version that is already known is kept.
-    fn repeat(&mut self) {
+    fn schedule_resend(&mut self) {
         self.id = self.id.filter(|_| self.pending.is_empty());
         self.has_sent_goal = false;
     }

@@ -8,7 +8,7 @@ use dstore_transaction::messages::Refusal;
 use dstore_wire::{Work, planted};
 
 use super::shared_snapshot::{SnapshotClient, SnapshotOutcome};
-use super::single::SingleClient;
+use super::single::UnbatchedClient;
 use crate::commit::context::Context;
 use crate::commit::transaction::{Event, Transaction};
 use crate::evaluation::{Evaluation, EvaluationRequest, SharedSnapshot, SnapshotUse};
@@ -20,7 +20,7 @@ const SNAPSHOT_ATTEMPTS_MAX: u32 = 3;
 /// Drives a search or a script: first optimistically, then over shared snapshots, and finally under locks.
 #[derive(Debug)]
 pub(super) struct SearchClient {
-    pub(super) single: SingleClient,
+    pub(super) single: UnbatchedClient,
     /// The first search index that the request names.
     index: Option<Bytes>,
     /// The combined read set of the evaluations so far. Empty unless the last one could have used a shared snapshot.
@@ -39,26 +39,29 @@ pub(super) fn may_search(work: &Work) -> bool {
 
 /// Whether an evaluation is a pure read: it has no writes, watched keys or change feeds.
 fn only_reads(evaluation: &Evaluation) -> bool {
-    !evaluation.writes() && evaluation.parts.values().all(|(_, part)| part.watched.is_empty() && part.feeds.is_empty())
+    !evaluation.has_writes()
+        && evaluation.parts.values().all(|(_, part)| part.watched.is_empty() && part.feeds.is_empty())
 }
 
 impl SearchClient {
-    pub(super) fn new(single: SingleClient) -> SearchClient {
+    pub(super) fn new(single: UnbatchedClient) -> SearchClient {
         let index = single.request.batch.commands().find_map(searched_index).cloned();
         SearchClient { single, index, keys: KeySet::default(), shared_snapshots: 0, awaited: None, reading: None }
     }
 
     pub(super) fn handle(&mut self, event: Event, transaction: &mut Transaction, context: &mut Context<'_>) {
-        let may_wait = self.shared_snapshots < SNAPSHOT_ATTEMPTS_MAX && transaction.locking.wanted().is_empty();
+        let may_wait = self.shared_snapshots < SNAPSHOT_ATTEMPTS_MAX && transaction.locking.wanted_locks().is_empty();
         match event {
-            Event::Begun if may_wait && self.skips_optimistic_attempt(context) => self.wait(transaction, context),
+            Event::Begun if may_wait && self.skips_optimistic_attempt(context) => {
+                self.wait_for_shared_snapshot(transaction, context)
+            }
             Event::Evaluated(evaluation) => self.handle_evaluated(evaluation, transaction, context),
             Event::Refused(Refusal { why: None, .. }) if may_wait && !self.keys.is_empty() => {
-                self.note_attempt(true, context);
-                self.wait(transaction, context);
+                self.record_optimistic_attempt(true, context);
+                self.wait_for_shared_snapshot(transaction, context);
             }
             Event::Confirmed { has_written: false } => {
-                self.note_attempt(false, context);
+                self.record_optimistic_attempt(false, context);
                 self.single.handle(event, transaction, context);
             }
             // The snapshot's transaction has its own deadline.
@@ -82,18 +85,19 @@ impl SearchClient {
         true
     }
 
-    fn note_attempt(&self, met_conflict: bool, context: &mut Context<'_>) {
+    fn record_optimistic_attempt(&self, met_conflict: bool, context: &mut Context<'_>) {
         if let Some(name) = self.index.as_ref().filter(|_| self.shared_snapshots == 0) {
-            context.outbox.ranges.indexes.note_attempt(name, met_conflict);
+            context.outbox.ranges.indexes.record_optimistic_attempt(name, met_conflict);
         }
     }
 
-    fn wait(&mut self, transaction: &mut Transaction, context: &mut Context<'_>) {
+    fn wait_for_shared_snapshot(&mut self, transaction: &mut Transaction, context: &mut Context<'_>) {
         transaction.end(context);
         transaction.go_idle(None);
         transaction.timer = context.now + context.interval;
         self.shared_snapshots += 1;
-        self.awaited = Some(context.shared_snapshots.join(&self.keys, transaction.name(), &transaction.work));
+        self.awaited =
+            Some(context.shared_snapshots.join_next_snapshot(&self.keys, transaction.name(), &transaction.work));
     }
 
     /// Resumes the search when its snapshot's transaction has ended. Ignores a snapshot that only an earlier request of
@@ -128,12 +132,14 @@ impl SearchClient {
         context: &mut Context<'_>,
     ) {
         if let Some(name) = &self.index {
-            context.outbox.ranges.indexes.learn(name, &evaluation.searched);
+            context.outbox.ranges.indexes.update_spans(name, &evaluation.searched);
         }
-        self.note_keys(&evaluation);
-        let Some((snapshot, stamp)) = self.reading.take() else { return transaction.check(evaluation, context) };
+        self.add_read_keys(&evaluation);
+        let Some((snapshot, stamp)) = self.reading.take() else {
+            return transaction.precheck_evaluation(evaluation, context);
+        };
         let is_confirmed = only_reads(&evaluation)
-            && evaluation.is_read_at(stamp)
+            && evaluation.is_read_only_at(stamp)
             && evaluation.parts.values().all(|(locks, _)| snapshot.keys.covers(&locks.reads));
         self.single.request.sign(0, &mut evaluation.messages);
         transaction.evaluation = Some(evaluation);
@@ -149,7 +155,7 @@ impl SearchClient {
 
     /// Adds an evaluation's reads to `keys`. Searches share a snapshot only if their key sets are equal, so keys within the searched spans are
     /// omitted.
-    fn note_keys(&mut self, evaluation: &Evaluation) {
+    fn add_read_keys(&mut self, evaluation: &Evaluation) {
         if evaluation.searched.is_empty() || !only_reads(evaluation) {
             self.keys = KeySet::default();
             return;

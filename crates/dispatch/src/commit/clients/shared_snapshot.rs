@@ -46,11 +46,11 @@ impl SnapshotClient {
 
     pub(super) fn handle(&mut self, event: Event, transaction: &mut Transaction, context: &mut Context<'_>) {
         match event {
-            Event::Begun if self.pacer.is_none() => self.ask_pacer(transaction, context),
+            Event::Begun if self.pacer.is_none() => self.request_snapshot_permit(transaction, context),
             // The rate limit only protects the writers' latency, so go ahead if its node does not answer.
             Event::Answer(..) | Event::Timeout => {
                 if !planted!(context.commits, JoinFrozenMoment) {
-                    context.shared_snapshots.close(self.snapshot.number);
+                    context.shared_snapshots.close_to_new_searches(self.snapshot.number);
                 }
                 transaction.timer = context.now + context.interval;
                 transaction.locking.lock_in_parallel(&self.snapshot.keys, &context.outbox);
@@ -63,11 +63,11 @@ impl SnapshotClient {
                     context,
                 );
             }
-            Event::Evaluated(evaluation) => transaction.check(evaluation, context),
+            Event::Evaluated(evaluation) => transaction.precheck_evaluation(evaluation, context),
             Event::Checked(evaluation, participants) => {
                 self.stamp = evaluation.parts.values().next().map_or(0, |(_, part)| part.assumptions.stamp);
-                transaction.send(evaluation, participants, context);
-                self.leave_pacer(context);
+                transaction.send_prepare_or_validate(evaluation, participants, context);
+                self.release_snapshot_permit(context);
             }
             Event::Confirmed { .. } => self.finish(SnapshotOutcome::Confirmed, transaction, context),
             Event::Failed(error) => self.finish(SnapshotOutcome::Failed(error), transaction, context),
@@ -84,9 +84,9 @@ impl SnapshotClient {
 
     /// Asks the snapshot rate limiter for permission to block writers. All nodes use the one at the leader of the
     /// index's first key.
-    fn ask_pacer(&mut self, transaction: &mut Transaction, context: &mut Context<'_>) {
+    fn request_snapshot_permit(&mut self, transaction: &mut Transaction, context: &mut Context<'_>) {
         let start = self.snapshot.keys.spans().first().map_or(&[][..], |span| &span.start);
-        let (range, id) = (context.outbox.ranges.range_at(start), context.outbox.next_id());
+        let (range, id) = (context.outbox.ranges.target_range_for_key(start), context.outbox.next_transaction_id());
         let node = context.outbox.ranges.leader(range).unwrap_or(id.node);
         let pause = Pause {
             subject: Subject { range, id, name: transaction.name() },
@@ -99,7 +99,7 @@ impl SnapshotClient {
         transaction.timer = context.now + context.election_timeout.min(context.request_timeout / 2);
     }
 
-    fn leave_pacer(&self, context: &mut Context<'_>) {
+    fn release_snapshot_permit(&self, context: &mut Context<'_>) {
         context
             .outbox
             .outputs
@@ -110,7 +110,7 @@ impl SnapshotClient {
         self.end = end;
         transaction.end(context);
         if self.stamp == 0 {
-            self.leave_pacer(context);
+            self.release_snapshot_permit(context);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! [`SingleClient`]: one request that runs alone, and tries again until it succeeds or times out.
+//! [`UnbatchedClient`]: one request that runs alone, and tries again until it succeeds or times out.
 
 use dstore_raft::Time;
 use dstore_wire::{Done, Refused, Request, Told, Work};
@@ -10,28 +10,28 @@ use crate::evaluation::EvaluationRequest;
 
 /// Drives the transaction of one unbatched request, with the default reaction to each event.
 #[derive(Debug)]
-pub(super) struct SingleClient {
+pub(super) struct UnbatchedClient {
     pub(super) request: Request,
     /// Whether the request is already known to be too expensive for the event loop.
     pub(super) is_long: bool,
 }
 
-impl SingleClient {
+impl UnbatchedClient {
     pub(super) fn handle(&mut self, event: Event, transaction: &mut Transaction, context: &mut Context<'_>) {
         match event {
             Event::Begun => transaction.advance_locks(context),
             Event::Locked => transaction.begin_evaluation(self.evaluation_request(transaction, context.now), context),
-            Event::Evaluated(evaluation) => transaction.check(evaluation, context),
+            Event::Evaluated(evaluation) => transaction.precheck_evaluation(evaluation, context),
             Event::Checked(mut evaluation, participants) => {
                 self.request.sign(0, &mut evaluation.messages);
-                transaction.send(evaluation, participants, context);
+                transaction.send_prepare_or_validate(evaluation, participants, context);
             }
-            Event::Confirmed { has_written } => self.succeed(has_written, transaction, context),
+            Event::Confirmed { has_written } => self.finish_and_reply(has_written, transaction, context),
             Event::Refused(refusal) => transaction.retry(refusal, context),
             Event::Obstructed(obstacle) => transaction.back_off(obstacle, context),
             Event::Lagged | Event::Regroup(_) => transaction.back_off(StallCause::Replicas, context),
             Event::Reshaped { is_void: true } => {
-                transaction.forget_conflicts();
+                transaction.reset_conflict_count();
                 transaction.begin_attempt(context);
             }
             Event::Failed(done) => self.answer(Ok(vec![done]), transaction, context),
@@ -46,8 +46,9 @@ impl SingleClient {
         EvaluationRequest { is_long: self.is_long, ..transaction.evaluation_request(now) }
     }
 
-    fn succeed(&self, has_written: bool, transaction: &mut Transaction, context: &mut Context<'_>) {
-        let mut evaluation = transaction.conclude(has_written, std::iter::once(&*self.request.batch), context);
+    fn finish_and_reply(&self, has_written: bool, transaction: &mut Transaction, context: &mut Context<'_>) {
+        let mut evaluation =
+            transaction.finish_and_take_evaluation(has_written, std::iter::once(&*self.request.batch), context);
         if let Work::Watch { keys, .. } = &self.request.batch.items[0].work {
             // If a leader omitted a key, use version 0. No key has that version, so the later EXEC fails.
             evaluation.done =

@@ -15,7 +15,7 @@ impl ActiveTransaction {
         if self.noted_until < context.now
             && let Some((cause, node)) = self.transaction.wait(context.outbox.ranges, context.commits)
         {
-            self.note(context.now, &[], cause, node);
+            self.record_wait_time(context.now, &[], cause, node);
         } else if !self.transaction.is_voting() {
             self.noted_until = context.now;
         }
@@ -31,7 +31,7 @@ impl ActiveTransaction {
                     Some(leader) if leader == context.outbox.last_id.node => (Cause::Work, Some(leader)),
                     leader => (Cause::Peer, leader),
                 };
-            self.note(context.now, &answer.waits, cause, node);
+            self.record_wait_time(context.now, &answer.waits, cause, node);
         }
     }
 
@@ -39,11 +39,11 @@ impl ActiveTransaction {
     pub(in crate::commit) fn note_leader_change(&mut self, range: RangeId, context: &Context<'_>) {
         if self.transaction.awaits_range(range, context.commits) {
             self.has_lost_leader = true;
-            self.note(context.now, &[], Cause::Leader, None);
+            self.record_wait_time(context.now, &[], Cause::Leader, None);
         }
     }
 
-    fn note(&mut self, now: Time, parts: &[Wait], rest: Cause, node: Option<NodeId>) {
+    fn record_wait_time(&mut self, now: Time, parts: &[Wait], rest: Cause, node: Option<NodeId>) {
         let since = std::mem::replace(&mut self.noted_until, now);
         let Some(batch) = self.batch() else {
             return self.transaction.work.stopwatch.note_parts(since..now, parts, rest, node);

@@ -29,15 +29,15 @@ impl Transaction {
     }
 
     /// Handles a leader's report that this transaction's lock request is queued behind another holder.
-    pub(super) fn handle_queued(&mut self, range: RangeId, context: &mut Context<'_>) {
-        self.locking.note_queued(range, &mut context.outbox);
+    pub(super) fn handle_lock_queued(&mut self, range: RangeId, context: &mut Context<'_>) {
+        self.locking.handle_lock_queued(range, &mut context.outbox);
         if !dstore_wire::planted!(context.commits, KeepHoldsWhileQueued) {
-            self.locking.note_stalled(range, &mut context.outbox);
+            self.locking.handle_lock_stalled(range, &mut context.outbox);
         }
         // Metadata changes run one at a time. Without a fixed deadline, a client that gives up and retries would queue behind its own requests.
         if self.changes_metadata && self.is_half_closed {
             self.obstacle = StallCause::Queue;
-            self.deadline = self.item().arrived + context.request_timeout;
+            self.deadline = self.first_item().arrived + context.request_timeout;
         } else {
             self.extend_deadline(context);
         }
@@ -47,7 +47,7 @@ impl Transaction {
     pub(super) fn extend_commit_deadline(&mut self, context: &Context<'_>) {
         if let Phase::Voting(id) = self.phase
             && self.changes_metadata
-            && let Some(at) = context.commits.advanced_at(id)
+            && let Some(at) = context.commits.last_progress_at(id)
         {
             self.deadline = self.deadline.max(at + context.request_timeout);
         }

@@ -9,20 +9,20 @@ use crate::commit::context::Context;
 impl Transaction {
     /// Validates a long read that has taken its snapshot under locks. This releases the locks, so that writers do not wait for the evaluation.
     pub(super) fn validate_locks(&mut self, assumptions: &Assumptions, context: &mut Context<'_>) {
-        let (lock_number, batch) = (self.locking.number(), &self.work);
+        let (lock_number, batch) = (self.locking.lock_request_number(), &self.work);
         if lock_number == 0
             || !batch.only_reads()
             || batch.watches()
-            || self.item().work.commands().iter().any(|command| command.spec.id == CommandId::KvWatch)
-            || self.locking.wanted().values().any(|locks| !locks.writes.is_empty())
+            || self.first_item().work.commands().iter().any(|command| command.spec.id == CommandId::KvWatch)
+            || self.locking.wanted_locks().values().any(|locks| !locks.writes.is_empty())
         {
             return;
         }
         mark!(TransactionFrozen);
-        let changed_at = self.locking.changed_at();
+        let changed_at = self.locking.last_change_timestamps();
         self.frozen_at = assumptions.stamp;
         let code = &self.used_code;
-        let parts = self.locking.wanted().iter().map(|(range, locks)| {
+        let parts = self.locking.wanted_locks().iter().map(|(range, locks)| {
             let (assumptions, since) =
                 (Assumptions { needs_time: true, ..assumptions.clone() }, *changed_at.get(range)?);
             Some((

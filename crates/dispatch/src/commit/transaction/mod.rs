@@ -32,13 +32,13 @@ use dstore_transaction::{KeySet, Locks};
 use dstore_wire::{Batch, Done, Item, Told};
 
 use super::context::Context;
-use super::locking::{LockWait, Locking};
+use super::locking::{LockWait, TransactionLocks};
 use super::outbox::Output;
-use super::staging::Staging;
-use crate::evaluation::{Evaluated, Evaluation, EvaluationRequest, Regroup};
+use super::staging::LargeValueStaging;
+use crate::evaluation::{Evaluation, EvaluationRequest, EvaluationStatus, Regroup};
 
 /// The delay of the next attempt while a range or a key is unavailable.
-const BACKOFF: Duration = Duration::from_millis(20);
+const RETRY_BACKOFF: Duration = Duration::from_millis(20);
 
 /// After this many conflicts, each retry is delayed by `BACKOFF`, and progress no longer extends the timeout.
 const IMMEDIATE_RETRIES_MAX: u32 = 8;
@@ -51,7 +51,7 @@ enum Phase {
     Evaluating {
         is_long: bool,
     },
-    Staging(Staging),
+    Staging(LargeValueStaging),
     /// Waits until all participants have said Yes. A long read under locks is validated before its evaluation ends.
     Validating {
         id: Id,
@@ -72,13 +72,13 @@ pub(super) enum Event {
     Reserved(RangeId, Reserved),
     /// The attempt has its locks. Next: [`Transaction::begin_evaluation`].
     Locked,
-    /// The commands have executed. Next: [`Transaction::check`].
+    /// The commands have executed. Next: [`Transaction::precheck_evaluation`].
     Evaluated(Box<Evaluation>),
     /// The requests of a batch cannot be evaluated together.
     Regroup(Regroup),
-    /// No conflict is known, and all participants have a leader. Next: [`Transaction::send`].
+    /// No conflict is known, and all participants have a leader. Next: [`Transaction::send_prepare_or_validate`].
     Checked(Box<Evaluation>, Vec<Participant>),
-    /// All leaders have voted Yes. Next: [`Transaction::conclude`].
+    /// All leaders have voted Yes. Next: [`Transaction::finish_and_take_evaluation`].
     Confirmed { has_written: bool },
     /// A leader has refused the attempt, or would refuse it. Next: [`Transaction::retry`].
     Refused(Refusal),
@@ -120,7 +120,7 @@ pub(super) struct Transaction {
     phase: Phase,
     /// The event that the driver has not polled yet.
     event: Option<Event>,
-    pub(super) locking: Locking,
+    pub(super) locking: TransactionLocks,
     /// The results, reads and writes of this attempt, once its commands have executed.
     pub(super) evaluation: Option<Box<Evaluation>>,
     /// The key versions that leaders have reported for a WATCH.
@@ -149,7 +149,7 @@ pub(super) struct Transaction {
 }
 
 impl Transaction {
-    pub(super) fn new(work: Arc<Batch>, locking: Locking, deadline: Time) -> Transaction {
+    pub(super) fn new(work: Arc<Batch>, locking: TransactionLocks, deadline: Time) -> Transaction {
         Transaction {
             work,
             locking,
@@ -190,7 +190,7 @@ impl Transaction {
         matches!(self.phase, Phase::Ended)
     }
 
-    fn item(&self) -> &Item {
+    fn first_item(&self) -> &Item {
         &self.work.items[0]
     }
 
@@ -231,7 +231,7 @@ impl Transaction {
     }
 
     /// Handles a split or merge. The range's leader has dropped all locks and waits, and will refuse any earlier evaluation.
-    pub(super) fn handle_reshaped(&mut self, range: RangeId) {
+    pub(super) fn handle_split_or_merge(&mut self, range: RangeId) {
         let is_void = match &self.phase {
             Phase::Backoff | Phase::Voting(_) | Phase::Ended => false,
             Phase::Validating { pending, .. } => pending.iter().any(|participant| participant.range == range),
@@ -243,7 +243,7 @@ impl Transaction {
     }
 
     /// Resets the conflict count, so that the next attempts do not back off.
-    pub(super) fn forget_conflicts(&mut self) {
+    pub(super) fn reset_conflict_count(&mut self) {
         self.conflicts = 0;
     }
 
@@ -255,7 +255,7 @@ impl Transaction {
 
     /// Requests the next lock, or emits `Event::Locked` once all are held.
     pub(super) fn advance_locks(&mut self, context: &mut Context<'_>) {
-        match self.locking.advance(&mut context.outbox) {
+        match self.locking.request_next_locks(&mut context.outbox) {
             Some(LockWait::Leader(range)) => self.emit(Event::Obstructed(StallCause::Range(range))),
             Some(awaits @ LockWait::Grant(range)) => {
                 (self.phase, self.obstacle) = (Phase::Locking(awaits), StallCause::Range(range))
@@ -275,9 +275,9 @@ impl Transaction {
             members: None,
             forwarded: None,
             is_long: false,
-            date_ms: self.locking.date_ms(now),
+            date_ms: self.locking.fastest_leader_clock_ms(now),
             quota_state: self.quota_state.clone(),
-            at_least: self.locking.changed_at(),
+            at_least: self.locking.last_change_timestamps(),
             snapshot: None,
         }
     }
@@ -289,14 +289,14 @@ impl Transaction {
         context.outbox.outputs.push_back(Output::Evaluate(request));
     }
 
-    pub(super) fn handle_evaluated(&mut self, evaluated: Evaluated, context: &mut Context<'_>) {
+    pub(super) fn handle_evaluated(&mut self, evaluated: EvaluationStatus, context: &mut Context<'_>) {
         let is_validated = matches!(self.phase, Phase::Validating { .. });
         match evaluated {
             _ if !self.awaits_evaluation() => {}
-            Evaluated::Refused(error) => self.emit(Event::Failed(error)),
-            Evaluated::Regroup(how) => self.emit(Event::Regroup(how)),
-            Evaluated::Unavailable => self.emit(Event::Obstructed(StallCause::Replicas)),
-            Evaluated::Unreachable(range) => {
+            EvaluationStatus::Refused(error) => self.emit(Event::Failed(error)),
+            EvaluationStatus::Regroup(how) => self.emit(Event::Regroup(how)),
+            EvaluationStatus::Unavailable => self.emit(Event::Obstructed(StallCause::Replicas)),
+            EvaluationStatus::Unreachable(range) => {
                 // Waiting for an unresponsive leader is no progress. Undo the deadline's extensions, unless execution itself was slow.
                 let (began, deadline) = self.before_evaluation;
                 if context.now.since(began) < context.election_timeout * 2 {
@@ -307,31 +307,31 @@ impl Transaction {
                 self.emit(Event::Obstructed(StallCause::Range(range)))
             }
             // The evaluation has restarted on a new snapshot, so the earlier validation does not count.
-            Evaluated::Frozen(_) if is_validated => self.phase = Phase::Evaluating { is_long: true },
+            EvaluationStatus::Frozen(_) if is_validated => self.phase = Phase::Evaluating { is_long: true },
             // The locks were released while the commands waited for a thread. Without them, the attempt would conflict again.
-            Evaluated::Frozen(_)
+            EvaluationStatus::Frozen(_)
                 if matches!(self.phase, Phase::Evaluating { is_long: false })
-                    && self.locking.number() == 0
-                    && !self.locking.wanted().is_empty() =>
+                    && self.locking.lock_request_number() == 0
+                    && !self.locking.wanted_locks().is_empty() =>
             {
                 self.begin_attempt(context)
             }
-            Evaluated::Frozen(assumptions) => {
+            EvaluationStatus::Frozen(assumptions) => {
                 self.phase = Phase::Evaluating { is_long: true };
                 self.validate_locks(&assumptions, context);
                 // Renewing marks the locks as long-running, which makes splits and merges wait for them.
                 self.locking.renew(&mut context.outbox);
             }
-            Evaluated::Done(evaluation)
+            EvaluationStatus::Done(evaluation)
                 if is_validated
-                    && evaluation.is_read_at(self.frozen_at)
+                    && evaluation.is_read_only_at(self.frozen_at)
                     && self.locking.covers(&evaluation)
                     && self.used_code.covers(&evaluation.used_code) =>
             {
                 self.evaluation = Some(evaluation);
-                self.maybe_validated();
+                self.emit_validated_if_complete();
             }
-            Evaluated::Done(evaluation) => {
+            EvaluationStatus::Done(evaluation) => {
                 self.used_code.join(&evaluation.used_code);
                 self.emit(Event::Evaluated(evaluation));
             }
@@ -339,17 +339,17 @@ impl Transaction {
     }
 
     /// Checks that all participants have leaders and that no conflict is known. Replicates large values first, if there are any.
-    pub(super) fn check(&mut self, mut evaluation: Box<Evaluation>, context: &mut Context<'_>) {
+    pub(super) fn precheck_evaluation(&mut self, mut evaluation: Box<Evaluation>, context: &mut Context<'_>) {
         let participants = evaluation.parts.keys().map(|range| context.outbox.ranges.participant(*range).ok_or(*range));
         let participants: Vec<Participant> = match participants.collect() {
             Ok(participants) => participants,
             Err(range) => return self.emit(Event::Obstructed(StallCause::Range(range))),
         };
-        self.locking.keep_priority(&evaluation, &mut context.outbox);
+        self.locking.keep_wait_queue_priority(&evaluation, &mut context.outbox);
         if evaluation.staged.is_some() {
-            return self.begin_staging(evaluation, context);
+            return self.begin_staging_large_values(evaluation, context);
         }
-        let lock_number = self.locking.number();
+        let lock_number = self.locking.lock_request_number();
         // A metadata change left in doubt would block all later ones. So it first takes unreplicated locks, which show that all leaders answer.
         let locks_all = evaluation.parts.values().any(|(_, part)| part.assumptions.changes_metadata);
         self.changes_metadata = locks_all;
@@ -357,7 +357,7 @@ impl Transaction {
             self.predicted_conflict(&mut evaluation, context).or((lock_number == 0 && locks_all).then(Vec::new))
         {
             self.evaluation = Some(evaluation);
-            return self.refuse(Refusal { why: None, keys }, context);
+            return self.report_refusal(Refusal { why: None, keys }, context);
         }
         self.locking.release(&participants, &mut context.outbox);
         // Reply only after the commit is applied: nodes read users and settings without checking locks, and applying sends tracking invalidations.
@@ -370,13 +370,13 @@ impl Transaction {
     }
 
     /// Sends each participant its reads and writes: in a Prepare if the transaction writes, else in a Validate.
-    pub(super) fn send(
+    pub(super) fn send_prepare_or_validate(
         &mut self,
         mut evaluation: Box<Evaluation>,
         participants: Vec<Participant>,
         context: &mut Context<'_>,
     ) {
-        if evaluation.writes() {
+        if evaluation.has_writes() {
             let timeout = context.election_timeout + context.request_timeout / 2 * self.was_revoked.into();
             self.phase = Phase::Voting(context.commits.prepare(
                 context.now,
@@ -395,8 +395,8 @@ impl Transaction {
     fn predicted_conflict(&self, evaluation: &mut Evaluation, context: &Context<'_>) -> Option<Vec<Bytes>> {
         // Where this transaction holds a lock, ignore the locks of prepared transactions: this node's view of them may be stale.
         let is_unlocked = |range: &RangeId| match self.locking.is_for_batch() {
-            true => !self.locking.has(*range),
-            false => self.locking.number() == 0,
+            true => !self.locking.has_request_in_range(*range),
+            false => self.locking.lock_request_number() == 0,
         };
         let unlocked = evaluation.parts.iter().filter(|(range, _)| is_unlocked(range)).map(|(_, (locks, _))| locks);
         let mut conflicting = unlocked.filter(|locks| context.commits.conflict_with(locks)).peekable();
@@ -407,34 +407,40 @@ impl Transaction {
     }
 
     /// Begins to replicate large values before the Prepare. Only locks protect them from garbage collection, so an attempt without locks is retried.
-    fn begin_staging(&mut self, mut evaluation: Box<Evaluation>, context: &mut Context<'_>) {
-        let is_locked = self.locking.number() != 0 && self.locking.covers(&evaluation);
+    fn begin_staging_large_values(&mut self, mut evaluation: Box<Evaluation>, context: &mut Context<'_>) {
+        let is_locked = self.locking.lock_request_number() != 0 && self.locking.covers(&evaluation);
         let staged = evaluation.staged.take().filter(|staged| !staged.portions.is_empty() && is_locked);
         self.evaluation = Some(evaluation);
-        let Some(staged) = staged else { return self.refuse(Refusal::default(), context) };
-        self.phase = Phase::Staging(Staging::new(staged));
-        self.stage(context);
+        let Some(staged) = staged else { return self.report_refusal(Refusal::default(), context) };
+        self.phase = Phase::Staging(LargeValueStaging::new(staged));
+        self.stage_next_chunk(context);
     }
 
     /// Sends the next chunk of the large values if it is due. After the last chunk, goes on to `check`.
-    pub(super) fn stage(&mut self, context: &mut Context<'_>) {
+    pub(super) fn stage_next_chunk(&mut self, context: &mut Context<'_>) {
         let Phase::Staging(staging) = &mut self.phase else { return };
         let Some(evaluation) = self.evaluation.take() else { return };
-        let Some(range) = staging.range() else { return self.check(evaluation, context) };
-        if !staging.load(self.locking.name(), &mut context.outbox) {
+        let Some(range) = staging.current_chunk_range() else { return self.precheck_evaluation(evaluation, context) };
+        if !staging.ensure_chunk_loaded(self.locking.name(), &mut context.outbox) {
             self.deadline = self.deadline.max(context.now + context.request_timeout);
         }
-        staging.send(context.now, context.election_timeout, &evaluation, &self.locking, &mut context.outbox);
+        staging.send_chunk_if_due(
+            context.now,
+            context.election_timeout,
+            &evaluation,
+            &self.locking,
+            &mut context.outbox,
+        );
         (self.evaluation, self.obstacle) = (Some(evaluation), StallCause::Range(range));
     }
 
     /// Handles an overloaded leader's refusal of a Lock or Stage message: the attempt continues, and resends it after `BACKOFF`.
     fn defer_resend(&mut self, range: RangeId, context: &mut Context<'_>) {
         mark!(TransactionBusy);
-        (self.obstacle, self.timer) = (StallCause::Busy(range), self.timer.min(context.now + BACKOFF));
+        (self.obstacle, self.timer) = (StallCause::Busy(range), self.timer.min(context.now + RETRY_BACKOFF));
         match &mut self.phase {
             Phase::Staging(staging) => staging.defer_resend(self.timer),
-            _ => self.locking.note_busy(range, &mut context.outbox),
+            _ => self.locking.handle_range_busy(range, &mut context.outbox),
         }
     }
 
@@ -444,7 +450,7 @@ impl Transaction {
         parts: impl IntoIterator<Item = Part>,
         context: &mut Context<'_>,
     ) {
-        let id = context.outbox.next_id();
+        let id = context.outbox.next_transaction_id();
         for (participant, part) in participants.iter().zip(parts) {
             context.outbox.send(*participant, (id, self.name()), Action::Validate(part.into()));
         }
@@ -474,28 +480,28 @@ impl Transaction {
             (Verdict::Yes(versions), Phase::Validating { pending, .. }) => {
                 pending.retain(|participant| participant.range != range);
                 self.versions.extend(versions.keys.into_iter().filter_map(|key| Some((key.name, key.version?))));
-                self.maybe_validated();
+                self.emit_validated_if_complete();
             }
             (Verdict::Granted(grant), Phase::Locking(_) | Phase::Idle) => {
-                self.locking.note_grant(context.now, range, grant);
-                if self.locking.note_progress() {
+                self.locking.record_grant(context.now, range, grant);
+                if self.locking.update_held_locks_peak() {
                     self.extend_deadline(context);
                 }
                 self.advance_locks(context);
             }
             (Verdict::Reserved(reserved), Phase::Locking(_)) => self.emit(Event::Reserved(range, reserved)),
             (Verdict::Staged(count), Phase::Staging(staging)) => {
-                if staging.note_logged(range, count) {
+                if staging.handle_chunks_logged(range, count) {
                     self.deadline = self.deadline.max(context.now + context.request_timeout);
-                    self.stage(context);
+                    self.stage_next_chunk(context);
                 }
             }
             (Verdict::No(Refusal { why: Some(RefusalReason::Busy(_)), .. }), Phase::Locking(_) | Phase::Staging(_)) => {
                 self.defer_resend(range, context)
             }
-            (Verdict::Waiting(()), Phase::Locking(_)) => self.handle_queued(range, context),
+            (Verdict::Waiting(()), Phase::Locking(_)) => self.handle_lock_queued(range, context),
             (Verdict::Waiting(()), _) => self.extend_deadline(context),
-            (Verdict::No(refusal), _) => self.refuse(refusal, context),
+            (Verdict::No(refusal), _) => self.report_refusal(refusal, context),
             (Verdict::NotLeader(()), _) => self.emit(Event::Obstructed(StallCause::Range(range))),
             (Verdict::Yes(_) | Verdict::Granted(_) | Verdict::Finished(()) | Verdict::Forgotten(()), _) => {}
             (Verdict::Staged(_) | Verdict::Followers(_) | Verdict::Replies(_), _) => {}
@@ -503,7 +509,7 @@ impl Transaction {
         }
     }
 
-    fn maybe_validated(&mut self) {
+    fn emit_validated_if_complete(&mut self) {
         if matches!(&self.phase, Phase::Validating { pending, .. } if pending.is_empty()) && self.evaluation.is_some() {
             self.emit(Event::Confirmed { has_written: false });
         }
@@ -513,13 +519,13 @@ impl Transaction {
     pub(super) fn handle_vote(&mut self, id: Id, vote: Result<(), Refusal>, context: &mut Context<'_>) {
         match vote {
             _ if !matches!(self.phase, Phase::Voting(own) if own == id) => {}
-            Err(refusal) => self.refuse(refusal, context),
+            Err(refusal) => self.report_refusal(refusal, context),
             Ok(()) => self.emit(Event::Confirmed { has_written: true }),
         }
     }
 
     /// Reports an aborted attempt to the driver, and counts it if it was a conflict.
-    fn refuse(&mut self, refusal: Refusal, context: &mut Context<'_>) {
+    fn report_refusal(&mut self, refusal: Refusal, context: &mut Context<'_>) {
         context.counts.conflicts += u64::from(refusal.why.is_none());
         self.emit(Event::Refused(refusal));
     }
@@ -543,13 +549,15 @@ impl Transaction {
                 self.evaluation
                     .iter()
                     .for_each(|evaluation| self.locking.lock_whole_ranges(evaluation, &context.outbox));
-                self.refuse(Refusal::default(), context);
+                self.report_refusal(Refusal::default(), context);
             }
             Some(RefusalReason::Busy(range)) => {
                 mark!(TransactionBusy);
                 // Retry with locks: an overloaded leader still admits a Prepare that holds them. Otherwise other large transactions could starve this
                 // one.
-                self.evaluation.iter().for_each(|evaluation| self.locking.want(evaluation, &context.outbox));
+                self.evaluation
+                    .iter()
+                    .for_each(|evaluation| self.locking.add_wanted_locks(evaluation, &context.outbox));
                 self.emit(Event::Obstructed(StallCause::Busy(RangeId(range))));
             }
             Some(RefusalReason::InDoubt(in_doubt)) => {
@@ -559,7 +567,9 @@ impl Transaction {
             // Treat these as conflicts. The drivers that can get `Observed` or `Dismissed` have handled them before.
             None | Some(RefusalReason::Observed(()) | RefusalReason::Dismissed(_)) => {
                 mark!(TransactionHolds);
-                self.evaluation.iter().for_each(|evaluation| self.locking.want(evaluation, &context.outbox));
+                self.evaluation
+                    .iter()
+                    .for_each(|evaluation| self.locking.add_wanted_locks(evaluation, &context.outbox));
                 self.conflicts += 1;
                 if self.conflicts < IMMEDIATE_RETRIES_MAX && context.now < self.deadline {
                     self.begin_attempt(context)
@@ -575,7 +585,7 @@ impl Transaction {
         self.end(context);
         self.phase = Phase::Backoff;
         self.obstacle = obstacle;
-        self.timer = context.now + BACKOFF;
+        self.timer = context.now + RETRY_BACKOFF;
         if self.needs_down_range(context) {
             self.time_out(context);
         }
@@ -616,7 +626,7 @@ impl Transaction {
                 if !self.locking.renew(&mut context.outbox) {
                     self.begin_attempt(context);
                 } else if matches!(self.phase, Phase::Staging(_)) {
-                    self.stage(context);
+                    self.stage_next_chunk(context);
                 }
             }
             Phase::Evaluating { .. } => _ = self.locking.renew(&mut context.outbox),
@@ -628,7 +638,7 @@ impl Transaction {
     /// so that slow work cannot starve.
     fn is_evaluation_stuck(&self, context: &Context<'_>) -> bool {
         let patience = context.election_timeout.saturating_mul(2u32.saturating_pow(self.stuck_evaluations));
-        self.locking.number() != 0 && context.now.since(self.before_evaluation.0) >= patience
+        self.locking.lock_request_number() != 0 && context.now.since(self.before_evaluation.0) >= patience
     }
 
     pub(super) fn fail(&mut self, error: &str) {
@@ -636,7 +646,7 @@ impl Transaction {
     }
 
     /// Ends a confirmed transaction, and returns its evaluation. `requests`: the work of each client that it answers.
-    pub(super) fn conclude<'a>(
+    pub(super) fn finish_and_take_evaluation<'a>(
         &mut self,
         has_written: bool,
         requests: impl ExactSizeIterator<Item = &'a Batch>,
@@ -651,7 +661,7 @@ impl Transaction {
             let counted =
                 |locks: &Locks| if locks.writes.is_empty() { &locks.reads } else { &locks.writes }.keys().count();
             let keys = evaluation.parts.values().map(|(locks, _)| counted(locks)).sum();
-            context.crossings.note((first, last), requests, keys, &context.outbox);
+            context.crossings.record_requests((first, last), requests, keys, &context.outbox);
         }
         context
             .outbox
@@ -668,7 +678,7 @@ impl Transaction {
     /// Ends the attempt, and gives up a woken client's priority over the other blocked clients.
     pub(super) fn end(&mut self, context: &mut Context<'_>) {
         self.end_attempt(context);
-        self.locking.release_priority(&mut context.outbox);
+        self.locking.release_wait_queue_priority(&mut context.outbox);
     }
 
     /// Drops the evaluation and the locks of this attempt.

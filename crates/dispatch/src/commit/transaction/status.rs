@@ -28,8 +28,8 @@ impl Transaction {
             Phase::Locking(LockWait::Grant(range)) => at_leader(Cause::Lock, *range),
             Phase::Locking(LockWait::Replica(range)) => at_leader(Cause::Peer, *range),
             Phase::Validating { pending, .. } => at_leader(Cause::Peer, pending.first()?.range),
-            Phase::Staging(staging) => at_leader(Cause::Peer, staging.range()?),
-            Phase::Voting(id) if ranges.leader(commits.awaited(*id)?).is_none() => (Cause::Leader, None),
+            Phase::Staging(staging) => at_leader(Cause::Peer, staging.current_chunk_range()?),
+            Phase::Voting(id) if ranges.leader(commits.awaited_range(*id)?).is_none() => (Cause::Leader, None),
             Phase::Idle => (Cause::Lock, None),
             Phase::Voting(_) | Phase::Evaluating { .. } | Phase::Ended => return None,
         })
@@ -38,10 +38,10 @@ impl Transaction {
     /// Whether the transaction waits for an answer of this range's leader.
     pub(in crate::commit) fn awaits_range(&self, range: RangeId, commits: &Commits) -> bool {
         match &self.phase {
-            Phase::Voting(id) => commits.pending(*id).iter().any(|participant| participant.range == range),
+            Phase::Voting(id) => commits.pending_participants(*id).iter().any(|participant| participant.range == range),
             Phase::Validating { pending, .. } => pending.iter().any(|participant| participant.range == range),
             Phase::Locking(awaits) => matches!(awaits, LockWait::Grant(asked) if *asked == range),
-            Phase::Staging(staging) => staging.range() == Some(range),
+            Phase::Staging(staging) => staging.current_chunk_range() == Some(range),
             Phase::Backoff | Phase::Evaluating { .. } | Phase::Idle | Phase::Ended => false,
         }
     }
@@ -69,8 +69,8 @@ impl Transaction {
             (Phase::Validating { pending, .. }, _) => {
                 ("validating", pending.first().map(|participant| participant.range))
             }
-            (Phase::Staging(staging), _) => ("preparing", staging.range()),
-            (Phase::Voting(id), _) => ("preparing", commits.awaited(*id)),
+            (Phase::Staging(staging), _) => ("preparing", staging.current_chunk_range()),
+            (Phase::Voting(id), _) => ("preparing", commits.awaited_range(*id)),
             (Phase::Idle, _) => ("blocked", None),
         };
         OpenTransaction {

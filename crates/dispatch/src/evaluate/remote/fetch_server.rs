@@ -9,22 +9,22 @@ use std::time::Duration;
 use dstore_kv::{View, ViewError};
 use dstore_raft::Time;
 use dstore_range::eval::{DecidedTransactions, IoMode, OverlayView, Ownership};
-use dstore_range::{AppliedView, Job, NodeError, NodePool, Range, spans_of};
+use dstore_range::{AppliedView, Job, NodeError, NodeResources, Range, spans_of};
 use dstore_storage::{Caching, Engine, RangeId, Reader};
 use dstore_transaction::messages::fetch::{Fetch, Page, Pin, Purpose, SHARD_REQUEST_PREFIX, Scan, State};
 use dstore_transaction::messages::{Id, Subject};
 use dstore_wire::{NodeLimits, Now, planted};
 
-use super::{page_bytes, page_reader};
-use crate::evaluate::job::{JobDone, JobResult, job};
-use crate::evaluate::source::state_of;
+use super::{fetch_response_bytes_max, page_reader};
+use crate::evaluate::job::{JobDone, JobResult, new_dispatcher_job};
+use crate::evaluate::source::local_replica_state;
 use crate::search::shard_executor::ShardExecutor;
 
 /// The limit on unanswered fetches plus pinned snapshots. Further fetches are refused.
 const FETCHES_MAX: usize = 16_384;
 
 /// The most fetches that run on other threads at a time.
-const JOBS_MAX: usize = 8;
+const FETCH_JOBS_MAX: usize = 8;
 
 /// The most concurrent jobs with a search's shard request, which can take long.
 const SHARD_REQUESTS_MAX: usize = 3;
@@ -37,7 +37,7 @@ const PIN_TTL_ELECTION_TIMEOUTS: u32 = 3;
 
 /// An action for the node.
 #[derive(Debug)]
-pub(crate) enum PageOutput {
+pub(crate) enum FetchServerOutput {
     /// Send this response to the node that asked for it.
     Page(Page),
     /// Send this response, which was read for `KV.BACKUP POINT`. The range's state stays as read until the node handles
@@ -57,7 +57,7 @@ struct PinnedView {
 
 /// The state of one range in a pinned engine snapshot.
 #[derive(Clone)]
-struct Pinned {
+struct PinnedRangeState {
     frozen: Arc<PinnedView>,
     ownership: Arc<Ownership>,
     state: State,
@@ -67,8 +67,8 @@ struct Pinned {
 }
 
 /// A range's snapshot that is kept for a transaction's later fetches.
-struct KeptPin {
-    pinned: Pinned,
+struct RetainedSnapshot {
+    pinned: PinnedRangeState,
     used_at: Time,
     /// Dropping this cancels the searches that run on the snapshot.
     _alive: Arc<()>,
@@ -84,7 +84,7 @@ enum FetchWait {
 
 /// Serves other nodes' remote reads (fetches) of the ranges that this node leads.
 pub(crate) struct FetchServer {
-    pool: NodePool,
+    pool: NodeResources,
     limits: NodeLimits,
     /// The waiting fetches, each with the time of its arrival.
     queue: VecDeque<(Fetch, Time)>,
@@ -95,7 +95,7 @@ pub(crate) struct FetchServer {
     jobs: usize,
     /// Counts the running shard requests of searches: each such job holds a clone.
     shard_requests: Arc<()>,
-    pins: BTreeMap<(Id, RangeId), KeptPin>,
+    pins: BTreeMap<(Id, RangeId), RetainedSnapshot>,
     expires_at: Time,
     latest: Weak<PinnedView>,
     views: Arc<()>,
@@ -103,7 +103,7 @@ pub(crate) struct FetchServer {
 
 impl FetchServer {
     /// Creates a server with no pending fetches and no snapshots.
-    pub(crate) fn new(pool: NodePool, limits: &NodeLimits) -> FetchServer {
+    pub(crate) fn new(pool: NodeResources, limits: &NodeLimits) -> FetchServer {
         let (queue, open, shard_requests, pins, expires_at, latest, views) = Default::default();
         FetchServer {
             pool,
@@ -123,12 +123,12 @@ impl FetchServer {
     /// Queues a fetch. Returns a response only to refuse the fetch, or to report that a repeated one is still pending.
     pub(crate) fn handle_fetch(&mut self, now: Time, fetch: Fetch) -> Option<Page> {
         self.handle_pin(now, Pin { subject: fetch.subject, is_needed: true });
-        let name = (name_of(fetch.subject), fetch.number);
+        let name = (transaction_and_range(fetch.subject), fetch.number);
         match self.open.get(&name) {
             // Do not report the fetch as pending, which counts as progress: the range may lack a quorum.
             Some(FetchWait::Entries) => None,
-            Some(FetchWait::Turn | FetchWait::Thread) => Some(Page { is_pending: true, ..refusal(&fetch) }),
-            None if self.open.len() + self.pins.len() >= FETCHES_MAX => Some(refusal(&fetch)),
+            Some(FetchWait::Turn | FetchWait::Thread) => Some(Page { is_pending: true, ..refusal_response(&fetch) }),
+            None if self.open.len() + self.pins.len() >= FETCHES_MAX => Some(refusal_response(&fetch)),
             None => {
                 self.open.insert(name, FetchWait::Turn);
                 self.queue.push_back((fetch, now));
@@ -140,22 +140,22 @@ impl FetchServer {
     /// Renews or releases a pinned snapshot.
     pub(crate) fn handle_pin(&mut self, now: Time, Pin { subject, is_needed }: Pin) {
         if is_needed {
-            self.pins.entry(name_of(subject)).and_modify(|pin| pin.used_at = now);
+            self.pins.entry(transaction_and_range(subject)).and_modify(|pin| pin.used_at = now);
         } else {
-            self.pins.remove(&name_of(subject));
+            self.pins.remove(&transaction_and_range(subject));
         }
     }
 
     /// Records that a background job has finished reading this response.
-    pub(crate) fn handle_read(&mut self, page: &Page) {
+    pub(crate) fn handle_read_job_done(&mut self, page: &Page) {
         self.jobs -= 1;
-        self.open.remove(&(name_of(page.subject), page.number));
+        self.open.remove(&(transaction_and_range(page.subject), page.number));
     }
 
     /// Makes [`FetchServer::poll`] retry each waiting fetch once, and expires unused snapshots. Call it after the ranges have
     /// applied entries.
     #[inline]
-    pub(crate) fn wake(&mut self, now: Time) {
+    pub(crate) fn retry_waiting_fetches(&mut self, now: Time) {
         self.due = self.queue.len();
         if !self.pins.is_empty() && now >= self.expires_at {
             self.expires_at = now + self.limits.election_timeout;
@@ -180,19 +180,19 @@ impl FetchServer {
         &mut self,
         now: Now,
         ranges: impl Iterator<Item = &'a Range<E>> + Clone,
-    ) -> Result<Option<PageOutput>, NodeError> {
+    ) -> Result<Option<FetchServerOutput>, NodeError> {
         while self.due > 0
             && !self.pool.turn.is_spent()
             && let Some((fetch, arrived)) = self.queue.pop_front()
         {
             self.due -= 1;
-            let name = (name_of(fetch.subject), fetch.number);
+            let name = (transaction_and_range(fetch.subject), fetch.number);
             let is_cold = self.open.remove(&name) == Some(FetchWait::Thread);
-            let led = ranges.clone().filter(|range| range.leads() && !range.is_receiving_snapshot());
+            let led = ranges.clone().filter(|range| range.is_leader() && !range.is_receiving_snapshot());
             match self.serve(now, &fetch, is_cold, led)? {
                 Ok(served) => return Ok(Some(served)),
                 Err(FetchWait::Entries) if now.mono.since(arrived) > self.limits.election_timeout => {
-                    return Ok(Some(PageOutput::Page(refusal(&fetch))));
+                    return Ok(Some(FetchServerOutput::Page(refusal_response(&fetch))));
                 }
                 Err(awaits) => {
                     self.open.insert(name, awaits);
@@ -209,8 +209,8 @@ impl FetchServer {
         fetch: &Fetch,
         is_cold: bool,
         led: impl Iterator<Item = &'a Range<E>> + Clone,
-    ) -> Result<Result<PageOutput, FetchWait>, NodeError> {
-        let (range, refused) = (fetch.subject.range, || Ok(Ok(PageOutput::Page(refusal(fetch)))));
+    ) -> Result<Result<FetchServerOutput, FetchWait>, NodeError> {
+        let (range, refused) = (fetch.subject.range, || Ok(Ok(FetchServerOutput::Page(refusal_response(fetch)))));
         let pin = (Id { number: fetch.pinned_by.unwrap_or(fetch.subject.id.number), ..fetch.subject.id }, range);
         // Pinning a search snapshot blocks writers, so it does not wait for a thread. Other fetches do, to notice a
         // stalled disk while they can still release their locks.
@@ -219,61 +219,78 @@ impl FetchServer {
         if (is_cold || fetch.pins) && !only_pins && !self.has_thread_for(fetch) {
             return Ok(Err(FetchWait::Thread));
         } else if let Some(pinned) = self.pins.get(&pin).filter(|_| fetch.pins).map(|pin| pin.pinned.clone()) {
-            return if self.allows(fetch, &pinned.ownership) { Ok(Ok(self.job(fetch, pinned))) } else { refused() };
+            return if self.is_valid_fetch(fetch, &pinned.ownership) {
+                Ok(Ok(self.background_read_job(fetch, pinned)))
+            } else {
+                refused()
+            };
         }
         let Some(asked) = led.clone().find(|led| led.id() == range && fetch.pinned_by.is_none()) else {
             return refused();
         };
         let is_allowed =
-            |view: &AppliedView<'_, E>| self.allows(fetch, view.ownership) || planted!(view, FetchPastSpan);
+            |view: &AppliedView<'_, E>| self.is_valid_fetch(fetch, view.ownership) || planted!(view, FetchPastSpan);
         let Some(AppliedView { ownership, applied, engine, settings, .. }) = asked.applied_view(now).filter(is_allowed)
         else {
             return refused();
         };
         let feed = if let Some(Purpose::Feed(prefix)) = &fetch.purpose { Some(prefix) } else { None };
-        let state = state_of(ownership, applied, feed);
+        let state = local_replica_state(ownership, applied, feed);
         if state.complete_to < fetch.at_least {
             mark!(FetchWaits);
             return Ok(Err(FetchWait::Entries));
         }
-        let decided =
-            if fetch.is_for_batch && !fetch.pins { asked.decided(|_| None) } else { DecidedTransactions::default() };
+        let decided = if fetch.is_for_batch && !fetch.pins {
+            asked.decided_transactions(|_| None)
+        } else {
+            DecidedTransactions::default()
+        };
         if !fetch.pins {
-            let view = OverlayView::of_node(engine, IoMode::NonBlocking);
-            match read_page(fetch, &view, (state, ownership, &decided), None, page_bytes(&self.limits)) {
-                Err(ViewError::NotInMemory) if self.jobs >= JOBS_MAX => return Ok(Err(FetchWait::Thread)),
+            let view = OverlayView::of_all_ranges(engine, IoMode::NonBlocking);
+            match read_fetch_response(
+                fetch,
+                &view,
+                (state, ownership, &decided),
+                None,
+                fetch_response_bytes_max(&self.limits),
+            ) {
+                Err(ViewError::NotInMemory) if self.jobs >= FETCH_JOBS_MAX => return Ok(Err(FetchWait::Thread)),
                 Err(ViewError::NotInMemory) => {}
                 page => {
                     let (page, is_point) = (page?, fetch.purpose == Some(Purpose::Point(())));
                     self.pool.turn.spend(page.cost.into());
-                    return Ok(Ok(if is_point { PageOutput::Point(page) } else { PageOutput::Page(page) }));
+                    return Ok(Ok(if is_point {
+                        FetchServerOutput::Point(page)
+                    } else {
+                        FetchServerOutput::Page(page)
+                    }));
                 }
             }
         }
-        let Some(frozen) = self.freeze(fetch, state.index, engine, led) else { return refused() };
+        let Some(frozen) = self.pin_engine_snapshot(fetch, state.index, engine, led) else { return refused() };
         let alive = Arc::new(());
         let shard_executor =
             ShardExecutor { span: ownership.span().clone(), settings: settings.clone(), pin: Arc::downgrade(&alive) };
-        let pinned = Pinned { frozen, ownership: ownership.clone(), state, decided, shard_executor };
+        let pinned = PinnedRangeState { frozen, ownership: ownership.clone(), state, decided, shard_executor };
         if fetch.pins {
             mark!(StatePinned);
-            self.pins.insert(pin, KeptPin { pinned: pinned.clone(), used_at: now.mono, _alive: alive });
+            self.pins.insert(pin, RetainedSnapshot { pinned: pinned.clone(), used_at: now.mono, _alive: alive });
         }
         Ok(Ok(if only_pins {
-            PageOutput::Page(Page { state: Some(state), ..refusal(fetch) })
+            FetchServerOutput::Page(Page { state: Some(state), ..refusal_response(fetch) })
         } else {
-            self.job(fetch, pinned)
+            self.background_read_job(fetch, pinned)
         }))
     }
 
     fn has_thread_for(&self, fetch: &Fetch) -> bool {
-        self.jobs < JOBS_MAX
+        self.jobs < FETCH_JOBS_MAX
             && (Arc::strong_count(&self.shard_requests) <= SHARD_REQUESTS_MAX || !fetch.has_shard_request())
     }
 
     /// An engine snapshot with the fetch's range at applied index `index`. None if there are too many: waiting could deadlock, since the evaluation
     /// may hold pins on other nodes.
-    fn freeze<'a, E: Engine + 'a>(
+    fn pin_engine_snapshot<'a, E: Engine + 'a>(
         &mut self,
         fetch: &Fetch,
         index: u64,
@@ -293,8 +310,8 @@ impl FetchServer {
     }
 
     /// Whether the range has the span that a fetch assumes, owns all requested keys, and accepts the pattern's size.
-    fn allows(&self, fetch: &Fetch, ownership: &Ownership) -> bool {
-        let spans = spans_of(fetch.subject.range, Some(ownership.shape()));
+    fn is_valid_fetch(&self, fetch: &Fetch, ownership: &Ownership) -> bool {
+        let spans = spans_of(fetch.subject.range, Some(ownership.descriptor()));
         let is_own = |scan: &Scan| spans.iter().any(|span| span.start <= scan.start && scan.end <= span.end);
         let pattern_bytes = if let Some(Purpose::Names(pattern)) = &fetch.purpose { pattern.len() } else { 0 };
         (&ownership.span().start, &ownership.span().end) == (&fetch.start, &fetch.end)
@@ -303,45 +320,46 @@ impl FetchServer {
             && pattern_bytes <= self.limits.commands.pattern_bytes_max
     }
 
-    fn job(
+    fn background_read_job(
         &mut self,
         fetch: &Fetch,
-        Pinned { frozen, ownership, state, decided, shard_executor }: Pinned,
-    ) -> PageOutput {
-        let (fetch, cost_max) = (fetch.clone(), page_bytes(&self.limits));
+        PinnedRangeState { frozen, ownership, state, decided, shard_executor }: PinnedRangeState,
+    ) -> FetchServerOutput {
+        let (fetch, cost_max) = (fetch.clone(), fetch_response_bytes_max(&self.limits));
         let counted = fetch.has_shard_request().then(|| self.shard_requests.clone());
         self.jobs += 1;
-        self.open.insert((name_of(fetch.subject), fetch.number), FetchWait::Thread);
-        PageOutput::Job(job(move || {
-            let view = OverlayView::of_node(&*frozen.data, IoMode::Blocking);
-            let page = read_page(&fetch, &view, (state, &ownership, &decided), Some(&shard_executor), cost_max)?;
+        self.open.insert((transaction_and_range(fetch.subject), fetch.number), FetchWait::Thread);
+        FetchServerOutput::Job(new_dispatcher_job(move || {
+            let view = OverlayView::of_all_ranges(&*frozen.data, IoMode::Blocking);
+            let page =
+                read_fetch_response(&fetch, &view, (state, &ownership, &decided), Some(&shard_executor), cost_max)?;
             drop(counted);
             Ok(JobResult::Page(page.into()))
         }))
     }
 }
 
-fn read_page(
+fn read_fetch_response(
     fetch: &Fetch,
     view: &dyn View,
     (state, ownership, decided): (State, &Ownership, &DecidedTransactions),
     shard_executor: Option<&ShardExecutor>,
     cost_max: u64,
 ) -> Result<Page, ViewError> {
-    let page = page_reader::read(
+    let page = page_reader::read_keys_and_scans(
         fetch,
-        &decided.over(view),
-        (state, &decided.undecided(ownership)),
+        &decided.overlay_on(view),
+        (state, &decided.undecided_locks(ownership)),
         shard_executor,
         cost_max,
     )?;
-    Ok(Page { after: decided.committed(), ..page })
+    Ok(Page { after: decided.committed_ids(), ..page })
 }
 
-fn name_of(subject: Subject) -> (Id, RangeId) {
+fn transaction_and_range(subject: Subject) -> (Id, RangeId) {
     (subject.id, subject.range)
 }
 
-fn refusal(fetch: &Fetch) -> Page {
+fn refusal_response(fetch: &Fetch) -> Page {
     Page { subject: fetch.subject, number: fetch.number, ..Page::default() }
 }

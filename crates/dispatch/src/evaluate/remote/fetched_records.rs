@@ -39,12 +39,12 @@ impl UnfetchedSpan {
     }
 
     /// The key at which the scan resumes.
-    fn edge(&self, direction: Direction) -> &Bytes {
+    fn resume_key(&self, direction: Direction) -> &Bytes {
         if direction == Direction::Forward { &self.span.start } else { &self.span.end }
     }
 
     /// Scans a layer, and returns the rest of the span that it does not cover. None if the scan has ended.
-    fn after(
+    fn remainder_after_scan(
         layer: &RecordLayer,
         span: Range<&[u8]>,
         direction: Direction,
@@ -52,21 +52,21 @@ impl UnfetchedSpan {
     ) -> Option<UnfetchedSpan> {
         let ControlFlow::Continue(rest) = layer.scan(span, direction, visit) else { return None };
         let gap = (!rest.is_empty()).then(|| UnfetchedSpan::new(rest, false))?;
-        Some(UnfetchedSpan { continues: layer.span_at(gap.edge(direction)).is_some(), ..gap })
+        Some(UnfetchedSpan { continues: layer.span_at(gap.resume_key(direction)).is_some(), ..gap })
     }
 }
 
 impl FetchedRecords {
-    pub(crate) fn state(&self) -> State {
+    pub(crate) fn applied_state(&self) -> State {
         self.state
     }
 
-    pub(crate) fn after(&self) -> &[Id] {
+    pub(crate) fn overlaid_transactions(&self) -> &[Id] {
         &self.after
     }
 
     /// The fetched keys that prepared transactions write. The set may be incomplete; validation finds the others.
-    pub(crate) fn locked(&self) -> &KeyBag {
+    pub(crate) fn locked_keys(&self) -> &KeyBag {
         &self.locked
     }
 
@@ -76,7 +76,7 @@ impl FetchedRecords {
     }
 
     /// Adds the response that answers a fetch of `keys`.
-    pub(super) fn add(&mut self, state: State, keys: &[(Bytes, bool)], page: &Page) {
+    pub(super) fn add_response(&mut self, state: State, keys: &[(Bytes, bool)], page: &Page) {
         let mut locked = KeySet::default();
         for ((key, _), value) in keys.iter().zip(&page.values) {
             if value.is_locked {
@@ -86,14 +86,14 @@ impl FetchedRecords {
         }
         page.records.as_chunks::<2>().0.iter().for_each(|[key, value]| self.latest.insert(key, Some(value)));
         for [start, end] in page.bounds.as_chunks::<2>().0.iter().filter(|[start, end]| start < end) {
-            self.latest.add_span(start.clone(), end.clone());
+            self.latest.add_fetched_span(start.clone(), end.clone());
         }
         self.locked.add(&locked);
         (self.state, self.after) = (state, page.after.clone());
     }
 
     /// Takes the in-memory records for spilling. They must come back by [`FetchedRecords::add_spilled`] before the next execution pass.
-    pub(super) fn take_latest(&mut self) -> RecordLayer {
+    pub(super) fn take_in_memory_layer(&mut self) -> RecordLayer {
         std::mem::take(&mut self.latest)
     }
 
@@ -121,15 +121,24 @@ impl FetchedRecords {
         direction: Direction,
         visit: &mut Visitor<'_>,
     ) -> Result<Option<UnfetchedSpan>, ViewError> {
-        let Some(mut gap) = UnfetchedSpan::after(&self.latest, span, direction, visit) else { return Ok(None) };
+        let Some(mut gap) = UnfetchedSpan::remainder_after_scan(&self.latest, span, direction, visit) else {
+            return Ok(None);
+        };
         // Try the layers round-robin, the in-memory one last, until none advances the scan.
         let (mut at, mut stuck) = (0, 1);
         while stuck <= self.spilled.len() {
-            let block =
-                self.spilled.get(at).map(|layer| layer.block_to_scan(gap.edge(direction), direction)).transpose()?;
+            let block = self
+                .spilled
+                .get(at)
+                .map(|layer| layer.block_to_scan(gap.resume_key(direction), direction))
+                .transpose()?;
             if let Some(layer) = block.as_ref().map_or(Some(&self.latest), Option::as_deref) {
-                let Some(rest) = UnfetchedSpan::after(layer, &gap.span.start[..]..&gap.span.end[..], direction, visit)
-                else {
+                let Some(rest) = UnfetchedSpan::remainder_after_scan(
+                    layer,
+                    &gap.span.start[..]..&gap.span.end[..],
+                    direction,
+                    visit,
+                ) else {
                     return Ok(None);
                 };
                 if rest.span != gap.span {

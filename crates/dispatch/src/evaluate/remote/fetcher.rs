@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dstore_raft::NodeId;
-use dstore_range::STAMP_MAX;
+use dstore_range::TIMESTAMP_MAX;
 use dstore_transaction::messages::Subject;
 use dstore_transaction::messages::fetch::{Fetch, Page, Pin, SHARD_REQUEST_PREFIX, Scan, State};
 use dstore_wire::planted;
@@ -62,7 +62,7 @@ impl Fetcher {
     }
 
     /// A fetcher for another evaluation, which reads the snapshot that this fetcher has pinned.
-    pub(super) fn share(&self, subject: Subject) -> Fetcher {
+    pub(super) fn share_pinned_snapshot(&self, subject: Subject) -> Fetcher {
         let fetch = Fetch { subject, pinned_by: Some(self.fetch.subject.id.number), ..self.fetch.clone() };
         Fetcher { fetch, ..self.clone() }
     }
@@ -75,7 +75,7 @@ impl Fetcher {
         matches!(self.phase, Phase::Due | Phase::Sent { .. })
     }
 
-    pub(super) fn bytes(&self) -> u64 {
+    pub(super) fn fetched_bytes(&self) -> u64 {
         self.excerpt.as_ref().map_or(0, |excerpt| excerpt.bytes())
     }
 
@@ -89,7 +89,7 @@ impl Fetcher {
         self.excerpt.clone().filter(|_| is_usable).map_or(Location::Unreachable, Location::Fetched)
     }
 
-    pub(super) fn want(&mut self, wanted: RangeMisses) {
+    pub(super) fn queue_misses(&mut self, wanted: RangeMisses) {
         if self.phase == Phase::Failed {
             return;
         }
@@ -110,12 +110,12 @@ impl Fetcher {
         (self.phase == Phase::Due).then(|| {
             self.fetch.number += 1;
             self.phase = Phase::Sent { silent_ticks: 0 };
-            self.message(page_bytes)
+            self.build_fetch(page_bytes)
         })
     }
 
     /// Builds the next fetch, with no more keys and scans than one response can answer.
-    fn message(&self, page_bytes: u64) -> Fetch {
+    fn build_fetch(&self, page_bytes: u64) -> Fetch {
         let mut used = 0;
         let mut fits = |bytes: u64| {
             used += bytes;
@@ -128,30 +128,31 @@ impl Fetcher {
     }
 
     /// Handles a leader's answer. False if the response is not the awaited one.
-    pub(super) fn handle_page(&mut self, from: NodeId, page: &Page) -> bool {
+    pub(super) fn handle_response(&mut self, from: NodeId, page: &Page) -> bool {
         let is_awaited = (from, page.subject, page.number) == (self.node, self.fetch.subject, self.fetch.number)
             && matches!(self.phase, Phase::Sent { .. });
         if is_awaited {
-            self.phase = if page.is_pending { Phase::Sent { silent_ticks: 0 } } else { self.take(page) };
+            self.phase = if page.is_pending { Phase::Sent { silent_ticks: 0 } } else { self.store_response(page) };
         }
         is_awaited
     }
 
-    fn take(&mut self, page: &Page) -> Phase {
+    fn store_response(&mut self, page: &Page) -> Phase {
         let (keys, scans) = (page.values.len(), page.scans as usize);
-        let is_sound =
-            |state: &State| (self.fetch.at_least..=state.stamp).contains(&state.complete_to) && state.stamp < STAMP_MAX;
+        let is_sound = |state: &State| {
+            (self.fetch.at_least..=state.stamp).contains(&state.complete_to) && state.stamp < TIMESTAMP_MAX
+        };
         let Some(state) = page.state.filter(is_sound) else {
             return Phase::Failed;
         };
         // A different applied state means that the leader has lost the pinned snapshot and taken a new one.
-        let is_other = self.excerpt.as_ref().is_some_and(|excerpt| excerpt.state() != state);
+        let is_other = self.excerpt.as_ref().is_some_and(|excerpt| excerpt.applied_state() != state);
         if (is_other && !planted!(self, MixFetchedStates)) || keys > self.keys.len() || scans > self.scans.len() {
             return Phase::Failed;
         }
         let is_complete = (keys, scans) == (self.keys.len(), self.scans.len()) && page.rest.is_none();
         if is_complete || self.fetch.pins {
-            Arc::make_mut(self.excerpt.get_or_insert_default()).add(state, &self.keys, page);
+            Arc::make_mut(self.excerpt.get_or_insert_default()).add_response(state, &self.keys, page);
         }
         if self.fetch.pins {
             self.keys.drain(..keys);
@@ -170,11 +171,11 @@ impl Fetcher {
             return None;
         }
         self.phase = Phase::Sent { silent_ticks: silent_ticks + 1 };
-        (silent_ticks > 0).then(|| self.message(page_bytes))
+        (silent_ticks > 0).then(|| self.build_fetch(page_bytes))
     }
 
     /// The message that renews or releases this fetcher's snapshot at the leader, if it has one.
-    pub(super) fn pin(&self, is_needed: bool) -> Option<Pin> {
+    pub(super) fn snapshot_pin_message(&self, is_needed: bool) -> Option<Pin> {
         (self.fetch.pins && self.fetch.pinned_by.is_none()).then_some(Pin { subject: self.fetch.subject, is_needed })
     }
 }

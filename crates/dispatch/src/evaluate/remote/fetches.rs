@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dstore_raft::{NodeId, Time};
-use dstore_range::{Job, Scratch};
+use dstore_range::{Job, ScratchStorage};
 use dstore_resp::CommandId;
 use dstore_storage::RangeId;
 use dstore_storage::layout::key;
@@ -14,21 +14,21 @@ use dstore_transaction::messages::fetch::{Fetch, Page, Pin, Purpose};
 use dstore_transaction::messages::{Id, Subject, TransactionName};
 use dstore_wire::{Batch, Charge, Command, Item, NodeLimits, ReplyBudget, Work};
 
+use super::fetch_response_bytes_max;
 use super::fetcher::{Fetcher, SILENT_TICKS_MAX};
-use super::page_bytes;
-use super::spill::{Spill, SpilledLayer};
+use super::spill::{SpillFileHandle, SpilledLayer};
 use crate::cache::RangeCache;
-use crate::evaluate::job::{JobDone, JobResult, job};
+use crate::evaluate::job::{JobDone, JobResult, new_dispatcher_job};
 use crate::evaluate::misses::Misses;
-use crate::evaluate::source::Source;
+use crate::evaluate::source::RangeSource;
 use crate::evaluation::EvaluationRequest;
 
 /// After this many rounds of fetches, an evaluation restarts on a snapshot with a fixed time, so that each round gets
 /// further than the last.
-const SHORT_ROUNDS_MAX: u32 = 24;
+const INLINE_FETCH_ROUNDS_MAX: u32 = 24;
 
 /// An evaluation restarts as long-running once it has fetched more than this many full-size responses.
-const SHORT_PAGES_MAX: u64 = 4;
+const INLINE_FETCH_RESPONSES_MAX: u64 = 4;
 
 /// After this many rounds of fetches, an evaluation also prefetches the neighbours of the last key that it lacked.
 const PREFETCH_AFTER_ROUNDS: u32 = 5;
@@ -75,7 +75,7 @@ struct FetchState {
     /// Charges the in-memory records and the index of the spilled ones to the reply budget.
     charge: Option<Charge>,
     /// The temporary file for the fetched records that exceed a long evaluation's memory budget.
-    spill: Option<Spill>,
+    spill: Option<SpillFileHandle>,
     spilled_bytes: u64,
     index_bytes: usize,
     /// Set while a job spills the fetched records to disk. Meanwhile no fetch is sent, and the round does not end.
@@ -84,20 +84,21 @@ struct FetchState {
 
 impl FetchState {
     fn bytes(&self) -> u64 {
-        self.ranges.values().map(Fetcher::bytes).sum()
+        self.ranges.values().map(Fetcher::fetched_bytes).sum()
     }
 
     /// The job that moves the records in memory to the disk.
-    fn begin_spill(&mut self, scratch: Arc<dyn Scratch>) -> Job<JobDone> {
+    fn begin_spill(&mut self, scratch: Arc<dyn ScratchStorage>) -> Job<JobDone> {
         mark!(DraftSpills);
         self.spilled_bytes += self.bytes();
-        let filled = self.ranges.iter_mut().filter(|(_, fetcher)| fetcher.bytes() > 0);
-        let layers =
-            Vec::from_iter(filled.filter_map(|(range, fetcher)| Some((*range, fetcher.records_mut()?.take_latest()))));
+        let filled = self.ranges.iter_mut().filter(|(_, fetcher)| fetcher.fetched_bytes() > 0);
+        let layers = Vec::from_iter(
+            filled.filter_map(|(range, fetcher)| Some((*range, fetcher.records_mut()?.take_in_memory_layer()))),
+        );
         let id = self.id;
         let (spill, result) =
             (self.spill.get_or_insert_default().clone(), self.spilling.insert(Arc::default()).clone());
-        job(move || {
+        new_dispatcher_job(move || {
             let written =
                 layers.into_iter().map(|(range, layer)| Ok((range, Arc::new(spill.write(layer, &*scratch)?))));
             match written.collect::<std::io::Result<_>>() {
@@ -112,7 +113,7 @@ impl FetchState {
 /// The remote reads of all evaluations on this node. A *round* fetches the records that one pass has missed.
 pub(crate) struct Fetches {
     all: BTreeMap<TransactionName, FetchState>,
-    scratch: Arc<dyn Scratch>,
+    scratch: Arc<dyn ScratchStorage>,
     last_id: Id,
     ticks_at: Time,
     limits: NodeLimits,
@@ -124,7 +125,12 @@ pub(crate) struct Fetches {
 }
 
 impl Fetches {
-    pub(crate) fn new(last_id: Id, limits: &NodeLimits, replies: ReplyBudget, scratch: Arc<dyn Scratch>) -> Fetches {
+    pub(crate) fn new(
+        last_id: Id,
+        limits: &NodeLimits,
+        replies: ReplyBudget,
+        scratch: Arc<dyn ScratchStorage>,
+    ) -> Fetches {
         Fetches {
             all: BTreeMap::new(),
             scratch,
@@ -140,15 +146,15 @@ impl Fetches {
     }
 
     /// The memory for the records of a long evaluation.
-    fn bytes_max(&self) -> u64 {
+    fn fetched_bytes_max(&self) -> u64 {
         self.limits.fetched_bytes_max.min(self.limits.commands.reply_bytes_max / 4) as u64
     }
 
     /// Attaches an evaluation's fetched records to its sources. Returns how many further ranges a scan should prefetch when it misses.
-    pub(crate) fn fill(&self, request: &EvaluationRequest, sources: &mut [Source]) -> usize {
+    pub(crate) fn attach_fetched_records(&self, request: &EvaluationRequest, sources: &mut [RangeSource]) -> usize {
         let fetching = self.all.get(&request.name);
         for source in sources {
-            if let Some(fetcher) = fetching.and_then(|fetching| fetching.ranges.get(&source.unfetched()?)) {
+            if let Some(fetcher) = fetching.and_then(|fetching| fetching.ranges.get(&source.unfetched_range()?)) {
                 source.set_location(fetcher.location(source.span()));
             }
         }
@@ -156,12 +162,15 @@ impl Fetches {
     }
 
     /// Lets transaction `name` read the remote snapshots that `owner` has pinned, unless it has already fetched records.
-    pub(crate) fn share_pins(&mut self, owner: TransactionName, name: TransactionName, is_long: bool) {
+    pub(crate) fn share_pinned_snapshots(&mut self, owner: TransactionName, name: TransactionName, is_long: bool) {
         let Some(pinned) = self.all.get(&owner).filter(|_| !self.all.contains_key(&name)) else { return };
         self.last_id.number += 1;
         let id = self.last_id;
-        let ranges =
-            pinned.ranges.iter().map(|(&range, fetcher)| (range, fetcher.share(Subject { range, id, name }))).collect();
+        let ranges = pinned
+            .ranges
+            .iter()
+            .map(|(&range, fetcher)| (range, fetcher.share_pinned_snapshot(Subject { range, id, name })))
+            .collect();
         self.all.insert(name, FetchState { id, is_long, ranges, ..FetchState::default() });
     }
 
@@ -173,7 +182,7 @@ impl Fetches {
         cache: &RangeCache,
     ) {
         mark!(DraftFetches);
-        let (name, eager) = (request.name, self.bytes_max().max(EAGER_READ_AHEAD_BYTES_MIN));
+        let (name, eager) = (request.name, self.fetched_bytes_max().max(EAGER_READ_AHEAD_BYTES_MIN));
         let fetching = self.all.entry(name).or_insert_with(|| {
             self.last_id.number += 1;
             FetchState { id: self.last_id, is_long, ..FetchState::default() }
@@ -186,7 +195,7 @@ impl Fetches {
         let near = (spent / if bytes < eager { 4 } else { 32 }).min(eager);
         let (near, far) = if is_keys_command(&request.batch) { (u64::MAX, u64::MAX) } else { (near, far) };
         let widens = fetching.rounds > PREFETCH_AFTER_ROUNDS;
-        for (range, wanted) in misses.read_ahead(near, far, widens) {
+        for (range, wanted) in misses.assign_read_ahead(near, far, widens) {
             let fetcher = fetching.ranges.entry(range).or_insert_with(|| {
                 let fetch = Fetch {
                     subject: Subject { range, id: fetching.id, name },
@@ -197,7 +206,7 @@ impl Fetches {
                     purpose: if request.snapshot.is_some() {
                         Some(Purpose::SharedSnapshot(()))
                     } else {
-                        purpose_of(&request.batch)
+                        fetch_purpose(&request.batch)
                     },
                     is_for_batch: request.members.is_some(),
                     is_for_script: request.batches().flat_map(|batch| &batch.items).any(|item| item.work.runs_script()),
@@ -207,18 +216,18 @@ impl Fetches {
             });
             #[cfg(feature = "planted")]
             fetcher.planted.clone_from(&self.planted);
-            fetcher.want(wanted);
+            fetcher.queue_misses(wanted);
         }
-        self.advance(name);
+        self.advance_round(name);
     }
 
-    pub(crate) fn handle_page(&mut self, from: NodeId, page: &Page) {
+    pub(crate) fn handle_response(&mut self, from: NodeId, page: &Page) {
         let Subject { range, name, .. } = page.subject;
         if let Some(fetching) = self.all.get_mut(&name)
-            && fetching.ranges.get_mut(&range).is_some_and(|fetcher| fetcher.handle_page(from, page))
+            && fetching.ranges.get_mut(&range).is_some_and(|fetcher| fetcher.handle_response(from, page))
         {
             fetching.cost += u64::from(page.cost);
-            self.advance(name);
+            self.advance_round(name);
         }
     }
 
@@ -236,18 +245,18 @@ impl Fetches {
                 excerpt.add_spilled(layer.clone());
             }
         }
-        self.advance(name);
+        self.advance_round(name);
     }
 
     /// Sends the fetches that are due, or ends the round.
-    fn advance(&mut self, name: TransactionName) {
-        let (bytes_max, page_bytes) = (self.bytes_max(), page_bytes(&self.limits));
+    fn advance_round(&mut self, name: TransactionName) {
+        let (bytes_max, page_bytes) = (self.fetched_bytes_max(), fetch_response_bytes_max(&self.limits));
         let Some(fetching) = self.all.get_mut(&name).filter(|it| it.is_waiting && it.spilling.is_none()) else {
             return;
         };
         let bytes = fetching.bytes();
-        let is_short = fetching.rounds <= SHORT_ROUNDS_MAX
-            && fetching.cost <= SHORT_PAGES_MAX * page_bytes
+        let is_short = fetching.rounds <= INLINE_FETCH_ROUNDS_MAX
+            && fetching.cost <= INLINE_FETCH_RESPONSES_MAX * page_bytes
             && self.replies.admits(|| bytes as usize);
         let memory_bytes = bytes as usize + fetching.index_bytes;
         fetching.charge = (!self.replies.is_small(memory_bytes)).then(|| self.replies.charge(memory_bytes));
@@ -272,15 +281,18 @@ impl Fetches {
     }
 
     /// Drops an evaluation's fetched records, and releases its snapshots at the leaders.
-    pub(crate) fn end(&mut self, name: TransactionName) {
+    pub(crate) fn end_evaluation(&mut self, name: TransactionName) {
         let Some(fetching) = self.all.remove(&name) else { return };
         self.ended.retain(|(ended, _)| *ended != name);
         for fetcher in fetching.ranges.values() {
-            self.outputs.extend(fetcher.pin(false).map(|pin| EvaluationOutput::Pin(fetcher.node(), pin)));
+            self.outputs
+                .extend(fetcher.snapshot_pin_message(false).map(|pin| EvaluationOutput::Pin(fetcher.node(), pin)));
         }
         // Freeing millions of records, or a file, would stall the event loop.
-        if fetching.spill.is_some() || fetching.bytes() > SHORT_PAGES_MAX * page_bytes(&self.limits) {
-            self.outputs.push_back(EvaluationOutput::Job(job(move || {
+        if fetching.spill.is_some()
+            || fetching.bytes() > INLINE_FETCH_RESPONSES_MAX * fetch_response_bytes_max(&self.limits)
+        {
+            self.outputs.push_back(EvaluationOutput::Job(new_dispatcher_job(move || {
                 drop(fetching);
                 Ok(JobResult::Freed)
             })));
@@ -289,17 +301,18 @@ impl Fetches {
 
     /// Resends unanswered fetches and renews pinned snapshots, if the timer is due.
     #[inline]
-    pub(crate) fn maybe_tick(&mut self, now: Time, cache: &RangeCache) {
+    pub(crate) fn resend_and_renew_if_due(&mut self, now: Time, cache: &RangeCache) {
         if self.all.is_empty() || now < self.ticks_at {
             return;
         }
         self.ticks_at = now + self.limits.election_timeout / SILENT_TICKS_MAX;
         for (range, fetcher) in self.all.values_mut().flat_map(|fetching| &mut fetching.ranges) {
-            let again = fetcher.tick(cache.leader(*range), page_bytes(&self.limits));
+            let again = fetcher.tick(cache.leader(*range), fetch_response_bytes_max(&self.limits));
             self.outputs.extend(again.map(|fetch| EvaluationOutput::Fetch(fetcher.node(), fetch.into())));
-            self.outputs.extend(fetcher.pin(true).map(|pin| EvaluationOutput::Pin(fetcher.node(), pin)));
+            self.outputs
+                .extend(fetcher.snapshot_pin_message(true).map(|pin| EvaluationOutput::Pin(fetcher.node(), pin)));
         }
-        Vec::from_iter(self.all.keys().copied()).into_iter().for_each(|name| self.advance(name));
+        Vec::from_iter(self.all.keys().copied()).into_iter().for_each(|name| self.advance_round(name));
     }
 
     #[inline]
@@ -323,7 +336,7 @@ impl Fetches {
 
     /// The next transaction whose round of fetches has ended.
     #[inline]
-    pub(crate) fn poll_round(&mut self) -> Option<(TransactionName, FetchRoundOutcome)> {
+    pub(crate) fn poll_finished_round(&mut self) -> Option<(TransactionName, FetchRoundOutcome)> {
         self.ended.pop_front()
     }
 }
@@ -337,7 +350,7 @@ fn is_keys_command(batch: &Batch) -> bool {
     only_command(batch).is_some_and(|command| command.spec.id == CommandId::Keys)
 }
 
-fn purpose_of(batch: &Batch) -> Option<Purpose> {
+fn fetch_purpose(batch: &Batch) -> Option<Purpose> {
     let command = only_command(batch)?;
     match command.spec.id {
         CommandId::Keys => command.args.get(1).cloned().map(Purpose::Names),

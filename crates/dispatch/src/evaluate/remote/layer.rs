@@ -65,9 +65,9 @@ impl RecordLayer {
         }
     }
 
-    pub(super) fn add_span(&mut self, mut start: Bytes, mut end: Bytes) {
+    pub(super) fn add_fetched_span(&mut self, mut start: Bytes, mut end: Bytes) {
         self.bytes += record_bytes(&start, &end);
-        while let Some((from, to)) = self.span_from(&end).filter(|(_, to)| **to >= start) {
+        while let Some((from, to)) = self.last_span_at_or_before(&end).filter(|(_, to)| **to >= start) {
             let from = from.clone();
             end = end.max(to.clone());
             self.known.remove(&from);
@@ -77,13 +77,13 @@ impl RecordLayer {
     }
 
     /// The last completely fetched span that starts at or before `key`.
-    fn span_from(&self, key: &[u8]) -> Option<(&Bytes, &Bytes)> {
+    fn last_span_at_or_before(&self, key: &[u8]) -> Option<(&Bytes, &Bytes)> {
         self.known.range::<[u8], _>((Unbounded, Included(key))).next_back()
     }
 
     /// The completely fetched span that contains `key` or ends at it.
     pub(super) fn span_at(&self, key: &[u8]) -> Option<Range<&[u8]>> {
-        self.span_from(key).map(|(start, end)| &start[..]..&end[..]).filter(|span| key <= span.end)
+        self.last_span_at_or_before(key).map(|(start, end)| &start[..]..&end[..]).filter(|span| key <= span.end)
     }
 
     /// Looks up a record: `None` if it is not fetched, `Some(None)` if it is absent.
@@ -111,7 +111,7 @@ impl RecordLayer {
 
     /// Divides the layer into blocks of about `block_bytes`, in descending key order. Each comes with its start key.
     pub(super) fn into_blocks(mut self, block_bytes: u64) -> impl Iterator<Item = (Bytes, RecordLayer)> {
-        let mut sizes = Vec::from_iter(self.sizes());
+        let mut sizes = Vec::from_iter(self.entry_sizes());
         sizes.sort_by_key(|(key, _)| *key);
         let (mut starts, mut used) = (Vec::<Bytes>::new(), block_bytes);
         let mut last: &[u8] = &[];
@@ -134,17 +134,17 @@ impl RecordLayer {
         if let Some(end) = self.known.values_mut().next_back().filter(|end| **end > start) {
             known.insert(start.clone(), std::mem::replace(end, start));
         }
-        RecordLayer::of(records, known)
+        RecordLayer::from_records_and_spans(records, known)
     }
 
-    fn of(records: BTreeMap<Bytes, Option<Bytes>>, known: BTreeMap<Bytes, Bytes>) -> RecordLayer {
+    fn from_records_and_spans(records: BTreeMap<Bytes, Option<Bytes>>, known: BTreeMap<Bytes, Bytes>) -> RecordLayer {
         let layer = RecordLayer { records, known, bytes: 0 };
-        let bytes = layer.sizes().map(|(_, bytes)| bytes).sum();
+        let bytes = layer.entry_sizes().map(|(_, bytes)| bytes).sum();
         RecordLayer { bytes, ..layer }
     }
 
     /// The memory of each record and span, with its first key.
-    fn sizes(&self) -> impl Iterator<Item = (&Bytes, u64)> {
+    fn entry_sizes(&self) -> impl Iterator<Item = (&Bytes, u64)> {
         let records =
             self.records.iter().map(|(key, value)| (key, record_bytes(key, value.as_deref().unwrap_or_default())));
         records.chain(self.known.iter().map(|(start, end)| (start, record_bytes(start, end))))
@@ -158,6 +158,9 @@ impl RecordLayer {
     pub(super) fn decode(stored: Bytes) -> Option<RecordLayer> {
         let StoredLayer { records, bounds } = StoredLayer::decode(stored).ok()?;
         let known = bounds.as_chunks::<2>().0.iter().cloned().map(<(Bytes, Bytes)>::from).collect();
-        Some(RecordLayer::of(records.into_iter().map(|record| (record.key, record.value)).collect(), known))
+        Some(RecordLayer::from_records_and_spans(
+            records.into_iter().map(|record| (record.key, record.value)).collect(),
+            known,
+        ))
     }
 }

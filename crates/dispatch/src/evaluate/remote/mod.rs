@@ -20,6 +20,6 @@ mod spill;
 use dstore_wire::NodeLimits;
 
 /// The size at which the response to a fetch is full. Reading or receiving that much takes the event loop about a millisecond.
-fn page_bytes(limits: &NodeLimits) -> u64 {
+fn fetch_response_bytes_max(limits: &NodeLimits) -> u64 {
     (limits.portion_bytes_max / 4).max(4 << 10)
 }

@@ -12,7 +12,7 @@ use prost::Message as _;
 
 use crate::evaluate::misses::record_bytes;
 use crate::search::shard_executor::ShardExecutor;
-use dstore_range::eval::Barrier;
+use dstore_range::eval::ReadBarrier;
 
 /// A value up to this size is sent even if only its length is needed. It costs about as much as its key.
 const TINY_VALUE_BYTES_MAX: usize = 32;
@@ -24,10 +24,10 @@ const SCRIPT_STRING_BYTES_MAX: usize = 256;
 const PREFETCHED_FIELD_BYTES_MAX: usize = 64 << 10;
 
 /// Reads the keys and scans of a fetch request, until the cost reaches `cost_max`.
-pub(super) fn read(
+pub(super) fn read_keys_and_scans(
     fetch: &Fetch,
     view: &dyn View,
-    (state, locked): (State, &impl Barrier),
+    (state, locked): (State, &impl ReadBarrier),
     shard_executor: Option<&ShardExecutor>,
     cost_max: u64,
 ) -> Result<Page, ViewError> {
@@ -39,7 +39,7 @@ pub(super) fn read(
         if let Some(key) = keys.next() {
             let mut record = match shard_executor.filter(|_| key.starts_with(&SHARD_REQUEST_PREFIX)) {
                 Some(shard_executor) => {
-                    Some(reader.shard_request(shard_executor, key.slice(SHARD_REQUEST_PREFIX.len()..), view)?)
+                    Some(reader.answer_shard_request(shard_executor, key.slice(SHARD_REQUEST_PREFIX.len()..), view)?)
                 }
                 None => view.get(key)?,
             };
@@ -71,13 +71,13 @@ impl PageReader<'_> {
     }
 
     /// Answers a search's shard request. Also adds the top-k documents while the response has room, which saves a round trip.
-    fn shard_request(
+    fn answer_shard_request(
         &mut self,
         shard_executor: &ShardExecutor,
         shard_request: Bytes,
         view: &dyn View,
     ) -> Result<Bytes, ViewError> {
-        let answer = shard_executor.answer(shard_request, view)?;
+        let answer = shard_executor.execute_request(shard_request, view)?;
         for name in answer
             .partial_result
             .iter()
@@ -89,7 +89,7 @@ impl PageReader<'_> {
             }
             let head = key::encode(0, name);
             let Some(record) = view.get(&head)? else { continue };
-            self.take(&head, &record, false);
+            self.add_record(&head, &record, false);
             if let Some(end) = seek_target(&head, &record, Direction::Forward) {
                 let mut records = Scan { start: key_successor(&head), end, bytes: u64::MAX, ..Scan::default() };
                 self.scan_until_seek(&mut records, PREFETCHED_FIELD_BYTES_MAX, view)?;
@@ -120,7 +120,7 @@ impl PageReader<'_> {
                 edge = Bytes::copy_from_slice(key);
                 return ControlFlow::Break(());
             }
-            rest.bytes = rest.bytes.saturating_sub(self.take(key, value, rest.takes_stubs));
+            rest.bytes = rest.bytes.saturating_sub(self.add_record(key, value, rest.takes_stubs));
             landing = leaps.then(|| seek_target(key, value, direction)).flatten();
             if landing.is_none() && rest.bytes > 0 && self.has_room() {
                 return ControlFlow::Continue(());
@@ -159,7 +159,7 @@ impl PageReader<'_> {
     }
 
     /// Adds a record to the response, or only as much of it as the evaluation needs. Returns the bytes added.
-    fn take(&mut self, key: &[u8], mut value: &[u8], takes_stub: bool) -> u64 {
+    fn add_record(&mut self, key: &[u8], mut value: &[u8], takes_stub: bool) -> u64 {
         if let Some(pattern) = self.pattern
             && let Ok(name) = key::decode(key)
         {

@@ -10,7 +10,7 @@ use std::{fmt, io};
 use bytes::Bytes;
 use crc32c::crc32c;
 use dstore_kv::{Direction, ViewError};
-use dstore_range::{BlockAddress, Scratch, ScratchBlocks};
+use dstore_range::{BlockAddress, ScratchBlocks, ScratchStorage};
 
 use super::layer::RecordLayer;
 
@@ -29,7 +29,7 @@ const INDEX_BYTES_MAX: usize = 128 << 20;
 
 /// A handle to an evaluation's temporary file and its block cache. Clones share the file.
 #[derive(Clone, Default)]
-pub(super) struct Spill(Arc<Mutex<SpillFile>>);
+pub(super) struct SpillFileHandle(Arc<Mutex<SpillFile>>);
 
 #[derive(Default)]
 struct SpillFile {
@@ -42,7 +42,7 @@ struct SpillFile {
 /// A sorted run of fetched records in the spill file, with its block index.
 #[derive(Debug)]
 pub(super) struct SpilledLayer {
-    spill: Spill,
+    spill: SpillFileHandle,
     /// The smallest span that contains all completely fetched spans.
     bounding_span: Range<Vec<u8>>,
     /// The blocks, in the order of their keys.
@@ -60,8 +60,8 @@ struct BlockHandle {
     fingerprints: Box<[u16]>,
 }
 
-impl Spill {
-    pub(super) fn write(&self, layer: RecordLayer, scratch: &dyn Scratch) -> io::Result<SpilledLayer> {
+impl SpillFileHandle {
+    pub(super) fn write(&self, layer: RecordLayer, scratch: &dyn ScratchStorage) -> io::Result<SpilledLayer> {
         let spill = &mut *self.lock();
         let bounding_span = layer
             .bounding_span()
@@ -72,7 +72,7 @@ impl Spill {
             let fingerprints: Box<[u16]> = block.keys().map(|key| fingerprint(key)).collect();
             let (has_spans, stored) = (block.bounding_span().is_some(), block.encode());
             spill.index_bytes += size_of::<BlockHandle>() + start.len() + size_of_val(&*fingerprints);
-            if spill.file.bytes() + stored.len() as u64 > FILE_BYTES_MAX || spill.index_bytes > INDEX_BYTES_MAX {
+            if spill.file.file_bytes() + stored.len() as u64 > FILE_BYTES_MAX || spill.index_bytes > INDEX_BYTES_MAX {
                 return Err(io::ErrorKind::FileTooLarge.into());
             }
             blocks.push(BlockHandle { start, address: spill.file.write(&stored, scratch)?, has_spans, fingerprints });
@@ -105,7 +105,7 @@ impl Spill {
     }
 }
 
-impl fmt::Debug for Spill {
+impl fmt::Debug for SpillFileHandle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Spill").finish_non_exhaustive()
     }
@@ -119,7 +119,7 @@ impl SpilledLayer {
     /// Looks up a record: `None` if this run does not cover the key, `Some(None)` if the key is absent.
     pub(super) fn get(&self, key: &[u8]) -> Result<Option<Option<Bytes>>, ViewError> {
         match self.block_at(key, Direction::Forward) {
-            Some(block) if self.may_span(block, key) || block.fingerprints.contains(&fingerprint(key)) => {
+            Some(block) if self.may_have_span_at(block, key) || block.fingerprints.contains(&fingerprint(key)) => {
                 Ok(self.spill.read(block)?.get(key))
             }
             _ => Ok(None),
@@ -132,7 +132,7 @@ impl SpilledLayer {
         key: &[u8],
         direction: Direction,
     ) -> Result<Option<Arc<RecordLayer>>, ViewError> {
-        let block = self.block_at(key, direction).filter(|block| self.may_span(block, key));
+        let block = self.block_at(key, direction).filter(|block| self.may_have_span_at(block, key));
         block.map(|block| self.spill.read(block)).transpose()
     }
 
@@ -142,7 +142,7 @@ impl SpilledLayer {
         self.blocks[..self.blocks.partition_point(is_before)].last()
     }
 
-    fn may_span(&self, block: &BlockHandle, key: &[u8]) -> bool {
+    fn may_have_span_at(&self, block: &BlockHandle, key: &[u8]) -> bool {
         block.has_spans && (&self.bounding_span.start[..]..=&self.bounding_span.end[..]).contains(&key)
     }
 }

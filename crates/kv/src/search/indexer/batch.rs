@@ -6,7 +6,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use bytes::Bytes;
 use dstore_call::Limits;
-use dstore_search::{Builder, IndexDefinition, Page, Segment, SegmentCache};
+use dstore_search::{IndexDefinition, Page, Segment, SegmentBuilder, SegmentCache};
 use dstore_storage::layout::{Stamp, key};
 
 use crate::eval::catalog::INDEXED_DB;
@@ -103,8 +103,9 @@ impl<'a, 'e> Batch<'a, 'e> {
             loaded => loaded?.map_or(Entry::Absent, Entry::Document),
         };
         let (index, budget) = (self.reader.index, &Reader::new(self.reader.evaluation, self.reader.index));
-        let weigh =
-            |loaded: &Loaded| catch_unwind(AssertUnwindSafe(|| Builder::weigh(index, loaded.named(&key), budget)));
+        let weigh = |loaded: &Loaded| {
+            catch_unwind(AssertUnwindSafe(|| SegmentBuilder::document_indexed_bytes(index, loaded.named(&key), budget)))
+        };
         let weight = if let Entry::Document(loaded) = &entry { weigh(loaded).unwrap_or(0) as u64 } else { 0 };
         self.bytes_left = self.bytes_left.saturating_sub(weight.max(meter.spent() - before) + key.len() as u64);
         self.entries.insert(key, entry);
@@ -115,7 +116,7 @@ impl<'a, 'e> Batch<'a, 'e> {
     pub(super) fn build(self, file: u64, written: &mut Vec<Page>) -> Result<Option<Segment>, Stop> {
         // A document that exhausts this budget must not fail the caller's other work.
         let budget = Reader::new(self.reader.evaluation, self.reader.index);
-        let mut builder = budget.conclude(Builder::new(budget.index, file, &budget))?;
+        let mut builder = budget.conclude(SegmentBuilder::new(budget.index, file, &budget))?;
         for (key, entry) in self.entries {
             // After a panic, each later leader would meet the same document.
             let is_added = match entry {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dstore_call::Limits;
-use dstore_search::{Budget, Error, IndexDefinition, Page, Pages, SegmentCache};
+use dstore_search::{Budget, Error, IndexDefinition, Page, PageSource, SegmentCache};
 use dstore_storage::layout::index::SectionId;
 
 use super::batch::{Batch, blame_section, with_reader};
@@ -123,11 +123,11 @@ impl Comparison {
         let journaled = &*self.journaled.insert(journaled);
         if let Some(stored) = self.manifest.segments.pop() {
             for mut segment in reader.conclude(reader.open(&self.section, vec![stored], self.manifest.hidden_from()))? {
-                reader.conclude(segment.hide_keys(journaled.iter().map(Vec::as_slice), reader))?;
+                reader.conclude(segment.mark_keys_deleted(journaled.iter().map(Vec::as_slice), reader))?;
                 let oversized = reader.conclude(segment.oversized_keys(reader))?;
-                reader.conclude(segment.hide_keys(oversized.iter().map(Vec::as_slice), reader))?;
+                reader.conclude(segment.mark_keys_deleted(oversized.iter().map(Vec::as_slice), reader))?;
                 self.oversized.extend(oversized);
-                self.balance = self.balance.wrapping_add(reader.conclude(segment.fingerprint(reader))?);
+                self.balance = self.balance.wrapping_add(reader.conclude(segment.live_rows_checksum(reader))?);
             }
             return Ok(ControlFlow::Continue(()));
         }
@@ -138,7 +138,7 @@ impl Comparison {
         batch.add_span(&mut self.rest, |key| !journaled.contains(key) && !self.oversized.contains(key))?;
         if let Some(segment) = batch.build(0, &mut pages)? {
             let pages = Unstored(pages, SegmentCache::new(BATCH_BYTES));
-            self.balance = self.balance.wrapping_sub(reader.conclude(segment.fingerprint(&pages))?);
+            self.balance = self.balance.wrapping_sub(reader.conclude(segment.live_rows_checksum(&pages))?);
         }
         Ok(ControlFlow::Continue(()))
     }
@@ -168,7 +168,7 @@ impl Budget for Unstored {
     fn release(&self, _: usize) {}
 }
 
-impl Pages for Unstored {
+impl PageSource for Unstored {
     fn cache(&self) -> &SegmentCache {
         &self.1
     }

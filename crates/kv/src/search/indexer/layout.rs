@@ -32,7 +32,9 @@ impl Catalog {
         view.scan(&SPAN.start[..]..&SPAN.end[..], Direction::Forward, &mut |_, record| {
             let index = record.strip_prefix(&[INDEX]).and_then(|definition| IndexDefinition::decode(definition).ok());
             catalog.0.extend(
-                index.filter(|index| within(index, span).next().is_some()).map(|index| (index.id(), index.into())),
+                index
+                    .filter(|index| within(index, span).next().is_some())
+                    .map(|index| (index.fingerprint(), index.into())),
             );
             ControlFlow::Continue(())
         })?;

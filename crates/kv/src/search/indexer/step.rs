@@ -11,7 +11,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use dstore_call::Limits;
-use dstore_search::{IndexDefinition, Merge, Page, SegmentCache, StoredSegment, ivf_fields};
+use dstore_search::{IndexDefinition, Page, SegmentCache, SegmentMerger, StoredSegment, ivf_fields};
 use dstore_storage::WriteOp;
 use dstore_storage::layout::index::SectionId;
 
@@ -36,7 +36,7 @@ pub(super) struct Merging {
     pub(super) section: SectionId,
     pub(super) inputs: Vec<u64>,
     /// With its file, from the first step on.
-    pub(super) running: Option<(u64, Box<Merge>)>,
+    pub(super) running: Option<(u64, Box<SegmentMerger>)>,
 }
 
 #[derive(Debug)]
@@ -180,9 +180,9 @@ impl Draft {
     fn hide(&mut self, keys: &[&[u8]], reader: &Reader<'_, '_>) -> Result<(), Stop> {
         let stored = std::mem::take(&mut self.manifest.segments);
         for mut segment in reader.conclude(reader.open(&self.section, stored, self.manifest.hidden_from()))? {
-            reader.conclude(segment.hide_keys(keys.iter().copied(), reader))?;
-            if !segment.is_empty() || self.busy.contains(&segment.stored().tables.number) {
-                let stored = segment.store(self.manifest.next_file(), &mut self.pages);
+            reader.conclude(segment.mark_keys_deleted(keys.iter().copied(), reader))?;
+            if !segment.is_empty() || self.busy.contains(&segment.stored_metadata().tables.number) {
+                let stored = segment.persist_deletions(self.manifest.next_file(), &mut self.pages);
                 self.manifest.segments.push(stored);
             }
         }
@@ -192,7 +192,7 @@ impl Draft {
 
     fn add(&mut self, batch: Batch<'_, '_>) -> Result<(), Stop> {
         let built = batch.build(self.manifest.next_file(), &mut self.pages)?;
-        self.manifest.segments.extend(built.map(|segment| segment.stored().clone()));
+        self.manifest.segments.extend(built.map(|segment| segment.stored_metadata().clone()));
         Ok(())
     }
 
@@ -203,14 +203,14 @@ impl Draft {
         let inputs = reader.conclude(reader.open(&self.section, inputs, self.manifest.hidden_from()))?;
         let (file, mut merge) = merging.running.take().unwrap_or_else(|| {
             let file = self.manifest.next_file();
-            (file, Merge::new(inputs.clone(), ivf_fields(reader.index), file).into())
+            (file, SegmentMerger::new(inputs.clone(), ivf_fields(reader.index), file).into())
         });
         if !reader.conclude(merge.step(self.bytes as usize, reader, &mut self.pages))? {
             self.busy.push(file);
             return Ok(Some(Merging { running: Some((file, merge)), ..merging }));
         }
         let merged = Some(merge.finish(&inputs, &mut self.pages)).filter(|merged| !merged.is_empty());
-        let stored = merged.map(|merged| merged.store(self.manifest.next_file(), &mut self.pages));
+        let stored = merged.map(|merged| merged.persist_deletions(self.manifest.next_file(), &mut self.pages));
         self.manifest.segments = others.into_iter().chain(stored).collect();
         Ok(None)
     }

@@ -3,7 +3,7 @@
 use std::cell::Cell;
 
 use dstore_json::{Budget, Node as _, Stopped};
-use dstore_search::{COVERED_BYTES_MAX, FieldPath, Fields, Selected, Selections};
+use dstore_search::{FIELD_VALUES_BYTES_MAX, FieldPath, FieldsToLoad, JsonSelections, SelectedJson};
 
 use super::stored::{self, Cursor, Found};
 use super::work::Work;
@@ -19,11 +19,11 @@ const COVERED_WORK_PER_BYTE: usize = 1_000;
 pub(crate) fn select_covered(
     evaluation: &Evaluation<'_>,
     record: &Record,
-    fields: &Fields,
-) -> Result<Selections, Stop> {
+    fields: &FieldsToLoad,
+) -> Result<JsonSelections, Stop> {
     let work = Work::new(evaluation);
     let (root, parts) = stored::open(&work, record.data_key(), record)?;
-    work.lower_limits(COVERED_WORK_MIN + COVERED_WORK_PER_BYTE * root.text_len(&parts)?, COVERED_BYTES_MAX);
+    work.lower_limits(COVERED_WORK_MIN + COVERED_WORK_PER_BYTE * root.text_len(&parts)?, FIELD_VALUES_BYTES_MAX);
     select_from(Found { item: &root, parts: &parts }, fields)
 }
 
@@ -31,15 +31,15 @@ pub(crate) fn select_covered(
 pub(crate) fn select(
     evaluation: &Evaluation<'_>,
     record: &Record,
-    fields: &Fields,
-) -> Result<(Selections, usize), Stop> {
+    fields: &FieldsToLoad,
+) -> Result<(JsonSelections, usize), Stop> {
     let work = Work::new(evaluation);
     let (root, parts) = stored::open(&work, record.data_key(), record)?;
     Ok((select_from(Found { item: &root, parts: &parts }, fields)?, work.spent()))
 }
 
-fn select_from(root: Found<'_>, fields: &Fields) -> Result<Selections, Stop> {
-    let (work, mut selections) = (root.parts.work, Selections::new());
+fn select_from(root: Found<'_>, fields: &FieldsToLoad) -> Result<JsonSelections, Stop> {
+    let (work, mut selections) = (root.parts.work, JsonSelections::new());
     for (identifier, FieldPath { path, is_only_shown }) in fields.paths() {
         let budget = PathBudget { work, held_bytes: Cell::new(0) };
         let found = path.select(Cursor::new(root), &budget).map_err(|error| work.stop(error))?;
@@ -50,16 +50,16 @@ fn select_from(root: Found<'_>, fields: &Fields) -> Result<Selections, Stop> {
     Ok(selections)
 }
 
-fn read(cursor: Cursor<'_>, is_only_shown: bool, work: &Work<'_>) -> Result<Selected, Stop> {
+fn read(cursor: Cursor<'_>, is_only_shown: bool, work: &Work<'_>) -> Result<SelectedJson, Stop> {
     if is_only_shown && cursor.type_of().is_container() {
         let mut text = Vec::new();
-        work.hold(2 * size_of::<Selected>())?;
+        work.hold(2 * size_of::<SelectedJson>())?;
         cursor.print(&mut text)?;
-        return Ok(Selected::Compact(text.into()));
+        return Ok(SelectedJson::Compact(text.into()));
     }
     let value = cursor.value().map_err(|stopped| work.stop(stopped))?.into_owned();
     work.hold(value.memory_bytes())?;
-    Ok(Selected::Parsed(value))
+    Ok(SelectedJson::Parsed(value))
 }
 
 /// Counts the temporary memory of one path apart from the pages that it opens, which stay for the next path.

@@ -3,7 +3,7 @@
 use std::collections::BinaryHeap;
 use std::ops::ControlFlow;
 
-use dstore_vectors::Goal;
+use dstore_vectors::SearchGoal;
 
 use super::Embedding;
 use super::elements::Elements;
@@ -131,7 +131,7 @@ impl<'q> Query<'q> {
     }
 
     fn through_index(&self, elements: &Elements<'_>, index: &Index, tries_max: usize) -> Result<Nearest, Stop> {
-        let goal = Goal::Nearest { count: self.count, effort: self.ef.div_ceil(EF_PER_EFFORT) };
+        let goal = SearchGoal::Nearest { count: self.count, effort: self.ef.div_ceil(EF_PER_EFFORT) };
         let mut tries = 0..tries_max;
         let admits = &mut |id| match tries.next() {
             Some(_) => self.admits(elements, id).map(ControlFlow::Continue),

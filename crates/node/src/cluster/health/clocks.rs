@@ -22,7 +22,7 @@
 use std::collections::BTreeMap;
 
 use dstore_raft::{NodeId, Time};
-use dstore_range::{CLOCK_SKEW_MS_MAX, ClockEstimate, monotonic_ms, own_epoch_ms};
+use dstore_range::{CLOCK_SKEW_MS_MAX, ClockEstimate, monotonic_ms, own_wall_clock_offset_ms};
 use dstore_wire::Now;
 use dstore_wire::messages::Report;
 
@@ -132,7 +132,7 @@ impl Clocks {
         let others = judges.iter().filter(|judge| **judge != me).filter_map(|judge| self.peers.get(judge));
         let heard_ms = Vec::from_iter(others.map(|other| other.epoch_at(now).1).filter(|epoch| *epoch < i64::MAX));
         if heard_ms.is_empty() && may_wait {
-            ClockEstimate::pending()
+            ClockEstimate::unchecked()
         } else if judges.len() == 2 {
             // Neither of two clocks strays. If they differ, the log decides, so that the later one cannot expire the other's keys.
             ClockEstimate::new((i64::MIN, i64::MAX), heard_ms)
@@ -162,7 +162,7 @@ impl Clocks {
 
     /// Whether another node's clock agrees with most voters of a range.
     pub(super) fn agrees(&self, now: Now, node: NodeId, verdict: &ClockEstimate) -> bool {
-        let date = own_epoch_ms(now) - verdict.skew_ms(now);
+        let date = own_wall_clock_offset_ms(now) - verdict.skew_ms(now);
         let epoch = self.peers.get(&node).map(|other| other.epoch_at(now.mono));
         epoch.is_some_and(|(earliest, latest)| {
             earliest <= date.saturating_add(CLOCK_SKEW_MS_MAX) && date.saturating_sub(CLOCK_SKEW_MS_MAX) <= latest
@@ -206,7 +206,7 @@ mod tests {
         }
 
         fn date_ms(&self, ms: u64, last_ms: u64) -> u64 {
-            self.verdict(ms, &VOTERS).date_ms(self.at(ms), Stamp::from_ms(last_ms))
+            self.verdict(ms, &VOTERS).corrected_wall_clock_ms(self.at(ms), Stamp::from_ms(last_ms))
         }
     }
 
@@ -252,7 +252,7 @@ mod tests {
         report(&slow, &mut fast, 0, 0);
         fast.monotonic_ms += 20;
         report(&fast, &mut slow, 1000, 0);
-        assert!(!slow.clocks.verdict_for_few(slow.at(1000).mono, &VOTERS, NodeId(1), true).is_pending());
+        assert!(!slow.clocks.verdict_for_few(slow.at(1000).mono, &VOTERS, NodeId(1), true).is_unchecked());
     }
 
     #[test]
@@ -285,7 +285,10 @@ mod tests {
         exchange_reports(&mut nodes, 0, 10);
         for node in &nodes[..2] {
             assert_eq!(node.verdict(100, &VOTERS[..2]).skew_ms(node.at(100)), 0);
-            assert_eq!(node.verdict(100, &VOTERS[..2]).date_ms(node.at(100), Stamp::ZERO), node.date_ms + 100);
+            assert_eq!(
+                node.verdict(100, &VOTERS[..2]).corrected_wall_clock_ms(node.at(100), Stamp::ZERO),
+                node.date_ms + 100
+            );
         }
         assert!(nodes[0].skew_ms(100) < 0 && nodes[1].skew_ms(100) == 0 && nodes[2].skew_ms(100) > 0);
     }

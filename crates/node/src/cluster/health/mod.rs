@@ -217,7 +217,7 @@ impl Health {
             let voters = replica.members.voters();
             let verdict = match &for_few {
                 // The stamps of the system range reach no key.
-                Some(few) if voters.len() < 3 && !(few.is_pending() && replica.id == SYSTEM_RANGE) => few.clone(),
+                Some(few) if voters.len() < 3 && !(few.is_unchecked() && replica.id == SYSTEM_RANGE) => few.clone(),
                 _ => {
                     if !verdicts.contains_key(voters) {
                         verdicts.insert(voters.to_vec(), self.clocks.verdict(now.mono, voters, me));
@@ -245,8 +245,9 @@ impl Health {
         let may_wait = core.voters() != [me] || waited < CLOCK_WAIT_MAX;
         let verdict = self.clocks.verdict_for_few(now, &judges, me, may_wait);
         let waits =
-            |replica: ReplicaStatus<'_>| replica.verdict.is_pending() && replica.leads && replica.serving.is_none();
-        if verdict.is_pending() && waited >= REPORT_INTERVAL && !self.has_told_of_wait && ranges.statuses().any(waits) {
+            |replica: ReplicaStatus<'_>| replica.verdict.is_unchecked() && replica.leads && replica.serving.is_none();
+        if verdict.is_unchecked() && waited >= REPORT_INTERVAL && !self.has_told_of_wait && ranges.statuses().any(waits)
+        {
             self.has_told_of_wait = true;
             tracing::warn!(
                 "ranges with fewer than three voters wait until this node has compared its clock with another node's"

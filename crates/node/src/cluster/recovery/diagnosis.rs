@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use dstore_raft::{Configuration, EntryId, NodeId};
-use dstore_range::{METADATA_RANGE, Phase, RECOVERY_TERM_LEAP, SYSTEM_RANGE, Shape};
+use dstore_range::{LocalDescriptor, METADATA_RANGE, RECOVERY_TERM_LEAP, SYSTEM_RANGE, SplitMergePhase};
 use dstore_storage::layout::tag;
 use dstore_storage::{LogIndex, RangeId, Term};
 use dstore_wire::operations::{Inspected, RangeShape, ReplicaReport, Revival};
@@ -34,14 +34,14 @@ struct Facts<'a> {
     /// By their nodes.
     replicas: BTreeMap<NodeId, &'a ReplicaReport>,
     /// The newest shape, and the highest term.
-    shape: Option<Shape>,
+    shape: Option<LocalDescriptor>,
     term: Term,
     is_unborn: bool,
 }
 
 impl<'a> Facts<'a> {
     /// Of two shapes with the same generation, the first one stays.
-    fn note_shape(&mut self, shape: Option<Shape>) {
+    fn note_shape(&mut self, shape: Option<LocalDescriptor>) {
         if shape.as_ref().map(|it| it.generation) > self.shape.as_ref().map(|it| it.generation) {
             self.shape = shape;
         }
@@ -76,7 +76,7 @@ impl<'a> Diagnosis<'a> {
         let mut ranges = BTreeMap::from([SYSTEM_RANGE, USER_RANGE].map(|id| (id, Facts::default())));
         for (id, it) in descriptors.ranges.iter().filter(|(_, it)| !it.end.is_empty()) {
             let start = if it.start.is_empty() { Bytes::from_static(&[tag::USER]) } else { it.start.clone() };
-            let shape = Shape { span: start..it.end.clone(), generation: it.generation, phase: None };
+            let shape = LocalDescriptor { span: start..it.end.clone(), generation: it.generation, phase: None };
             ranges.entry(*id).or_default().note_shape(Some(shape));
         }
         for (node, reply) in replies {
@@ -105,8 +105,11 @@ impl<'a> Diagnosis<'a> {
             let parent = ranges.get(&RangeId(plan.left)).and_then(|facts| facts.shape.as_ref());
             let has_split = parent.is_some_and(|parent| parent.span.end == plan.split_key);
             if let Some(before) = descriptors.ranges.get(&RangeId(plan.left)).filter(|_| has_split) {
-                let child =
-                    Shape { span: plan.split_key.clone()..before.end.clone(), generation: plan.number, phase: None };
+                let child = LocalDescriptor {
+                    span: plan.split_key.clone()..before.end.clone(),
+                    generation: plan.number,
+                    phase: None,
+                };
                 ranges.entry(RangeId(plan.right)).or_default().note_shape(Some(child));
             }
         }
@@ -120,7 +123,7 @@ impl<'a> Diagnosis<'a> {
     }
 
     /// The newest known shape of a range.
-    pub(super) fn shape(&self, id: RangeId) -> Option<&Shape> {
+    pub(super) fn shape(&self, id: RangeId) -> Option<&LocalDescriptor> {
         self.ranges.get(&id)?.shape.as_ref()
     }
 
@@ -188,22 +191,22 @@ impl<'a> Diagnosis<'a> {
                 let others = members(best).members().into_iter().filter(|other| *other != node);
                 let learners = others.filter(|other| facts.replicas.contains_key(other)).map(|other| other.0).collect();
                 let settled = shape(&best.of).zip(wanted).and_then(|(own, it)| self.settled(id, &own, it.generation));
-                let order = Revival { learners, shape: settled.as_ref().map(Shape::encode), ..order(node) };
+                let order = Revival { learners, shape: settled.as_ref().map(LocalDescriptor::encode), ..order(node) };
                 Finding::Recoverable(order, best.stamp)
             }
             None if facts.is_unborn => Finding::Unborn,
             outdated => {
                 // Always the same node, so that a repeated order creates no second range.
                 let node = *self.replies.keys().nth(id.0 as usize % self.replies.len().max(1))?;
-                let shape = wanted.filter(|_| id != METADATA_RANGE).as_ref().map(Shape::encode);
+                let shape = wanted.filter(|_| id != METADATA_RANGE).as_ref().map(LocalDescriptor::encode);
                 Finding::Lost(Revival { shape, is_given_up: true, ..order(node) }, outdated.is_some())
             }
         })
     }
 
     /// A range's shape without the keys that later ranges have. None if one of them has absorbed it.
-    fn unclaimed(&self, id: RangeId, newest: &Shape) -> Option<Shape> {
-        let mut rest = Shape { phase: None, ..newest.clone() };
+    fn unclaimed(&self, id: RangeId, newest: &LocalDescriptor) -> Option<LocalDescriptor> {
+        let mut rest = LocalDescriptor { phase: None, ..newest.clone() };
         for (other, facts) in self.ranges.iter().filter(|(other, _)| **other != id) {
             let Some(shape) = facts.shape.as_ref().filter(|shape| shape.overlaps(&rest)) else { continue };
             if shape.span.start <= rest.span.start && shape.generation > newest.generation {
@@ -218,28 +221,28 @@ impl<'a> Diagnosis<'a> {
     }
 
     /// The shape that a replica needs, if it may have lost the entry that declined a plan. `generation` is the highest that any node knows.
-    fn settled(&self, id: RangeId, own: &Shape, generation: u64) -> Option<Shape> {
-        let (open, mut new) = (self.descriptors.plan_of(id), Shape { generation, ..own.clone() });
+    fn settled(&self, id: RangeId, own: &LocalDescriptor, generation: u64) -> Option<LocalDescriptor> {
+        let (open, mut new) = (self.descriptors.plan_of(id), LocalDescriptor { generation, ..own.clone() });
         let has_ended = |number: &u64| *number <= generation || open.is_none_or(|plan| plan.number != *number);
         let absorbing = open.filter(|it| it.kind() == ReshapeKind::Merge && it.left == id.0 && own.phase.is_none());
         if let Some(number) = unfinished_plan(own).filter(has_ended).or(absorbing.map(|plan| plan.number)) {
-            new = Shape { generation: generation.max(number), phase: None, ..new };
+            new = LocalDescriptor { generation: generation.max(number), phase: None, ..new };
         }
         (new != *own).then_some(new)
     }
 }
 
 /// The plan that a range has begun, and neither carried out nor declined.
-fn unfinished_plan(shape: &Shape) -> Option<u64> {
+fn unfinished_plan(shape: &LocalDescriptor) -> Option<u64> {
     match shape.phase.as_ref()? {
-        Phase::Dividing(child) => Some(*child),
-        Phase::Sealed(sealed) => Some(sealed.plan),
-        Phase::Divided(_) | Phase::Sharded(()) | Phase::Absorbed(_) => None,
+        SplitMergePhase::Dividing(child) => Some(*child),
+        SplitMergePhase::Sealed(sealed) => Some(sealed.plan),
+        SplitMergePhase::Divided(_) | SplitMergePhase::Sharded(()) | SplitMergePhase::Absorbed(_) => None,
     }
 }
 
-fn shape(of: &RangeShape) -> Option<Shape> {
-    Shape::decode(of.shape.as_ref()?)
+fn shape(of: &RangeShape) -> Option<LocalDescriptor> {
+    LocalDescriptor::decode(of.shape.as_ref()?)
 }
 
 pub(super) fn members(replica: &ReplicaReport) -> Configuration {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dstore_node::{
-    ADMINISTER, Administer, Administered, Applied, ClientAddress, Join, Member, Node, NodeLimits, NodeParts, Now,
+    ADMINISTER, Administer, Administered, AppliedState, ClientAddress, Join, Member, Node, NodeLimits, NodeParts, Now,
     Output, Part, Reading, SYSTEM_RANGE, ServerInfo, SessionId, USER_RANGE,
 };
 use dstore_raft::Time;
@@ -562,7 +562,7 @@ impl Cluster {
             incarnation: 1,
             peer_address: address.to_owned(),
             version: String::new(),
-            level: dstore_node::LEVEL,
+            level: dstore_node::LEVEL_MAX,
             key: Bytes::copy_from_slice(&[id as u8; 32]),
             token: Bytes::copy_from_slice(token),
         };
@@ -653,8 +653,8 @@ impl Cluster {
             machine.node.write_back_all().unwrap();
             machine.engine.flush().unwrap();
             let applied = |range| {
-                let stored = machine.engine.get_persisted(&Applied::key(range)).unwrap();
-                (range, Applied::decode(stored.as_deref()).unwrap().position.index)
+                let stored = machine.engine.get_persisted(&AppliedState::key(range)).unwrap();
+                (range, AppliedState::decode(stored.as_deref()).unwrap().position.index)
             };
             let flushed: Vec<(RangeId, LogIndex)> = [SYSTEM_RANGE, USER_RANGE].into_iter().map(applied).collect();
             machine.node.handle_flushed(self.now, &flushed);
@@ -671,7 +671,7 @@ impl Cluster {
     pub(crate) fn differing(&self, range: RangeId) -> BTreeSet<u64> {
         let sum = |machine: &Machine| {
             let spans =
-                dstore_node::spans_of(range, dstore_node::stored_shape(&*machine.engine, range).unwrap().as_ref());
+                dstore_node::spans_of(range, dstore_node::stored_descriptor(&*machine.engine, range).unwrap().as_ref());
             machine.node.write_back_all().unwrap();
             dstore_storage::snapshot::checksum(&*machine.engine, &spans).unwrap()
         };

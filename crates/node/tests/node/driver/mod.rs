@@ -9,8 +9,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use dstore_kv::Limits;
 use dstore_node::{
-    ClientAddress, Host, LogUse, Member, MemoryScratch, Node, NodeLimits, NodeParts, Now, Output, Reading, Scratch,
-    ServerInfo, SessionId, Usage,
+    ClientAddress, Host, LogUse, Member, MemoryScratch, Node, NodeLimits, NodeParts, Now, Output, Reading,
+    ScratchStorage, ServerInfo, SessionId, Usage,
 };
 use dstore_raft::Time;
 use dstore_resp::{ProtocolVersion, Reply, encode};
@@ -28,7 +28,7 @@ impl Host for Nowhere {
         LogUse::default()
     }
 
-    fn scratch(&self) -> Arc<dyn Scratch> {
+    fn scratch(&self) -> Arc<dyn ScratchStorage> {
         Arc::new(MemoryScratch { file_bytes_max: 80 << 20 })
     }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dstore_node::Applied;
+use dstore_node::AppliedState;
 
 use super::*;
 
@@ -166,7 +166,7 @@ fn the_time_of_a_key_does_not_go_back_in_a_merge(cluster: &mut Cluster) {
     let stamp = |cluster: &Cluster, range| {
         let machine = &cluster.machines[&1];
         machine.node.write_back_all().unwrap();
-        Applied::decode(machine.engine.get(&Applied::key(RangeId(range))).unwrap().as_deref()).unwrap().stamp
+        AppliedState::decode(machine.engine.get(&AppliedState::key(RangeId(range))).unwrap().as_deref()).unwrap().stamp
     };
     // A leader believes its clock once it has heard the others.
     let set_clocks = |cluster: &mut Cluster, ahead_s| {

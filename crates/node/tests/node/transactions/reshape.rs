@@ -1,6 +1,6 @@
 //! Splits and merges while clients work.
 
-use dstore_node::{Remove, ReshapeKind, SYSTEM_RANGE, USER_RANGE, ranges_in, stored_shape};
+use dstore_node::{Remove, ReshapeKind, SYSTEM_RANGE, USER_RANGE, ranges_in, stored_descriptor};
 use dstore_storage::Log;
 use dstore_storage::layout::key;
 
@@ -13,7 +13,7 @@ fn layout(cluster: &Cluster, node: u64) -> Vec<(u64, String, u64)> {
     let data = &*machine.engine;
     let mut all = Vec::new();
     for range in ranges_in(data).unwrap().into_iter().filter(|range| ![SYSTEM_RANGE, METADATA_RANGE].contains(range)) {
-        let start = stored_shape(data, range).unwrap().unwrap_or_default().span.start;
+        let start = stored_descriptor(data, range).unwrap().unwrap_or_default().span.start;
         let keys =
             data.get(&local::count_key(range, 0)).unwrap().map_or(0, |count| local::decode_count(&count).unwrap());
         all.push((range.0, start.get(2..).unwrap_or_default().escape_ascii().to_string(), keys));
@@ -27,7 +27,7 @@ fn layout(cluster: &Cluster, node: u64) -> Vec<(u64, String, u64)> {
 fn assert_layout(cluster: &mut Cluster, expected: &[(&str, u64)]) {
     let is_at_rest = |cluster: &Cluster, node: &u64| {
         let (all, data) = (layout(cluster, *node), &*cluster.machines[node].engine);
-        let is_idle = |range| stored_shape(data, range).unwrap().is_some_and(|shape| shape.phase.is_none());
+        let is_idle = |range| stored_descriptor(data, range).unwrap().is_some_and(|shape| shape.phase.is_none());
         all.iter().map(|(_, start, keys)| (&start[..], *keys)).eq(expected.iter().copied())
             && all.iter().all(|(range, ..)| is_idle(RangeId(*range)) && cluster.differing(RangeId(*range)).is_empty())
     };

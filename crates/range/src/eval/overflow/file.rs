@@ -10,7 +10,7 @@ use dstore_transaction::messages::WireChange;
 use dstore_wire::Charge;
 use prost::Message as _;
 
-use crate::pool::NodePool;
+use crate::pool::NodeResources;
 use crate::scratch::{BlockAddress, ScratchBlocks};
 
 /// Estimated memory per block in the in-memory block index: the block's location and its separator key.
@@ -21,7 +21,7 @@ const INDEX_ENTRY_BYTES: usize = 160;
 pub(super) struct BlockFile(Arc<Mutex<BlockFileState>>);
 
 struct BlockFileState {
-    pool: NodePool,
+    pool: NodeResources,
     file: ScratchBlocks,
     /// The memory used by the caller's buffer and by the block index.
     memory_bytes: usize,
@@ -43,7 +43,7 @@ struct StoredBlock {
 }
 
 impl BlockFile {
-    pub(super) fn new(pool: NodePool, buffer_bytes: usize) -> BlockFile {
+    pub(super) fn new(pool: NodeResources, buffer_bytes: usize) -> BlockFile {
         let state = BlockFileState { pool, file: ScratchBlocks::default(), memory_bytes: buffer_bytes, charge: None };
         BlockFile(Arc::new(Mutex::new(state)))
     }

@@ -1,4 +1,4 @@
-//! [`WorkMemory`]: bounds the memory of a background evaluation by spilling large new values to a temporary file (see
+//! [`SpillingMemoryBudget`]: bounds the memory of a background evaluation by spilling large new values to a temporary file (see
 //! [`Overflow`]).
 //!
 //! ```text
@@ -31,20 +31,20 @@ use dstore_wire::{Claim, NodeLimits};
 
 use self::file::{BlockFile, BlockLocation};
 use self::run::{ChunkSize, SortedRun};
-use crate::pool::NodePool;
+use crate::pool::NodeResources;
 
 /// Maximum size of a block. A lookup of a spilled record decodes one block, and a merge holds one block of each run.
-const BLOCK_MAX: ChunkSize = ChunkSize { records: 128, bytes: 32 << 10 };
+const BLOCK_SIZE_MAX: ChunkSize = ChunkSize { records: 128, bytes: 32 << 10 };
 
 /// Maximum bytes of a large value's records in one log entry; only a single record may exceed it. Replication keeps
 /// several copies of each entry in memory.
-const PORTION_BYTES_MAX: usize = 4 << 20;
+const CHUNK_BYTES_MAX: usize = 4 << 20;
 
 /// Maximum bytes of spilled records that are read back from the temporary file into one log entry.
-const SPILLED_PORTION_BYTES_MAX: usize = 1 << 20;
+const SPILLED_CHUNK_BYTES_MAX: usize = 1 << 20;
 
 /// The memory budget of one background evaluation. New values that exceed its buffer spill to a temporary file.
-pub struct WorkMemory {
+pub struct SpillingMemoryBudget {
     claim: Claim,
     file: BlockFile,
     buffer_bytes_max: usize,
@@ -64,7 +64,7 @@ struct SpilledGeneration {
 
 /// Parses the key of a collection's element. Returns the key prefix that all elements of that value share, and the
 /// value's generation number.
-pub(super) fn generation_of(data_key: &[u8]) -> Option<(&[u8], u64)> {
+pub(super) fn element_prefix_and_generation(data_key: &[u8]) -> Option<(&[u8], u64)> {
     let head = key::head(data_key).ok()?;
     let (generation, rest) = Generation::decode(&data_key[head.len()..])?;
     Some((&data_key[..data_key.len() - rest.len()], generation.number))
@@ -72,28 +72,31 @@ pub(super) fn generation_of(data_key: &[u8]) -> Option<(&[u8], u64)> {
 
 /// If `change` writes a key's head (metadata) record that points to elements created at `stamp` or later, returns the
 /// key prefix of these elements.
-pub(crate) fn adopted_generation(change: &Change, stamp: Stamp) -> Option<Bytes> {
+pub(crate) fn referenced_new_value_prefix(change: &Change, stamp: Stamp) -> Option<Bytes> {
     let Change::Key { key, record: Some(record), .. } = change else { return None };
     let generation = Head::decode(record).ok()?.sub_records()?;
     (generation.number >= stamp.as_u64()).then(|| generation.prefix(key).into())
 }
 
 /// Maximum bytes of a large value's records in one log entry: at most half of the entry size limit.
-pub(super) fn portion_bytes_max(limits: &NodeLimits) -> usize {
-    PORTION_BYTES_MAX.min(limits.entry_bytes_max / 2)
+pub(super) fn chunk_bytes_max(limits: &NodeLimits) -> usize {
+    CHUNK_BYTES_MAX.min(limits.entry_bytes_max / 2)
 }
 
-impl WorkMemory {
+impl SpillingMemoryBudget {
     /// Creates the memory budget of one evaluation, backed by the reservation `claim`.
-    pub(super) fn new(claim: Claim, pool: NodePool, limits: &NodeLimits) -> WorkMemory {
+    pub(super) fn new(claim: Claim, pool: NodeResources, limits: &NodeLimits) -> SpillingMemoryBudget {
         // In a MULTI, values that stay in the buffer count against the size of an entry.
         let buffer_bytes_max = limits.fetched_bytes_max.min(limits.entry_bytes_max) / 2;
-        let (records, bytes) = (limits.staged_records_max, portion_bytes_max(limits).min(SPILLED_PORTION_BYTES_MAX));
-        WorkMemory {
+        let (records, bytes) = (limits.staged_records_max, chunk_bytes_max(limits).min(SPILLED_CHUNK_BYTES_MAX));
+        SpillingMemoryBudget {
             claim,
             file: BlockFile::new(pool, buffer_bytes_max),
             buffer_bytes_max,
-            block_max: ChunkSize { records: records.min(BLOCK_MAX.records), bytes: bytes.min(BLOCK_MAX.bytes) },
+            block_max: ChunkSize {
+                records: records.min(BLOCK_SIZE_MAX.records),
+                bytes: bytes.min(BLOCK_SIZE_MAX.bytes),
+            },
             portion_max: ChunkSize { records, bytes },
             unspilled_bytes: Cell::new(0),
             generations: RefCell::default(),
@@ -105,7 +108,7 @@ impl WorkMemory {
     pub(super) fn referenced_prefixes(&self, changes: &Changes) -> Vec<Bytes> {
         changes
             .iter()
-            .filter_map(|change| adopted_generation(change, Stamp::ZERO))
+            .filter_map(|change| referenced_new_value_prefix(change, Stamp::ZERO))
             .filter(|prefix| self.spilled_generation_number(prefix).is_some())
             .collect()
     }
@@ -131,18 +134,18 @@ impl WorkMemory {
     }
 
     /// Splits the spilled records under `prefixes` into chunks, one per log entry.
-    pub(super) fn portions_of(&self, prefixes: &[Bytes]) -> Result<Vec<StagedPortion>, ViewError> {
+    pub(super) fn spilled_chunks_under(&self, prefixes: &[Bytes]) -> Result<Vec<StagedPortion>, ViewError> {
         let (mut portions, mut locations, mut size) = (Vec::new(), Vec::new(), ChunkSize::default());
         for prefix in prefixes {
             for block in self.merge_runs(prefix)?[0].blocks() {
                 if !size.try_add(block.size, self.portion_max) {
-                    portions.push(self.file_backed_portion(std::mem::take(&mut locations)));
+                    portions.push(self.file_backed_chunk(std::mem::take(&mut locations)));
                     size = block.size;
                 }
                 locations.push(block.location.clone());
             }
         }
-        portions.extend((!locations.is_empty()).then(|| self.file_backed_portion(locations)));
+        portions.extend((!locations.is_empty()).then(|| self.file_backed_chunk(locations)));
         Ok(portions)
     }
 
@@ -155,11 +158,11 @@ impl WorkMemory {
             if bytes <= self.buffer_bytes_max {
                 return StagedPortion::in_memory(changes);
             }
-            self.file_backed_portion(vec![self.file.write(changes.into_iter().map(Into::into).collect())])
+            self.file_backed_chunk(vec![self.file.write(changes.into_iter().map(Into::into).collect())])
         })
     }
 
-    fn file_backed_portion(&self, locations: Vec<BlockLocation>) -> StagedPortion {
+    fn file_backed_chunk(&self, locations: Vec<BlockLocation>) -> StagedPortion {
         let file = self.file.clone();
         StagedPortion::stored(move || {
             mark!(PortionLoaded);
@@ -174,7 +177,7 @@ impl WorkMemory {
     /// The generation number of the value that `data_key` belongs to, or `None` if that value has not spilled.
     fn spilled_generation_number(&self, data_key: &[u8]) -> Option<u64> {
         let generations = Some(self.generations.borrow()).filter(|generations| !generations.is_empty())?;
-        let (prefix, number) = generation_of(data_key)?;
+        let (prefix, number) = element_prefix_and_generation(data_key)?;
         (generations.get(&number)?.prefix == prefix).then_some(number)
     }
 
@@ -195,7 +198,7 @@ fn to_change(WireChange { key, record, .. }: WireChange) -> Change {
     Change::Sub { key, record }
 }
 
-impl Memory for WorkMemory {
+impl Memory for SpillingMemoryBudget {
     fn may_hold(&self, bytes: usize) -> bool {
         self.claim.hold(bytes)
     }
@@ -205,7 +208,7 @@ impl Memory for WorkMemory {
     }
 }
 
-impl Overflow for WorkMemory {
+impl Overflow for SpillingMemoryBudget {
     fn buffer_bytes_max(&self) -> usize {
         self.buffer_bytes_max
     }
@@ -222,13 +225,13 @@ impl Overflow for WorkMemory {
         let mut records = records.map(|(key, record)| WireChange { key, record: Some(record), was: None }).peekable();
         let Some(first) = records.peek() else { return };
         mark!(NewValueSpills);
-        let (prefix, number) = generation_of(&first.key).expect("only sub-records spill");
+        let (prefix, number) = element_prefix_and_generation(&first.key).expect("only sub-records spill");
         let mut generations = self.generations.borrow_mut();
         let new = || SpilledGeneration { prefix: Bytes::copy_from_slice(prefix), runs: Rc::default() };
         let generation = generations.entry(number).or_insert_with(new);
         assert_eq!(generation.prefix, prefix, "two keys have the generation {number}");
         let runs = Rc::make_mut(&mut generation.runs);
-        let mut run = runs.pop_if(|run| run.continues_with(&first.key)).unwrap_or_default();
+        let mut run = runs.pop_if(|run| run.check_appendable(&first.key)).unwrap_or_default();
         run.append(records, self.block_max, &self.file);
         runs.push(run);
     }

@@ -57,7 +57,7 @@ impl SortedRun {
 
     /// Whether `key` sorts after the run's last key, so that it can be appended. Otherwise closes the run to further
     /// appends.
-    pub(super) fn continues_with(&mut self, key: &[u8]) -> bool {
+    pub(super) fn check_appendable(&mut self, key: &[u8]) -> bool {
         if *key <= self.last_key[..] {
             self.last_key = Vec::new();
         }
@@ -68,7 +68,7 @@ impl SortedRun {
     pub(super) fn append(&mut self, records: impl Iterator<Item = WireChange>, block_max: ChunkSize, file: &BlockFile) {
         let mut records = records.peekable();
         while let Some(first) = records.peek() {
-            let prefix_bytes = super::generation_of(&first.key).map_or(0, |(prefix, _)| prefix.len());
+            let prefix_bytes = super::element_prefix_and_generation(&first.key).map_or(0, |(prefix, _)| prefix.len());
             let common = first.key.iter().zip(&self.last_key).take_while(|(one, other)| one == other).count();
             let separator_bytes = first.key.len().min(common.max(prefix_bytes) + 1 + SEPARATOR_EXTRA_BYTES);
             let (separator, mut size) = (Bytes::copy_from_slice(&first.key[..separator_bytes]), ChunkSize::default());
@@ -134,12 +134,12 @@ impl<'a> KWayMerge<'a> {
         let cursors = runs.iter().rev().map(|run| RunCursor { loaded: Vec::new().into_iter(), unread: &run.blocks });
         let mut merge = KWayMerge { cursors: cursors.collect(), next: BinaryHeap::new(), last_key: Bytes::new() };
         for at in 0..runs.len() {
-            merge.enqueue(at);
+            merge.enqueue_cursor(at);
         }
         merge
     }
 
-    fn enqueue(&mut self, at: usize) {
+    fn enqueue_cursor(&mut self, at: usize) {
         let RunCursor { loaded, unread } = &self.cursors[at];
         let bound = loaded.as_slice().first().map(|next| &next.key).or(unread.first().map(|block| &block.separator));
         self.next.extend(bound.map(|bound| Reverse((bound.clone(), at))));
@@ -153,7 +153,7 @@ impl<'a> KWayMerge<'a> {
                 cursor.loaded = file.read(&cursor.unread[0].location)?.into_iter();
                 cursor.unread = &cursor.unread[1..];
             }
-            self.enqueue(at);
+            self.enqueue_cursor(at);
             if let Some(record) = record.filter(|record| record.key != self.last_key) {
                 self.last_key = record.key.clone();
                 return Ok(Some(record));

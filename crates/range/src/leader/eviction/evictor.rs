@@ -16,9 +16,9 @@ use dstore_wire::eviction::{ScoreStep, Scores};
 
 use crate::context::Context;
 use crate::eval::view::OverlayView;
-use crate::job::{Read, Token};
+use crate::job::{JobOutput, Token};
 use crate::leader::sweep::SWEEP_INTERVAL;
-use crate::shares::{EvictionAllowance, divide};
+use crate::shares::{EvictionAllowance, divide_eviction_bytes};
 
 /// The memory for the candidates of all leaders on a node, and the least that one quota of one range gets.
 const CANDIDATES_BYTES_MAX: usize = 8 << 20;
@@ -35,7 +35,7 @@ const CANDIDATES_MIN: u64 = 16;
 const TTL_SAMPLING_FACTOR: u64 = 2;
 
 /// The next scan begins when only 1/N of the candidates are left.
-const REFILL_DIVISOR: usize = 4;
+const CANDIDATE_REFILL_DIVISOR: usize = 4;
 
 /// The sample is outdated when the range has gained or lost more than 1/N of its keys, not counting evictions.
 const STALE_SAMPLE_DIVISOR: u64 = 4;
@@ -56,7 +56,7 @@ const BUCKET_START_RANKS: [usize; 18] = [0, 1, 2, 3, 4, 5, 6, 8, 11, 16, 22, 30,
 
 /// The maximum number of entries for evicted collections that await garbage collection. Their bytes count as freed, so
 /// an unbounded backlog would defeat the quota.
-const ORPHANS_MAX: usize = 100;
+const PENDING_CLEANUPS_MAX: usize = 100;
 
 /// The range's size and key counts in the quota's databases, including unapplied writes.
 #[derive(Clone, Copy, Debug, Default)]
@@ -155,7 +155,7 @@ impl Evictor {
         }
     }
 
-    pub(super) fn allow(&mut self, allowance: EvictionAllowance) {
+    pub(super) fn set_allowance(&mut self, allowance: EvictionAllowance) {
         (self.allowance, self.lacks_floor) = (Some(allowance), false);
     }
 
@@ -169,31 +169,31 @@ impl Evictor {
     }
 
     /// The number of keys that the policy may evict. If the range has not counted them, it is estimated from the last full pass.
-    fn eligible(&self) -> u64 {
+    fn evictable_key_count(&self) -> u64 {
         self.usage.eligible.or(self.sampled.as_ref().map(|it| it.sample.visited)).unwrap_or(self.usage.keys)
     }
 
     /// Whether no key can be evicted, and pending garbage collection will not make room either.
     pub(super) fn is_exhausted(&self) -> bool {
-        self.eligible() == 0 && self.orphans.is_empty()
+        self.evictable_key_count() == 0 && self.orphans.is_empty()
     }
 
     /// How many bytes to evict now. Members of evicted collections that await the expiry sweep are subtracted from
     /// `excess`, so that no further keys are evicted for them.
-    pub(super) fn bytes_wanted(&self, excess: u64) -> u64 {
+    pub(super) fn bytes_to_evict(&self, excess: u64) -> u64 {
         let excess = excess.saturating_sub(self.orphans.iter().map(|(bytes, _)| bytes).sum());
         self.allowance.map_or(excess, |allowance| excess.min(allowance.bytes))
     }
 
     /// The remaining candidates, their ranking, and whether to skip candidates that were accessed since the scan. If all candidates of
     /// the previous scan were skipped, every key is in use, and some must be evicted anyway.
-    pub(super) fn next(&self) -> Option<(&[Candidate], Ranking, bool)> {
+    pub(super) fn remaining_candidates(&self) -> Option<(&[Candidate], Ranking, bool)> {
         let left = Some(&self.candidates[self.passed..]).filter(|left| !left.is_empty())?;
         Some((left, self.ranking?, self.had_evicted))
     }
 
     /// Advances past the candidates that were just evicted or skipped, and updates the sample and the bytes left to evict.
-    pub(super) fn note_evicted(&mut self, now: Time, done: &Evicted) {
+    pub(super) fn record_evicted(&mut self, now: Time, done: &Evicted) {
         self.passed += done.passed;
         self.has_evicted |= !done.keys.is_empty();
         self.evicted.extend(done.keys.iter().map(|key| key.hash));
@@ -208,15 +208,16 @@ impl Evictor {
         }
         if done.orphan_bytes > 0 {
             self.orphans.push_back((done.orphan_bytes, now + SWEEP_INTERVAL));
-            self.orphans.drain(..self.orphans.len().saturating_sub(ORPHANS_MAX));
+            self.orphans.drain(..self.orphans.len().saturating_sub(PENDING_CLEANUPS_MAX));
         }
     }
 
     /// A histogram of the range's bytes by eviction score, estimated from the sample.
-    fn scores(&self, uses: Option<&UseRecorder>, now_ms: u64) -> Scores {
+    fn score_histogram(&self, uses: Option<&UseRecorder>, now_ms: u64) -> Scores {
         let (databases, policy) = (self.quota.databases.0.into(), self.quota.policy as u32);
         let mut scores = Scores { databases, policy, steps: Vec::new(), is_exhausted: self.is_exhausted() };
-        let Some(CompletedSample { sample, passed_score, .. }) = self.sampled.as_ref().filter(|_| self.eligible() > 0)
+        let Some(CompletedSample { sample, passed_score, .. }) =
+            self.sampled.as_ref().filter(|_| self.evictable_key_count() > 0)
         else {
             return scores;
         };
@@ -234,8 +235,13 @@ impl Evictor {
 
     /// The score histogram to report to nodes, which know only the `applied` size. That size still includes the keys that were just
     /// evicted, so their bytes are added to the first bucket. Otherwise other ranges would evict more valuable keys in their place.
-    pub(super) fn reported_scores(&self, applied: &PerDatabase, uses: Option<&UseRecorder>, now_ms: u64) -> Scores {
-        let mut scores = self.scores(uses, now_ms);
+    pub(super) fn reported_score_histogram(
+        &self,
+        applied: &PerDatabase,
+        uses: Option<&UseRecorder>,
+        now_ms: u64,
+    ) -> Scores {
+        let mut scores = self.score_histogram(uses, now_ms);
         if let Some(first) = scores.steps.first_mut() {
             first.bytes += self.quota.databases.sum(applied).saturating_sub(self.usage.bytes);
         }
@@ -243,7 +249,7 @@ impl Evictor {
     }
 
     /// Whether the range needs more eviction candidates than fit into its memory budget. Its first full scan then takes long.
-    pub(super) fn is_large(&self, context: &Context<'_, impl Engine>) -> bool {
+    pub(super) fn exceeds_candidate_budget(&self, context: &Context<'_, impl Engine>) -> bool {
         self.candidates_wanted(context) > (candidates_bytes_max(context) / CANDIDATE_BYTES) as u64
     }
 
@@ -252,45 +258,52 @@ impl Evictor {
     }
 
     fn candidates_wanted(&self, context: &Context<'_, impl Engine>) -> u64 {
-        let seen = self.eligible().min(self.usage.applied_keys);
+        let seen = self.evictable_key_count().min(self.usage.applied_keys);
         (self.sampling_factor() * seen / context.executor.settings().limits.commands.maxmemory_samples as u64)
             .max(CANDIDATES_MIN)
     }
 
     /// Whether the sample of the last full pass no longer represents the range.
-    fn is_outdated(&self, context: &Context<'_, impl Engine>) -> bool {
+    fn is_sample_stale(&self, context: &Context<'_, impl Engine>) -> bool {
         let Some(CompletedSample { sample, began, fresh_until, evicted, .. }) = &self.sampled else { return true };
         let is_written = context.replica.state().applied().position.index > began.index;
         let changes_max = self.sampling_factor() * began.keys / STALE_SAMPLE_DIVISOR;
-        let has_changed = (self.eligible() + evicted).abs_diff(began.keys) > changes_max;
-        let is_old = context.now.mono >= *fresh_until && !self.is_large(context);
+        let has_changed = (self.evictable_key_count() + evicted).abs_diff(began.keys) > changes_max;
+        let is_old = context.now.mono >= *fresh_until && !self.exceeds_candidate_budget(context);
         is_written && (sample.is_empty() || is_old || (has_changed && self.lap.is_none()))
     }
 
     /// Starts a scan if the candidates run low while the range must evict (`has_work`), or if the sample is outdated. A scan waits for
     /// the cluster's lowest score only while the data `is_near` its limit, because nodes provide that score only then.
-    pub(super) fn maybe_sample(&mut self, has_work: bool, is_near: bool, context: &mut Context<'_, impl Engine>) {
-        let is_low = self.candidates.len() - self.passed <= self.candidates.len() / REFILL_DIVISOR;
+    pub(super) fn maybe_scan_candidates(
+        &mut self,
+        has_work: bool,
+        is_near: bool,
+        context: &mut Context<'_, impl Engine>,
+    ) {
+        let is_low = self.candidates.len() - self.passed <= self.candidates.len() / CANDIDATE_REFILL_DIVISOR;
         let is_idle = self.running.is_none() && (self.has_evicted || context.now.mono >= self.pauses_until);
         let is_due = is_idle
             && !(self.lacks_floor && is_near)
             && self.usage.eligible != Some(0)
-            && ((is_low && has_work) || self.is_outdated(context));
+            && ((is_low && has_work) || self.is_sample_stale(context));
         // Until a burst of writes is applied, a scan would see only the older keys, and make even the hottest of them candidates.
         let keys = self.awaited_keys.map_or(self.usage.keys, |awaited| awaited.min(self.usage.keys));
         self.awaited_keys = (is_due && self.usage.applied_keys < keys - keys / STALE_SAMPLE_DIVISOR).then_some(keys);
         if is_due && self.awaited_keys.is_none() {
-            self.sample_keys(is_low, context);
+            self.start_candidate_scan(is_low, context);
         }
     }
 
-    fn sample_keys(&mut self, is_low: bool, context: &mut Context<'_, impl Engine>) {
-        let (uses, now_ms) = (context.executor.settings().state.uses.clone(), context.replica.date_ms(context.now));
-        let EvictionAllowance { floor, ceiling, .. } =
-            self.allowance.unwrap_or_else(|| divide(&[&self.scores(uses.as_deref(), now_ms).steps], 0)[0]);
+    fn start_candidate_scan(&mut self, is_low: bool, context: &mut Context<'_, impl Engine>) {
+        let (uses, now_ms) =
+            (context.executor.settings().state.uses.clone(), context.replica.corrected_wall_clock_ms(context.now));
+        let EvictionAllowance { floor, ceiling, .. } = self
+            .allowance
+            .unwrap_or_else(|| divide_eviction_bytes(&[&self.score_histogram(uses.as_deref(), now_ms).steps], 0)[0]);
         // Without a sample, the distribution of scores is unknown, so the scan gets no upper score limit.
         let has_sample = self.sampled.as_ref().is_some_and(|sampled| !sampled.sample.is_empty());
-        let ceiling = (is_low && has_sample && self.is_large(context)).then_some(ceiling);
+        let ceiling = (is_low && has_sample && self.exceeds_candidate_budget(context)).then_some(ceiling);
         // The cluster's lowest score may be stale. Assume that the other ranges have since evicted up to the same score
         // as this one.
         let floor = self.candidates[..self.passed].last().map_or(floor, |last| floor.max(last.score));
@@ -300,29 +313,30 @@ impl Evictor {
                 seed: context.now.mono.as_nanos() ^ context.replica.id().0.rotate_right(16),
                 floor,
             };
-            Lap::new(self.quota.databases, ranking, self.eligible() < self.usage.keys / EXPIRY_SCAN_DIVISOR)
+            Lap::new(self.quota.databases, ranking, self.evictable_key_count() < self.usage.keys / EXPIRY_SCAN_DIVISOR)
         });
         let bytes_max = candidates_bytes_max(context);
         let limits = SamplingLimits { keys_max: self.candidates_wanted(context) as usize, bytes_max, ceiling };
         let (state, token, wanted) = (context.replica.state(), context.scheduler.next_token(), Arc::new(()));
         let (data, owner, is_wanted) =
-            (state.engine().freeze(Caching::Pass), state.owner().clone(), Arc::downgrade(&wanted));
-        let began = ScanStart { at: context.now.mono, index: state.applied().position.index, keys: self.eligible() };
+            (state.engine().freeze(Caching::Pass), state.range_and_spans().clone(), Arc::downgrade(&wanted));
+        let began =
+            ScanStart { at: context.now.mono, index: state.applied().position.index, keys: self.evictable_key_count() };
         self.running = Some(RunningScan { token, _wanted: wanted, began, is_whole: ceiling.is_none() });
-        context.scheduler.spawn(owner.range, token, move || {
-            let view = OverlayView::frozen(owner.range, &*data);
+        context.scheduler.spawn_job(owner.range, token, move || {
+            let view = OverlayView::of_snapshot(owner.range, &*data);
             let found =
                 lap.sample_keys((&view, &owner), (uses.as_deref(), now_ms), limits, &|| is_wanted.strong_count() > 0)?;
-            Ok(Read::EvictionSample(Box::new((lap, found))))
+            Ok(JobOutput::EvictionSample(Box::new((lap, found))))
         });
     }
 
-    pub(super) fn awaits(&self, token: Token) -> bool {
+    pub(super) fn awaits_scan(&self, token: Token) -> bool {
         self.running.as_ref().is_some_and(|running| running.token == token)
     }
 
-    /// Stores the result of the scan that this evictor [awaits](Self::awaits).
-    pub(super) fn take_sample(&mut self, now: Time, mut lap: Lap, mut found: Vec<Candidate>) {
+    /// Stores the result of the scan that this evictor [awaits](Self::awaits_scan).
+    pub(super) fn store_scan_result(&mut self, now: Time, mut lap: Lap, mut found: Vec<Candidate>) {
         let Some(RunningScan { began, is_whole, .. }) = self.running.take() else { return };
         self.evicted.drain(..).for_each(|key| lap.sample.remove(key));
         if !is_whole {
@@ -351,5 +365,7 @@ fn candidates_bytes_max(context: &Context<'_, impl Engine>) -> usize {
     let quotas = settings.state.shared.quotas().filter(Quota::evicts).count().max(1);
     // Scale the budget with the cache size, so that small nodes spend less.
     let all = CANDIDATES_BYTES_MAX.min(settings.limits.cache_bytes_max / 4);
-    (all / context.executor.pool().log_cache.shares() / quotas).max(CANDIDATES_BYTES_MIN.min(all)).max(CANDIDATE_BYTES)
+    (all / context.executor.pool().log_cache.share_count() / quotas)
+        .max(CANDIDATES_BYTES_MIN.min(all))
+        .max(CANDIDATE_BYTES)
 }

@@ -23,9 +23,9 @@ use super::{Leader, unsplit};
 use crate::concurrency::ConcurrencyManager;
 use crate::context::Context;
 use crate::eval::view::IoMode;
-use crate::eval::{Evaluator, unmetered};
+use crate::eval::{Evaluator, unlimited_meter};
 use crate::executor::Executor;
-use crate::executor::prefetch::Prefetches;
+use crate::executor::prefetch::PrefetchState;
 use crate::format::level::BACKUP_RECORDS;
 use crate::job::Token;
 use crate::pool::data_size::DataSize;
@@ -33,7 +33,7 @@ use crate::replica::Replica;
 use crate::shares::EvictionAllowance;
 
 /// Writes wait for eviction no longer than this, so that they do not fail when the limit is lowered by much.
-pub const WAIT_MAX: Duration = Duration::from_millis(500);
+pub const THROTTLE_WAIT_MAX: Duration = Duration::from_millis(500);
 
 /// Keys are ranked once the data is within 1/N of its limit. Evictors are created, and large ranges begin to rank, earlier: at `EARLY_RANKING_DIVISOR`.
 pub const NEAR_LIMIT_DIVISOR: u64 = 64;
@@ -54,11 +54,11 @@ pub(crate) struct Eviction {
     is_held: bool,
     /// Whether this leader has checked the quotas before. If a quota nears its limit after that, all ranges begin to rank their keys together.
     has_checked_quotas: bool,
-    prefetches: Prefetches,
+    prefetches: PrefetchState,
 }
 
 /// Whether a batch may grow one of these databases.
-pub fn may_grow(batch: &Batch, databases: DatabaseSet) -> bool {
+pub fn may_grow_databases(batch: &Batch, databases: DatabaseSet) -> bool {
     let grows = |it: &Command| it.spec.group == Group::Scripting || it.spec.flags.has(CommandFlags::DENYOOM);
     !databases.is_empty()
         && batch.items.iter().flat_map(|item| item.work.commands()).any(|it| databases.has(it.db) && grows(it))
@@ -70,38 +70,38 @@ impl Eviction {
         self.evictors.iter_mut().filter(|_| !has_more).for_each(|evictor| evictor.record_sweep(now));
     }
 
-    pub(super) fn hold(&mut self, is_held: bool) {
+    pub(super) fn set_suspended(&mut self, is_held: bool) {
         self.is_held = is_held;
     }
 
     pub(super) fn prefetch_ended(&mut self, token: Token) {
-        self.prefetches.ended(token);
+        self.prefetches.mark_finished(token);
     }
 
-    pub(super) fn take_sample(&mut self, now: Time, token: Token, (lap, found): (Lap, Vec<Candidate>)) {
-        if let Some(evictor) = self.evictors.iter_mut().find(|evictor| evictor.awaits(token)) {
-            evictor.take_sample(now, lap, found);
+    pub(super) fn store_scan_result(&mut self, now: Time, token: Token, (lap, found): (Lap, Vec<Candidate>)) {
+        if let Some(evictor) = self.evictors.iter_mut().find(|evictor| evictor.awaits_scan(token)) {
+            evictor.store_scan_result(now, lap, found);
         }
     }
 
     /// The range's histogram of eviction scores, for each quota that is near its limit.
-    pub(crate) fn scores(&self, applied: &PerDatabase, now_ms: u64, executor: &Executor) -> Vec<Scores> {
+    pub(crate) fn score_histograms(&self, applied: &PerDatabase, now_ms: u64, executor: &Executor) -> Vec<Scores> {
         let uses = executor.settings().state.uses.as_deref();
-        self.evictors.iter().map(|evictor| evictor.reported_scores(applied, uses, now_ms)).collect()
+        self.evictors.iter().map(|evictor| evictor.reported_score_histogram(applied, uses, now_ms)).collect()
     }
 
     /// The databases of each quota that has nothing left to evict.
-    pub(super) fn exhausted(&self) -> impl Iterator<Item = DatabaseSet> {
+    pub(super) fn exhausted_databases(&self) -> impl Iterator<Item = DatabaseSet> {
         self.evictors.iter().filter(|evictor| evictor.is_exhausted()).map(|evictor| evictor.quota.databases)
     }
 
     /// Sets what the range may evict for a quota.
-    pub(crate) fn allow(&mut self, quota: &Quota, allowance: EvictionAllowance) {
-        self.evictors.iter_mut().filter(|it| it.quota == *quota).for_each(|evictor| evictor.allow(allowance));
+    pub(crate) fn set_allowance(&mut self, quota: &Quota, allowance: EvictionAllowance) {
+        self.evictors.iter_mut().filter(|it| it.quota == *quota).for_each(|evictor| evictor.set_allowance(allowance));
     }
 
     /// Keeps one evictor for each quota that is near its limit. An evictor keeps its candidates if only the limit has changed.
-    fn follow(&mut self, quotas: impl Iterator<Item = Quota>, size: &DataSize, is_split: bool) {
+    fn sync_evictors_with_quotas(&mut self, quotas: impl Iterator<Item = Quota>, size: &DataSize, is_split: bool) {
         let mut before = std::mem::take(&mut self.evictors);
         let is_late = !std::mem::replace(&mut self.has_checked_quotas, true);
         for quota in quotas.filter(|it| it.evicts() && it.excess(&size.bytes, it.bytes_max / EARLY_RANKING_DIVISOR) > 0)
@@ -122,31 +122,36 @@ impl Eviction {
         concurrency: &mut ConcurrencyManager,
         context: &mut Context<'_, impl Engine>,
     ) -> Result<(), ViewError> {
-        let (size, is_split) =
-            (unsplit::data_size(self, proposals, context.replica, context.executor), proposals.ownership().is_some());
-        self.follow(context.executor.settings().state.shared.quotas(), &size, is_split);
+        let (size, is_split) = (
+            unsplit::cluster_data_size(self, proposals, context.replica, context.executor),
+            proposals.ownership().is_some(),
+        );
+        self.sync_evictors_with_quotas(context.executor.settings().state.shared.quotas(), &size, is_split);
         // A long write may lock all keys. Eviction would then use up its candidates, and the quota would count as exhausted.
-        let is_held = self.is_held || context.replica.state().is_behind() || concurrency.is_locked_by_long_write();
+        let is_held =
+            self.is_held || context.replica.state().has_apply_backlog() || concurrency.is_locked_by_background_write();
         for place in 0..self.evictors.len() {
             let quota = self.evictors[place].quota;
             let excess = quota.excess(&size.bytes, 0);
-            let bytes = self.evictors[place].bytes_wanted(excess);
+            let bytes = self.evictors[place].bytes_to_evict(excess);
             if bytes > 0
                 && !is_held
                 && !self.prefetches.is_running()
                 && unsplit::has_latest_quotas(proposals, concurrency, context)?
             {
-                self.evict_some(place, bytes, proposals, concurrency, context)?;
+                self.evict_next_candidates(place, bytes, proposals, concurrency, context)?;
             }
-            let (usage, evictor) = (usage(&quota, proposals, context.replica)?, &mut self.evictors[place]);
+            let (usage, evictor) = (quota_usage(&quota, proposals, context.replica)?, &mut self.evictors[place]);
             evictor.set_usage(usage);
             let is_near = quota.excess(&size.bytes, quota.bytes_max / NEAR_LIMIT_DIVISOR) > 0;
-            if is_near || evictor.is_large(context) {
-                evictor.maybe_sample(bytes > 0, is_near, context);
+            if is_near || evictor.exceeds_candidate_budget(context) {
+                evictor.maybe_scan_candidates(bytes > 0, is_near, context);
             }
             if excess > 0
                 && !evictor.is_exhausted()
-                && quota.excess(&unsplit::data_size(self, proposals, context.replica, context.executor).bytes, 0) > 0
+                && quota
+                    .excess(&unsplit::cluster_data_size(self, proposals, context.replica, context.executor).bytes, 0)
+                    > 0
             {
                 sweeper.schedule_soon(context.now.mono);
             }
@@ -155,7 +160,7 @@ impl Eviction {
     }
 
     /// Evicts the next candidates of evictor `place` to free `bytes`, or prefetches them if they are not in memory.
-    fn evict_some(
+    fn evict_next_candidates(
         &mut self,
         place: usize,
         bytes: u64,
@@ -163,15 +168,17 @@ impl Eviction {
         concurrency: &mut ConcurrencyManager,
         context: &mut Context<'_, impl Engine>,
     ) -> Result<(), ViewError> {
-        let Some((left, ranking, spares_used)) = self.evictors[place].next() else { return Ok(()) };
-        let (settings, now_ms) = (context.executor.settings().clone(), context.replica.date_ms(context.now));
+        let Some((left, ranking, spares_used)) = self.evictors[place].remaining_candidates() else { return Ok(()) };
+        let (settings, now_ms) =
+            (context.executor.settings().clone(), context.replica.corrected_wall_clock_ms(context.now));
         let candidates = candidates_for_step(left, settings.limits.entry_bytes_max / ENTRY_BYTES_DIVISOR, bytes);
         let is_locked = |data_key: &[u8]| concurrency.is_locked(data_key) && !planted!(context.replica, EvictLocked);
         let wanted = Wanted { candidates, ranking, spares_used, is_locked: &is_locked, bytes };
-        let (mode, io) = (proposals.mode(context.now, context.replica), self.prefetches.io());
+        let (mode, io) = (proposals.next_evaluation_mode(context.now, context.replica), self.prefetches.next_io_mode());
         let view = proposals.view(io, context.replica);
-        let evicted = Evaluator::new(now_ms, &settings, &mut Cursors::new(0), &unmetered()).evict(&view, mode, wanted);
-        let first_op = proposals.open_ops();
+        let evicted = Evaluator::new(now_ms, &settings, &mut Cursors::new(0), &unlimited_meter())
+            .evaluate_eviction(&view, mode, wanted);
+        let first_op = proposals.open_entry_op_count();
         match evicted.and_then(|mut done| {
             Ok((proposals.append(context.now, &mut done.outcome, io, concurrency, context.replica)?, done))
         }) {
@@ -184,9 +191,9 @@ impl Eviction {
                 } else {
                     done.keys.clear();
                 }
-                self.prefetches.succeeded();
-                self.evictors[place].note_evicted(context.now.mono, &done);
-                context.executor.pool().removals().count_evicted(&done.keys);
+                self.prefetches.reset_attempts();
+                self.evictors[place].record_evicted(context.now.mono, &done);
+                context.executor.pool().removed_key_counts().count_evicted(&done.keys);
             }
             // The current log entry is full. Retry in the next event loop iteration, with a new entry.
             Ok((None, _)) => {}
@@ -197,17 +204,20 @@ impl Eviction {
     }
 
     fn prefetch_candidates(&mut self, place: usize, context: &mut Context<'_, impl Engine>) {
-        let Some((left, ranking, _)) = self.evictors[place].next() else { return };
+        let Some((left, ranking, _)) = self.evictors[place].remaining_candidates() else { return };
         let (candidates, owner) =
-            (left[..left.len().min(STEP_KEYS_MAX)].to_vec(), context.replica.state().owner().clone());
-        let (settings, now_ms, mut cursors) =
-            (context.executor.settings().clone(), context.replica.date_ms(context.now), Cursors::new(0));
+            (left[..left.len().min(STEP_KEYS_MAX)].to_vec(), context.replica.state().range_and_spans().clone());
+        let (settings, now_ms, mut cursors) = (
+            context.executor.settings().clone(),
+            context.replica.corrected_wall_clock_ms(context.now),
+            Cursors::new(0),
+        );
         let stamp = Stamp::next(context.replica.state().applied().stamp.as_u64(), now_ms);
         self.prefetches.start(context.replica, context.scheduler, move |view| {
-            let (mode, meter) = (Mode::Write { stamp, ordinal: 0 }, unmetered());
+            let (mode, meter) = (Mode::Write { stamp, ordinal: 0 }, unlimited_meter());
             for candidates in candidates.chunks(1) {
                 let wanted = Wanted { candidates, ranking, spares_used: false, is_locked: &|_| false, bytes: 1 };
-                match Evaluator::new(now_ms, &settings, &mut cursors, &meter).evict(view, mode, wanted) {
+                match Evaluator::new(now_ms, &settings, &mut cursors, &meter).evaluate_eviction(view, mode, wanted) {
                     Ok(done) => dstore_kv::settle(done.outcome.changes, &owner, stamp, view, &mut Vec::new())?,
                     Err(ViewError::Locked) => {}
                     Err(error) => return Err(error),
@@ -225,9 +235,10 @@ impl Leader {
         let shared = &executor.settings().state.shared;
         self.index_lags_for(batch)
             || shared.has_limit()
-                && may_grow(
+                && may_grow_databases(
                     batch,
-                    unsplit::data_size(&self.eviction, &self.proposals, replica, executor).outrun(shared),
+                    unsplit::cluster_data_size(&self.eviction, &self.proposals, replica, executor)
+                        .throttled_databases(shared),
                 )
     }
 
@@ -238,7 +249,7 @@ impl Leader {
             self.eviction.has_checked_quotas = true;
             return Ok(());
         }
-        if !self.serves(context.replica) {
+        if !self.is_serving(context.replica) {
             return Ok(());
         }
         self.eviction.evict_for_all_quotas(&mut self.sweeper, &mut self.proposals, &mut self.concurrency, context)
@@ -257,7 +268,7 @@ fn candidates_for_step(candidates: &[Candidate], names_bytes_max: usize, bytes_w
     &candidates[..fitting.count().max(1)]
 }
 
-fn usage(quota: &Quota, proposals: &Proposals, replica: &Replica<impl Engine>) -> Result<QuotaUsage, ViewError> {
+fn quota_usage(quota: &Quota, proposals: &Proposals, replica: &Replica<impl Engine>) -> Result<QuotaUsage, ViewError> {
     let (sizes, view) = (proposals.sizes().bytes(), proposals.view(IoMode::Blocking, replica));
     let used = quota.databases.iter().filter(|db| sizes.is_none_or(|sizes| sizes[usize::from(*db)] > 0));
     let (applied, mut keys, mut applied_keys) = (replica.state().view(IoMode::Blocking), 0, 0);

@@ -11,38 +11,39 @@ use dstore_storage::layout::local;
 use dstore_storage::{RangeId, WriteOp};
 use dstore_wire::DATABASES;
 
-use crate::format::feeds::{LocalFeeds, covers};
-use crate::format::spans::UNSHARDED;
+use crate::format::feeds::{LocalFeeds, prefix_overlaps_span};
+use crate::format::spans::UNSPLIT_FEEDS_RANGE;
 use crate::tally::KeyStats;
 
 /// The operations for a cluster's first split: the only range begins to store its size, and to keep its change feeds
 /// under range-local keys.
-pub(super) fn for_first_split(range: RangeId, all: &KeyStats, view: &dyn View) -> Result<Vec<WriteOp>, ViewError> {
+pub(super) fn first_split_ops(range: RangeId, all: &KeyStats, view: &dyn View) -> Result<Vec<WriteOp>, ViewError> {
     let mut ops = Vec::new();
     for (db, bytes) in (0..).zip(all.bytes()) {
         ops.extend(add_to_counter(local::size_key(range, db), bytes, view)?);
     }
-    let feeds = LocalFeeds { view, range: UNSHARDED }.all()?;
+    let feeds = LocalFeeds { view, range: UNSPLIT_FEEDS_RANGE }.all()?;
     ops.extend(feeds.into_iter().map(|(prefix, feed)| put_feed(range, &prefix, feed)));
     Ok(ops)
 }
 
 /// The operations for a split: they subtract the child's key counts and sizes from the parent's.
-pub(super) fn for_split(range: RangeId, child: &KeyStats, view: &dyn View) -> Result<Vec<WriteOp>, ViewError> {
+pub(super) fn split_ops(range: RangeId, child: &KeyStats, view: &dyn View) -> Result<Vec<WriteOp>, ViewError> {
     let mut ops = Vec::new();
-    for (db, (keys, bytes)) in (0..).zip(child.keys().into_iter().zip(child.bytes())) {
+    for (db, (keys, bytes)) in (0..).zip(child.key_counts().into_iter().zip(child.bytes())) {
         ops.extend(add_to_counter(local::count_key(range, db), keys.wrapping_neg(), view)?);
         ops.extend(add_to_counter(local::size_key(range, db), bytes.wrapping_neg(), view)?);
     }
     ops.extend(
-        expiring_counts(view, range)?.map(|own| put_expiring(range, own, child.expiring(), u64::saturating_sub)),
+        expiring_counts(view, range)?
+            .map(|own| combine_expiring_counts(range, own, child.expiring_key_counts(), u64::saturating_sub)),
     );
     Ok(ops)
 }
 
 /// The operations for a merge: they add the right range's counts, sizes, suspect replicas and feeds to the left range's. `versions`
 /// are reserved for this entry: one for each feed of the right range, and one more.
-pub(super) fn for_merge(
+pub(super) fn merge_ops(
     (left, left_span): (RangeId, &Range<Bytes>),
     (right, right_span): (RangeId, &Range<Bytes>),
     mut versions: Range<u64>,
@@ -51,10 +52,10 @@ pub(super) fn for_merge(
     let mut ops = Vec::new();
     let numbers = (0..DATABASES).flat_map(|db| [local::count_key(right, db), local::size_key(right, db)]);
     for key in numbers.chain([local::balance_key(right)]) {
-        ops.extend(add_to_counter(local::moved_to(left, &key), number(&key, view)?, view)?);
+        ops.extend(add_to_counter(local::moved_to(left, &key), read_counter(&key, view)?, view)?);
     }
     ops.extend(match (expiring_counts(view, left)?, expiring_counts(view, right)?) {
-        (Some(ours), Some(theirs)) => Some(put_expiring(left, ours, theirs, u64::saturating_add)),
+        (Some(ours), Some(theirs)) => Some(combine_expiring_counts(left, ours, theirs, u64::saturating_add)),
         // The right range has not counted its keys with an expiry. Deleting the left's count makes the leader recount.
         (Some(_), None) => Some(WriteOp::Delete { key: local::expiring_key(left) }),
         (None, _) => None,
@@ -67,9 +68,9 @@ pub(super) fn for_merge(
     let (ours, theirs) = (LocalFeeds { view, range: left }.all()?, LocalFeeds { view, range: right }.all()?);
     let prefixes: BTreeSet<&Bytes> = ours.keys().chain(theirs.keys()).collect();
     let first = versions.start;
-    for prefix in prefixes.into_iter().filter(|prefix| covers(prefix, right_span)) {
+    for prefix in prefixes.into_iter().filter(|prefix| prefix_overlaps_span(prefix, right_span)) {
         // A merged feed is complete only from the version since which every range that overlaps its prefix has kept the changes.
-        let merged = match (ours.get(prefix), theirs.get(prefix), covers(prefix, left_span)) {
+        let merged = match (ours.get(prefix), theirs.get(prefix), prefix_overlaps_span(prefix, left_span)) {
             (Some(ours), Some(theirs), is_shared) => Feed {
                 from: if is_shared { ours.from.max(theirs.from) } else { theirs.from },
                 asked_ms: ours.asked_ms.max(theirs.asked_ms),
@@ -84,20 +85,20 @@ pub(super) fn for_merge(
     Ok(ops)
 }
 
-fn number(key: &[u8], view: &dyn View) -> Result<u64, ViewError> {
+fn read_counter(key: &[u8], view: &dyn View) -> Result<u64, ViewError> {
     Ok(view.get(key)?.and_then(|stored| local::decode_count(&stored)).unwrap_or(0))
 }
 
 /// Adds to a stored number, modulo 2^64.
 fn add_to_counter(key: Bytes, more: u64, view: &dyn View) -> Result<Option<WriteOp>, ViewError> {
-    Ok(match number(&key, view)?.wrapping_add(more) {
+    Ok(match read_counter(&key, view)?.wrapping_add(more) {
         _ if more == 0 => None,
         0 => Some(WriteOp::Delete { key }),
         sum => Some(WriteOp::Put { key, value: local::encode_count(sum) }),
     })
 }
 
-fn put_expiring(range: RangeId, own: PerDatabase, other: PerDatabase, by: fn(u64, u64) -> u64) -> WriteOp {
+fn combine_expiring_counts(range: RangeId, own: PerDatabase, other: PerDatabase, by: fn(u64, u64) -> u64) -> WriteOp {
     let counts: PerDatabase = std::array::from_fn(|db| by(own[db], other[db]));
     WriteOp::Put { key: local::expiring_key(range), value: local::encode_counts(&counts) }
 }

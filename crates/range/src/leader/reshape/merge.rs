@@ -1,4 +1,4 @@
-//! The merge protocol, for the leaders of both ranges. Each acts on the other range's applied descriptor (`Shape`). The
+//! The merge protocol, for the leaders of both ranges. Each acts on the other range's applied descriptor (`LocalDescriptor`). The
 //! right range *seals* itself (stops serving), and is *ready* once all its replicas have that entry.
 //!
 //! A range *declines* by taking the plan's number as its generation, and keeping its span. The right range may decline until it is
@@ -10,18 +10,18 @@ use dstore_storage::{Engine, LogIndex, Position, RangeId};
 use dstore_wire::plan::Plan;
 use dstore_wire::planted;
 
-use super::{InFlightWork, Job, SplitMergeDriver, entries};
+use super::{InFlightWork, SplitMergeDriver, SplitMergeJob, entries};
 use crate::context::Context;
 use crate::error::NodeError;
-use crate::eval::ownership::stored_shape;
+use crate::eval::ownership::stored_descriptor;
 use crate::eval::view::IoMode;
 use crate::format::feeds::LocalFeeds;
-use crate::format::shape::{Absorbed, Phase, Seal, Sealed, Shape};
+use crate::format::shape::{AbsorbedRange, FreezePoint, FrozenForMerge, LocalDescriptor, SplitMergePhase};
 use crate::leader::proposals::Proposals;
-use crate::replica::applied::Applied;
+use crate::replica::applied::AppliedState;
 
 /// The number of election timeouts for which the right range waits for long writes, long transactions and lagging replicas.
-const MERGE_WAIT_TIMEOUTS: u32 = 3;
+const MERGE_WAIT_ELECTION_TIMEOUTS: u32 = 3;
 
 /// The progress of the right range of a merge.
 #[derive(Debug)]
@@ -35,7 +35,7 @@ pub(super) enum MergeFreeze {
 }
 
 /// Whether no membership change is under way, and all replicas are replicating and have the log durably up to `index`.
-fn all_replicas_have(index: LogIndex, context: &Context<'_, impl Engine>) -> bool {
+fn is_fully_replicated(index: LogIndex, context: &Context<'_, impl Engine>) -> bool {
     let status = context.replica.raft().status();
     let follows = |peer: &dstore_raft::PeerStatus| {
         peer.state == ProgressState::Replicate && context.now.mono.since(peer.heard_at) < context.election_timeout() / 2
@@ -48,84 +48,99 @@ fn all_replicas_have(index: LogIndex, context: &Context<'_, impl Engine>) -> boo
 impl SplitMergeDriver {
     /// The right range's side of a merge: begins to freeze the range once both ranges are idle, and unfreezes it if the
     /// left one has aborted.
-    pub(super) fn follow_merge_as_right(
+    pub(super) fn advance_merge_as_right(
         &mut self,
         plan: &Plan,
-        left: Option<&Shape>,
+        left: Option<&LocalDescriptor>,
         proposals: &mut Proposals,
         context: &mut Context<'_, impl Engine>,
     ) -> bool {
-        let Some(left) = left.filter(|left| left.span.end == context.shape().span.start) else { return false };
+        let Some(left) = left.filter(|left| left.span.end == context.descriptor().span.start) else { return false };
         self.job = match self.job {
             None if left.phase.is_none() && left.generation < plan.number => {
-                let until = context.now.mono + MERGE_WAIT_TIMEOUTS * context.election_timeout();
-                Some(Job::Seal(MergeFreeze::Waiting { plan: plan.number, until }))
+                let until = context.now.mono + MERGE_WAIT_ELECTION_TIMEOUTS * context.election_timeout();
+                Some(SplitMergeJob::Seal(MergeFreeze::Waiting { plan: plan.number, until }))
             }
-            None | Some(Job::Seal(_)) if left.generation == plan.number => {
-                self.decline(plan.number, proposals, context)
+            None | Some(SplitMergeJob::Seal(_)) if left.generation == plan.number => {
+                self.abort_merge(plan.number, proposals, context)
             }
             _ => return false,
         };
         true
     }
 
-    pub(super) fn step_sealing(
+    pub(super) fn step_merge_freeze(
         &mut self,
         sealing: MergeFreeze,
         activity: &InFlightWork<'_>,
         proposals: &mut Proposals,
         context: &mut Context<'_, impl Engine>,
-    ) -> Option<Job> {
-        let (now, timeout, shape) = (context.now.mono, context.election_timeout(), context.shape());
-        let is_good_moment = !activity.has_long_work && all_replicas_have(LogIndex(1), context);
+    ) -> Option<SplitMergeJob> {
+        let (now, timeout, shape) = (context.now.mono, context.election_timeout(), context.descriptor());
+        let is_good_moment = !activity.has_long_work && is_fully_replicated(LogIndex(1), context);
         match (sealing, &shape.phase) {
             (MergeFreeze::Waiting { plan, .. } | MergeFreeze::Draining { plan, .. }, _)
                 if (activity.participant.is_empty() || planted!(context.replica, SealPastPrepared))
                     && is_good_moment =>
             {
-                self.pause(proposals, context);
-                self.log_shape(
-                    &Shape { phase: Some(Phase::Sealed(Sealed { plan, ..Sealed::default() })), ..shape },
+                self.pause_serving(proposals, context);
+                self.log_descriptor(
+                    &LocalDescriptor {
+                        phase: Some(SplitMergePhase::Sealed(FrozenForMerge { plan, ..FrozenForMerge::default() })),
+                        ..shape
+                    },
                     proposals,
                     context,
                 );
-                Some(Job::Resume)
+                Some(SplitMergeJob::Resume)
             }
             (MergeFreeze::Waiting { plan, .. }, _) if is_good_moment => {
-                Some(Job::Seal(MergeFreeze::Draining { plan, until: now + timeout * 3 / 4 }))
+                Some(SplitMergeJob::Seal(MergeFreeze::Draining { plan, until: now + timeout * 3 / 4 }))
             }
             (MergeFreeze::Waiting { plan, until } | MergeFreeze::Draining { plan, until }, _) if until <= now => {
-                self.decline(plan, proposals, context)
+                self.abort_merge(plan, proposals, context)
             }
-            (sealing @ MergeFreeze::Sealed(since, Position { index, term }), Some(Phase::Sealed(sealed)))
+            (sealing @ MergeFreeze::Sealed(since, Position { index, term }), Some(SplitMergePhase::Sealed(sealed)))
                 if sealed.seal.is_none() =>
             {
-                if all_replicas_have(index, context) {
+                if is_fully_replicated(index, context) {
                     let members = context.replica.raft().configuration().members().iter().map(|node| node.0).collect();
-                    let ready =
-                        Sealed { plan: sealed.plan, seal: Some(Seal { index: index.0, term: term.0 }), members };
-                    self.log_shape(&Shape { phase: Some(Phase::Sealed(ready)), ..shape }, proposals, context);
+                    let ready = FrozenForMerge {
+                        plan: sealed.plan,
+                        seal: Some(FreezePoint { index: index.0, term: term.0 }),
+                        members,
+                    };
+                    self.log_descriptor(
+                        &LocalDescriptor { phase: Some(SplitMergePhase::Sealed(ready)), ..shape },
+                        proposals,
+                        context,
+                    );
                 } else if since + timeout / 2 <= now {
-                    return self.decline(sealed.plan, proposals, context);
+                    return self.abort_merge(sealed.plan, proposals, context);
                 }
-                Some(Job::Seal(sealing))
+                Some(SplitMergeJob::Seal(sealing))
             }
-            (sealing, _) => Some(Job::Seal(sealing)),
+            (sealing, _) => Some(SplitMergeJob::Seal(sealing)),
         }
     }
 
     /// Aborts a merge. Returns the next state.
-    fn decline(&mut self, plan: u64, proposals: &mut Proposals, context: &mut Context<'_, impl Engine>) -> Option<Job> {
+    fn abort_merge(
+        &mut self,
+        plan: u64,
+        proposals: &mut Proposals,
+        context: &mut Context<'_, impl Engine>,
+    ) -> Option<SplitMergeJob> {
         tracing::info!(
             "range {}: a merge is declined, since a node lags or work on the keys does not end",
             context.replica.id()
         );
-        self.log_declined(plan, proposals, context)
+        self.log_plan_abort(plan, proposals, context)
     }
 
     /// The left range's side of a merge: absorbs the frozen right range if every node of this range has stored the
     /// entry that froze it; otherwise aborts.
-    pub(super) fn follow_merge_as_left(
+    pub(super) fn advance_merge_as_left(
         &mut self,
         plan: &Plan,
         activity: &InFlightWork<'_>,
@@ -133,43 +148,45 @@ impl SplitMergeDriver {
         context: &mut Context<'_, impl Engine>,
     ) -> Result<bool, NodeError> {
         let (right, now) = (RangeId(plan.right), context.now.mono);
-        let shape = stored_shape(context.replica.state().engine(), right)?;
+        let shape = stored_descriptor(context.replica.state().engine(), right)?;
         // This node has no replica of the right range, and might never get one, because a range that is frozen for a
         // merge adds no replicas.
-        if shape.is_none() && self.job.is_none() && context.shape().phase.is_none() {
-            self.job = self.decline(plan.number, proposals, context);
+        if shape.is_none() && self.job.is_none() && context.descriptor().phase.is_none() {
+            self.job = self.abort_merge(plan.number, proposals, context);
             return Ok(true);
         }
-        let Some(Shape {
-            span, phase: Some(Phase::Sealed(Sealed { plan: number, seal: Some(seal), members })), ..
+        let Some(LocalDescriptor {
+            span,
+            phase: Some(SplitMergePhase::Sealed(FrozenForMerge { plan: number, seal: Some(seal), members })),
+            ..
         }) = shape
         else {
             return Ok(false);
         };
         let until = match self.job {
-            _ if number != plan.number || span.start != context.shape().span.end => return Ok(false),
+            _ if number != plan.number || span.start != context.descriptor().span.end => return Ok(false),
             None => now + context.election_timeout() / 4,
-            Some(Job::Absorb(until)) => until,
+            Some(SplitMergeJob::Absorb(until)) => until,
             Some(_) => return Ok(false),
         };
         let have_seal = context.replica.raft().configuration().members().iter().all(|node| members.contains(&node.0));
         // All replicas must have data. An empty one could still get a snapshot from before the merge, when its node has
         // no right range any more.
-        self.job = if have_seal && all_replicas_have(LogIndex(1), context) && !activity.has_long_work {
-            self.pause(proposals, context);
+        self.job = if have_seal && is_fully_replicated(LogIndex(1), context) && !activity.has_long_work {
+            self.pause_serving(proposals, context);
             self.log_merge(
                 plan.number,
-                Absorbed { range: plan.right, seal },
-                &Shape { span, ..Shape::default() },
+                AbsorbedRange { range: plan.right, seal },
+                &LocalDescriptor { span, ..LocalDescriptor::default() },
                 proposals,
                 context,
             )?;
-            Some(Job::Resume)
+            Some(SplitMergeJob::Resume)
         } else if have_seal && now < until {
-            self.job = Some(Job::Absorb(until));
+            self.job = Some(SplitMergeJob::Absorb(until));
             return Ok(false);
         } else {
-            self.decline(plan.number, proposals, context)
+            self.abort_merge(plan.number, proposals, context)
         };
         Ok(true)
     }
@@ -178,26 +195,30 @@ impl SplitMergeDriver {
     fn log_merge(
         &mut self,
         plan: u64,
-        absorbed: Absorbed,
-        right: &Shape,
+        absorbed: AbsorbedRange,
+        right: &LocalDescriptor,
         proposals: &mut Proposals,
         context: &mut Context<'_, impl Engine>,
     ) -> Result<(), NodeError> {
-        let (id, left) = (RangeId(absorbed.range), context.shape());
-        let applied = Applied::decode(
-            dstore_storage::Reader::get(context.replica.state().engine(), &Applied::key(id))?.as_deref(),
+        let (id, left) = (RangeId(absorbed.range), context.descriptor());
+        let applied = AppliedState::decode(
+            dstore_storage::Reader::get(context.replica.state().engine(), &AppliedState::key(id))?.as_deref(),
         )?;
         let above = if planted!(context.replica, KeepLeftStamp) { Stamp::ZERO } else { applied.stamp };
         proposals.open_entry_after(context.now, above, context.replica);
         let feeds = LocalFeeds { view: &context.replica.state().view(IoMode::Blocking), range: id }.all()?.len() as u64;
-        let first = proposals.reserve(context.now, feeds + 1, context.replica);
+        let first = proposals.reserve_versions(context.now, feeds + 1, context.replica);
         let view = proposals.view(IoMode::Blocking, context.replica);
         let ops =
-            entries::for_merge((context.replica.id(), &left.span), (id, &right.span), first..first + feeds + 1, &view)?;
+            entries::merge_ops((context.replica.id(), &left.span), (id, &right.span), first..first + feeds + 1, &view)?;
         let ops = if planted!(context.replica, DropRightCounts) { Vec::new() } else { ops };
-        ops.into_iter().for_each(|op| proposals.put(context.now, op, context.replica));
+        ops.into_iter().for_each(|op| proposals.append_internal_op(context.now, op, context.replica));
         let span = left.span.start..right.span.end.clone();
-        self.log_shape(&Shape { span, generation: plan, phase: Some(Phase::Absorbed(absorbed)) }, proposals, context);
+        self.log_descriptor(
+            &LocalDescriptor { span, generation: plan, phase: Some(SplitMergePhase::Absorbed(absorbed)) },
+            proposals,
+            context,
+        );
         Ok(())
     }
 }

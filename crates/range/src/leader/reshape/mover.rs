@@ -13,15 +13,15 @@ use dstore_storage::layout::{key, local};
 use dstore_storage::{Direction, RangeId, WriteOp};
 
 use crate::format::feeds::{LocalFeeds, stored_key};
-use crate::format::request_record::RequestRecord;
-use crate::format::spans::UNSHARDED;
+use crate::format::request_record::DedupRecord;
+use crate::format::spans::UNSPLIT_FEEDS_RANGE;
 
 /// The size limit for the records that one step reads.
-const PORTION_BYTES_MAX: usize = 256 << 10;
+const CHUNK_BYTES_MAX: usize = 256 << 10;
 
 /// What is done with each record.
 #[derive(Clone, Debug)]
-enum Purpose {
+enum MoveMode {
     /// Before a split: copies the records of the keys at or after `split_key` to the child, and deletes stale copies.
     Copy { child: RangeId, split_key: Bytes },
     /// After a split: deletes the expiry index records for the keys from `end` on.
@@ -34,32 +34,32 @@ enum Purpose {
 #[derive(Clone, Debug)]
 pub(super) struct RecordMover {
     range: RangeId,
-    purpose: Purpose,
+    purpose: MoveMode,
     /// The spans that remain to be scanned, in order.
     left: VecDeque<Range<Vec<u8>>>,
 }
 
 /// The encoded prefix of each feed, by its id.
-type Prefixes = BTreeMap<u64, Bytes>;
+type FeedPrefixes = BTreeMap<u64, Bytes>;
 
 impl RecordMover {
     /// A mover that copies records to the child. It scans the child's records first, because an earlier attempt may have left stale copies.
-    pub(super) fn copy(range: RangeId, child: RangeId, split_key: Bytes) -> RecordMover {
+    pub(super) fn for_copy_to_child(range: RangeId, child: RangeId, split_key: Bytes) -> RecordMover {
         let left = [child, range].into_iter().flat_map(local::annex_spans).collect();
-        RecordMover { range, purpose: Purpose::Copy { child, split_key }, left }
+        RecordMover { range, purpose: MoveMode::Copy { child, split_key }, left }
     }
 
-    pub(super) fn trim(range: RangeId, end: Bytes) -> RecordMover {
-        RecordMover { range, purpose: Purpose::Trim { end }, left: [local::expiry_span(range)].into() }
+    pub(super) fn for_expiry_index_trim(range: RangeId, end: Bytes) -> RecordMover {
+        RecordMover { range, purpose: MoveMode::Trim { end }, left: [local::expiry_span(range)].into() }
     }
 
     /// A mover that takes over the records of `annex`. A feed's changes are moved before its own record, which maps
     /// their feed id to a prefix.
-    pub(super) fn inherit(range: RangeId, annex: RangeId) -> RecordMover {
+    pub(super) fn for_inherited_records(range: RangeId, annex: RangeId) -> RecordMover {
         let stored = |span: Range<[u8; 2]>| stored_key(annex, &span.start).into()..stored_key(annex, &span.end).into();
-        let own = (annex != UNSHARDED).then(|| [local::request_span(annex), local::expiry_span(annex)]);
+        let own = (annex != UNSPLIT_FEEDS_RANGE).then(|| [local::request_span(annex), local::expiry_span(annex)]);
         let left = own.into_iter().flatten().chain([feed::changes(), feed::feeds()].map(stored)).collect();
-        RecordMover { range, purpose: Purpose::Inherit { annex }, left }
+        RecordMover { range, purpose: MoveMode::Inherit { annex }, left }
     }
 
     pub(super) fn is_done(&self) -> bool {
@@ -67,12 +67,12 @@ impl RecordMover {
     }
 
     /// Returns the operations for the next records. After an error the position is unchanged, so the call can be retried.
-    pub(super) fn portion(&mut self, view: &dyn View, records_max: usize) -> Result<Vec<WriteOp>, ViewError> {
+    pub(super) fn next_chunk_ops(&mut self, view: &dyn View, records_max: usize) -> Result<Vec<WriteOp>, ViewError> {
         let (mut left, mut records, mut bytes) = (self.left.clone(), Vec::new(), 0);
         while let Some(span) = left.pop_front() {
             let mut next = None;
             view.scan(&span.start..&span.end, Direction::Forward, &mut |key, value| {
-                if records.len() >= records_max.max(1) || bytes >= PORTION_BYTES_MAX {
+                if records.len() >= records_max.max(1) || bytes >= CHUNK_BYTES_MAX {
                     next = Some(key.to_vec());
                     return ControlFlow::Break(());
                 }
@@ -85,17 +85,17 @@ impl RecordMover {
                 break;
             }
         }
-        let (prefixes, mut ops) = (self.prefixes(view)?, Vec::new());
+        let (prefixes, mut ops) = (self.feed_prefixes(view)?, Vec::new());
         for (key, value) in records {
             match &self.purpose {
-                Purpose::Copy { .. } if local::range_of(&key) == Some(self.range) => {
-                    ops.extend(self.copy_of(&key, Some(value), &prefixes))
+                MoveMode::Copy { .. } if local::range_of(&key) == Some(self.range) => {
+                    ops.extend(self.child_copy_op(&key, Some(value), &prefixes))
                 }
-                Purpose::Copy { .. } if view.get(&local::moved_to(self.range, &key))?.is_some() => {}
-                Purpose::Trim { end } if local::decode_expiry(&key).is_some_and(|(_, named)| *named < **end) => {}
-                Purpose::Copy { .. } | Purpose::Trim { .. } => ops.push(WriteOp::Delete { key }),
-                Purpose::Inherit { .. } => {
-                    ops.extend(self.inherited(&key, value, &prefixes, view)?);
+                MoveMode::Copy { .. } if view.get(&local::moved_to(self.range, &key))?.is_some() => {}
+                MoveMode::Trim { end } if local::decode_expiry(&key).is_some_and(|(_, named)| *named < **end) => {}
+                MoveMode::Copy { .. } | MoveMode::Trim { .. } => ops.push(WriteOp::Delete { key }),
+                MoveMode::Inherit { .. } => {
+                    ops.extend(self.inherit_record_op(&key, value, &prefixes, view)?);
                     ops.push(WriteOp::Delete { key });
                 }
             }
@@ -106,22 +106,22 @@ impl RecordMover {
 
     /// The operations that bring the copies of these records up to date.
     pub(super) fn recopy_ops(&self, changed: &BTreeSet<Bytes>, view: &dyn View) -> Result<Vec<WriteOp>, ViewError> {
-        let (prefixes, mut ops) = (self.prefixes(view)?, Vec::new());
+        let (prefixes, mut ops) = (self.feed_prefixes(view)?, Vec::new());
         for key in changed {
-            ops.extend(self.copy_of(key, view.get(key)?, &prefixes));
+            ops.extend(self.child_copy_op(key, view.get(key)?, &prefixes));
         }
         Ok(ops)
     }
 
     /// The prefixes of the source range's feeds, by feed id.
-    fn prefixes(&self, view: &dyn View) -> Result<Prefixes, ViewError> {
-        let range = if let Purpose::Inherit { annex } = self.purpose { annex } else { self.range };
+    fn feed_prefixes(&self, view: &dyn View) -> Result<FeedPrefixes, ViewError> {
+        let range = if let MoveMode::Inherit { annex } = self.purpose { annex } else { self.range };
         Ok(LocalFeeds { view, range }.all()?.into_iter().map(|(prefix, feed)| (feed.id, prefix)).collect())
     }
 
     /// Writes or deletes the child's copy of a record, if the child needs that.
-    fn copy_of(&self, own: &[u8], value: Option<Bytes>, prefixes: &Prefixes) -> Option<WriteOp> {
-        let Purpose::Copy { child, split_key } = &self.purpose else { return None };
+    fn child_copy_op(&self, own: &[u8], value: Option<Bytes>, prefixes: &FeedPrefixes) -> Option<WriteOp> {
+        let MoveMode::Copy { child, split_key } = &self.purpose else { return None };
         if local::decode_expiry(own).is_some_and(|(_, named)| *named < **split_key) {
             return None;
         }
@@ -137,25 +137,25 @@ impl RecordMover {
     }
 
     /// The write that copies an inherited record to this range. None if the range does not need it, or has an equal or newer record.
-    fn inherited(
+    fn inherit_record_op(
         &self,
         key: &[u8],
         value: Bytes,
-        prefixes: &Prefixes,
+        prefixes: &FeedPrefixes,
         view: &dyn View,
     ) -> Result<Option<WriteOp>, ViewError> {
         if local::decode_expiry(key).is_some() {
             return Ok(Some(WriteOp::Put { key: local::moved_to(self.range, key), value }));
         } else if local::is_request(key) {
             let (key, progress) =
-                (local::moved_to(self.range, key), |stored| Some(RequestRecord::decode(stored)?.progress()));
+                (local::moved_to(self.range, key), |stored| Some(DedupRecord::decode(stored)?.recency_key()));
             let is_later = progress(value.clone()) > view.get(&key)?.and_then(progress);
             return Ok(is_later.then_some(WriteOp::Put { key, value }));
         }
         // Only the changes of feeds are moved. The entry of the merge or first split has written the change feeds' own records.
         let Some((id, version)) = feed::change_of(local::decode_feed(key).unwrap_or(key)) else { return Ok(None) };
         let own = LocalFeeds { view, range: self.range };
-        let Some(feed) = prefixes.get(&id).map(|prefix| own.feed(prefix)).transpose()?.flatten() else {
+        let Some(feed) = prefixes.get(&id).map(|prefix| own.feed_for_prefix(prefix)).transpose()?.flatten() else {
             return Ok(None);
         };
         if own.get(&feed::change_key(feed.id, version))?.as_ref() == Some(&value) {

@@ -14,20 +14,20 @@ use dstore_wire::plan::Plan;
 use dstore_wire::planted;
 
 use super::mover::RecordMover;
-use super::{InFlightWork, Job, SplitMergeDriver, entries};
+use super::{InFlightWork, SplitMergeDriver, SplitMergeJob, entries};
 use crate::context::Context;
 use crate::division::SplitTracker;
 use crate::error::NodeError;
 use crate::eval::view::IoMode;
-use crate::format::shape::{Divided, Phase, Shape};
+use crate::format::shape::{LocalDescriptor, SplitChildState, SplitMergePhase};
 use crate::format::spans::METADATA_RANGE;
-use crate::job::Read;
+use crate::job::JobOutput;
 use crate::leader::proposals::Proposals;
 use crate::tally::KeyStats;
 
 /// The number of election timeouts for which a split waits for long writes and transactions. Then it forces them to restart, because
 /// such work may never cease, and later plans wait for this one.
-const SPLIT_WAIT_TIMEOUTS: u32 = 30;
+const SPLIT_WAIT_ELECTION_TIMEOUTS: u32 = 30;
 
 /// The state of a split whose entry is not logged yet.
 #[derive(Debug)]
@@ -50,11 +50,11 @@ impl Split {
         (self.child != METADATA_RANGE).then_some(&self.counted.start)
     }
 
-    pub(super) fn refuses(&self, locks: &Locks) -> bool {
-        self.drains_until.is_some() && self.locks().conflict_with(locks)
+    pub(super) fn refuses_prepare(&self, locks: &Locks) -> bool {
+        self.drains_until.is_some() && self.child_span_locks().conflict_with(locks)
     }
 
-    fn locks(&self) -> Locks {
+    fn child_span_locks(&self) -> Locks {
         Locks { reads: KeySet::default(), writes: self.counted.clone().into() }
     }
 }
@@ -65,11 +65,11 @@ fn begin_split_tracking(split: &mut Split, context: &mut Context<'_, impl Engine
     let data = context.replica.state().engine().freeze(Caching::Pass);
     let (division, count) = SplitTracker::begin((range, token), split.counted.clone(), data);
     context.replica.state_mut().begin_split_tracking(division);
-    context
-        .scheduler
-        .spawn(range, token, || Ok(count()?.map_or(Read::Nothing, |tally| Read::KeyStats(Box::new(tally)))));
-    split.mover =
-        (split.child != METADATA_RANGE).then(|| RecordMover::copy(range, split.child, split.counted.start.clone()));
+    context.scheduler.spawn_job(range, token, || {
+        Ok(count()?.map_or(JobOutput::Nothing, |tally| JobOutput::KeyStats(Box::new(tally))))
+    });
+    split.mover = (split.child != METADATA_RANGE)
+        .then(|| RecordMover::for_copy_to_child(range, split.child, split.counted.start.clone()));
     split.drains_until = None;
 }
 
@@ -82,7 +82,7 @@ impl SplitMergeDriver {
         context: &mut Context<'_, impl Engine>,
     ) -> bool {
         let (child, all) = (RangeId(plan.right), key::user_span());
-        let counted = match context.replica.state().shape() {
+        let counted = match context.replica.state().descriptor() {
             _ if self.job.is_some() => return false,
             None if child == METADATA_RANGE => all.start.into()..all.end.into(),
             Some(shape)
@@ -90,10 +90,10 @@ impl SplitMergeDriver {
                     && shape.span.start < plan.split_key
                     && plan.split_key < shape.span.end =>
             {
-                let dividing = Shape { phase: Some(Phase::Dividing(plan.right)), ..shape.clone() };
+                let dividing = LocalDescriptor { phase: Some(SplitMergePhase::Dividing(plan.right)), ..shape.clone() };
                 if shape.phase.is_none() {
-                    proposals.seal(context.replica);
-                    self.log_shape(&dividing, proposals, context);
+                    proposals.propose_open_entry(context.replica);
+                    self.log_descriptor(&dividing, proposals, context);
                 }
                 plan.split_key.clone()..dividing.span.end
             }
@@ -109,7 +109,7 @@ impl SplitMergeDriver {
             yields_until: None,
         };
         context.replica.state_mut().end_split_tracking();
-        self.job = Some(Job::Split(Box::new(split)));
+        self.job = Some(SplitMergeJob::Split(Box::new(split)));
         true
     }
 
@@ -119,34 +119,34 @@ impl SplitMergeDriver {
         activity: &InFlightWork<'_>,
         proposals: &mut Proposals,
         context: &mut Context<'_, impl Engine>,
-    ) -> Result<Job, NodeError> {
-        let Some(division) = context.replica.state_mut().division() else {
+    ) -> Result<SplitMergeJob, NodeError> {
+        let Some(division) = context.replica.state_mut().pending_split_mut() else {
             // Counting and copying have not begun, or a database flush has invalidated their results.
             begin_split_tracking(&mut split, context);
             self.has_more = true;
-            return Ok(Job::Split(split));
+            return Ok(SplitMergeJob::Split(split));
         };
-        let (changed, tally) = (std::mem::take(division.changed()), division.tally().cloned());
+        let (changed, tally) = (std::mem::take(division.keys_to_recopy_mut()), division.child_key_stats().cloned());
         if let Some(mover) = split.mover.as_mut().filter(|_| !planted!(context.replica, CopyNothing)) {
             if !changed.is_empty() && !planted!(context.replica, CopyOnce) {
                 let ops = mover.recopy_ops(&changed, &proposals.view(IoMode::Blocking, context.replica))?;
-                self.log_moved(ops, proposals, context);
+                self.log_moved_records(ops, proposals, context);
             }
             if !mover.is_done() {
-                self.move_portion(mover, proposals, context)?;
-                return Ok(Job::Split(split));
+                self.move_next_chunk(mover, proposals, context)?;
+                return Ok(SplitMergeJob::Split(split));
             }
         }
         match tally {
             // The child inherits the Raft membership at this entry, so no membership change may be under way.
             Some(tally) if self.is_paused && !context.replica.raft().configuration().is_joint() => {
                 self.log_split(&split, &tally, proposals, context)?;
-                return Ok(Job::Resume);
+                return Ok(SplitMergeJob::Resume);
             }
             Some(_) if !self.is_paused => self.drain_for_split(&mut split, activity, proposals, context),
             Some(_) | None => {}
         }
-        Ok(Job::Split(split))
+        Ok(SplitMergeJob::Split(split))
     }
 
     /// Pauses as soon as no prepared transaction has keys of the child.
@@ -159,8 +159,8 @@ impl SplitMergeDriver {
     ) {
         let (now, timeout) = (context.now.mono, context.election_timeout());
         let is_changing = context.replica.raft().configuration().is_joint();
-        let yields =
-            activity.has_long_work && now < *split.yields_until.get_or_insert(now + SPLIT_WAIT_TIMEOUTS * timeout);
+        let yields = activity.has_long_work
+            && now < *split.yields_until.get_or_insert(now + SPLIT_WAIT_ELECTION_TIMEOUTS * timeout);
         // Wait until the search indexes are split too, or the child would search slowly. Skip that while disks are
         // nearly full, which stops indexing.
         let lacks_sections = split.split_key().is_some_and(|split_key| !proposals.indexer.is_divided_at(split_key))
@@ -169,11 +169,11 @@ impl SplitMergeDriver {
             split.drains_until = None;
         } else if !activity
             .participant
-            .prepared()
-            .any(|prepared| split.locks().conflict_with(&Locks::of(prepared.part)))
+            .prepared_transactions()
+            .any(|prepared| split.child_span_locks().conflict_with(&Locks::of(prepared.part)))
             || planted!(context.replica, SplitPastPrepared)
         {
-            self.pause(proposals, context);
+            self.pause_serving(proposals, context);
         } else if *split.drains_until.get_or_insert(now + timeout / 4) <= now {
             (split.drains_until, split.retry_at) = (None, now + timeout);
         }
@@ -190,26 +190,31 @@ impl SplitMergeDriver {
         let split_key = split.split_key().filter(|_| !planted!(context.replica, KeepWholeSections));
         for op in split_key.map(|split_key| proposals.indexer.clip(split_key)).unwrap_or_default() {
             mark!(SectionDivided);
-            proposals.put(context.now, op, context.replica);
+            proposals.append_internal_op(context.now, op, context.replica);
             proposals.make_room_for_cleanup(context.replica);
         }
         let (range, view) = (context.replica.id(), proposals.view(IoMode::Blocking, context.replica));
         let (ops, span, phase) = if split.child == METADATA_RANGE {
-            (entries::for_first_split(range, tally, &view)?, split.counted.clone(), Phase::Sharded(()))
+            (entries::first_split_ops(range, tally, &view)?, split.counted.clone(), SplitMergePhase::Sharded(()))
         } else {
             let Range { start: split_key, end } = split.counted.clone();
-            let expiring = dstore_kv::expiring_counts(&view, range)?.map(|_| local::encode_counts(&tally.expiring()));
-            let (keys, bytes) = (tally.keys().into(), tally.bytes().into());
-            let child = Divided { child: split.child.0, end, keys, bytes, expiring };
-            (entries::for_split(range, tally, &view)?, context.shape().span.start..split_key, Phase::Divided(child))
+            let expiring =
+                dstore_kv::expiring_counts(&view, range)?.map(|_| local::encode_counts(&tally.expiring_key_counts()));
+            let (keys, bytes) = (tally.key_counts().into(), tally.bytes().into());
+            let child = SplitChildState { child: split.child.0, end, keys, bytes, expiring };
+            (
+                entries::split_ops(range, tally, &view)?,
+                context.descriptor().span.start..split_key,
+                SplitMergePhase::Divided(child),
+            )
         };
         let ops = if planted!(context.replica, KeepCounts) && split.mover.is_some() { Vec::new() } else { ops };
         let is_lost = |op: &WriteOp| {
             planted!(context.replica, KeepExpiringCounts) && op.key() == Some(&local::expiring_key(range))
         };
         let ops = Vec::from_iter(ops.into_iter().filter(|op| !is_lost(op)));
-        ops.into_iter().for_each(|op| proposals.put(context.now, op, context.replica));
-        self.log_shape(&Shape { span, generation: split.plan, phase: Some(phase) }, proposals, context);
+        ops.into_iter().for_each(|op| proposals.append_internal_op(context.now, op, context.replica));
+        self.log_descriptor(&LocalDescriptor { span, generation: split.plan, phase: Some(phase) }, proposals, context);
         Ok(())
     }
 }

@@ -7,44 +7,49 @@ use bytes::Bytes;
 use super::columns::Columns;
 use super::request::strip_at_sign;
 use super::row::{Row, Slot};
-use super::sort::{Direction, Sorter, Window, parse_order};
+use super::sort::{Direction, LimitWindow, Sorter, parse_order};
 use crate::arguments::Arguments;
-use crate::budget::{Budget, Scope};
+use crate::budget::{Budget, ScopedBudget};
 use crate::error::{Error, refuse};
 use crate::expression::Value;
 
-pub(super) struct Collect {
+pub(super) struct CollectReducer {
     fields: Vec<(Bytes, Slot)>,
     is_distinct: bool,
     order: Vec<(Slot, Direction)>,
-    window: Window,
+    window: LimitWindow,
 }
 
-impl Collect {
+impl CollectReducer {
     pub(super) fn new(
         args: &mut Arguments<'_>,
         columns: &mut Columns<'_>,
         budget: &dyn Budget,
-    ) -> Result<Collect, Error> {
+    ) -> Result<CollectReducer, Error> {
         if !args.accept("FIELDS") {
             return refuse("Bad arguments for COLLECT: Expected FIELDS");
         }
-        let names = if args.accept("*") { None } else { Some(args.counted().map_err(|bad| bad.of("FIELDS"))?) };
-        let mut collect = Collect { fields: Vec::new(), is_distinct: false, order: Vec::new(), window: Window::ALL };
+        let names = if args.accept("*") {
+            None
+        } else {
+            Some(args.next_counted_list().map_err(|bad| bad.for_option("FIELDS"))?)
+        };
+        let mut collect =
+            CollectReducer { fields: Vec::new(), is_distinct: false, order: Vec::new(), window: LimitWindow::ALL };
         loop {
             if args.accept("DISTINCT") {
                 collect.is_distinct = true;
             } else if args.accept("SORTBY") {
                 collect.order = columns.resolve_order(&parse_order(args, false)?)?;
             } else if args.accept("LIMIT") {
-                collect.window = Window::parse(args)?;
+                collect.window = LimitWindow::parse(args)?;
             } else {
                 break;
             }
         }
         if let Some(names) = names.filter(|&names| names != ["*"]) {
             for name in names.iter().map(strip_at_sign) {
-                let slot = columns.require(&name, "not present in document or pipeline")?;
+                let slot = columns.require_slot(&name, "not present in document or pipeline")?;
                 collect.fields.push((name, slot));
             }
         } else {
@@ -56,35 +61,35 @@ impl Collect {
         Ok(collect)
     }
 
-    pub(super) fn start(&self) -> CollectState<'_> {
+    pub(super) fn new_group_state(&self) -> CollectState<'_> {
         // With DISTINCT all rows are kept, since any number of duplicates may precede the LIMIT window.
         let count = if self.is_distinct { usize::MAX } else { self.window.end() };
-        CollectState { collect: self, sorter: Sorter::new(&self.order, Window { offset: 0, count }) }
+        CollectState { collect: self, sorter: Sorter::new(&self.order, LimitWindow { offset: 0, count }) }
     }
 }
 
 /// COLLECT's state for one group: its top entries so far. Each entry is a one-slot row that holds a map of the selected fields.
 pub(super) struct CollectState<'p> {
-    collect: &'p Collect,
+    collect: &'p CollectReducer,
     sorter: Sorter<'p>,
 }
 
 impl CollectState<'_> {
     pub(super) fn add(&mut self, row: &Row, budget: &dyn Budget) -> Result<(), Error> {
-        let entry = Value::Map(row.project(&self.collect.fields, &Scope::new(budget))?);
+        let entry = Value::Map(row.project(&self.collect.fields, &ScopedBudget::new(budget))?);
         self.sorter.push(self.sorter.keys_of(row), Row::from(vec![entry]), budget)
     }
 
     pub(super) fn finish(self, budget: &dyn Budget) -> Result<Value, Error> {
-        let scope = Scope::new(budget);
+        let scope = ScopedBudget::new(budget);
         let mut seen = BTreeSet::new();
         let mut entries = Vec::new();
         for entry in self.sorter.into_rows().filter_map(|row| row.get(0).cloned()) {
-            if !self.collect.is_distinct || seen.insert(entry.clone().held(&scope)?) {
+            if !self.collect.is_distinct || seen.insert(entry.clone().charged_to(&scope)?) {
                 entries.push(entry);
             }
         }
-        let Window { offset, count } = self.collect.window;
+        let LimitWindow { offset, count } = self.collect.window;
         Ok(Value::List(entries.into_iter().skip(offset).take(count).collect()))
     }
 }

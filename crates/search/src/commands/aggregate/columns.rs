@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::input::Input;
+use super::input::SlotSource;
 use super::row::Slot;
 use super::sort::Direction;
 use crate::error::{Error, excerpt, refuse};
-use crate::expression::{KEY, MATCHED_TERMS};
-use crate::schema::{Field, Locator, Schema, Source};
+use crate::expression::{KEY_PROPERTY, MATCHED_TERMS_PROPERTY};
+use crate::schema::{DocumentType, Field, FieldLocator, Schema};
 
 /// Maps property names to row slots. The default value has no properties, and is the starting point for the output of a GROUPBY.
 #[derive(Default)]
@@ -22,7 +22,7 @@ pub(super) struct Columns<'s> {
     positions: BTreeMap<Bytes, usize>,
     /// The properties that hold the normalized value of a SORTABLE field. A LOAD replaces it with the document's original value.
     sortables: BTreeMap<Bytes, &'s Field>,
-    inputs: Vec<(Slot, Input<'s>)>,
+    inputs: Vec<(Slot, SlotSource<'s>)>,
     /// The named scores of FT.HYBRID, which can be loaded like fields, each with its index in `RowSource::numbers`.
     pub(super) scores: BTreeMap<Bytes, usize>,
     loads_whole_hash: bool,
@@ -45,7 +45,7 @@ impl<'s> Columns<'s> {
     }
 
     /// Takes the list of values to read from each document, in slot order.
-    pub(super) fn take_inputs(&mut self) -> Vec<(Slot, Input<'s>)> {
+    pub(super) fn take_inputs(&mut self) -> Vec<(Slot, SlotSource<'s>)> {
         std::mem::take(&mut self.inputs)
     }
 
@@ -66,9 +66,9 @@ impl<'s> Columns<'s> {
         slot
     }
 
-    pub(super) fn define_input(&mut self, name: &Bytes, input: Input<'s>) -> Slot {
+    pub(super) fn define_input(&mut self, name: &Bytes, input: SlotSource<'s>) -> Slot {
         let slot = self.define(name);
-        if let Input::Sortable(field) = input {
+        if let SlotSource::Sortable(field) = input {
             self.sortables.insert(name.clone(), field);
         }
         self.inputs.push((slot, input));
@@ -76,7 +76,7 @@ impl<'s> Columns<'s> {
     }
 
     /// Allocates a slot that has no property name, and so is not in replies. It stays empty after a GROUPBY.
-    fn hidden_input(&mut self, input: Input<'s>) -> Slot {
+    fn define_hidden_input(&mut self, input: SlotSource<'s>) -> Slot {
         let slot = self.new_slot();
         if self.schema.is_some() {
             self.inputs.push((slot, input));
@@ -85,8 +85,8 @@ impl<'s> Columns<'s> {
     }
 
     /// A sort key that reproduces Redis's default row order, by last write. `None` if the rows are explicitly ordered.
-    pub(super) fn write_order_key(&mut self) -> Option<(Slot, Direction)> {
-        (!self.is_ordered).then(|| (self.hidden_input(Input::Version), Direction::Ascending))
+    pub(super) fn last_write_sort_key(&mut self) -> Option<(Slot, Direction)> {
+        (!self.is_ordered).then(|| (self.define_hidden_input(SlotSource::Version), Direction::Ascending))
     }
 
     /// LOAD of one field. It does not replace a property that is already loaded or computed.
@@ -96,60 +96,60 @@ impl<'s> Columns<'s> {
             return;
         }
         let input = match schema.field(identifier) {
-            Some(field) => Input::Field(field),
-            None if identifier == KEY => Input::Key,
-            None if self.scores.contains_key(identifier) => Input::Number(self.scores[identifier]),
-            None => Input::Other(Locator::new(schema.source, identifier)),
+            Some(field) => SlotSource::Field(field),
+            None if identifier == KEY_PROPERTY => SlotSource::Key,
+            None if self.scores.contains_key(identifier) => SlotSource::Number(self.scores[identifier]),
+            None => SlotSource::Other(FieldLocator::new(schema.source, identifier)),
         };
         self.define_input(name, input);
     }
 
     /// Handles `LOAD *`: replies include the whole JSON document, or all fields of the hash.
     pub(super) fn load_all(&mut self) {
-        if self.schema.is_some_and(|schema| schema.source == Source::Json) {
+        if self.schema.is_some_and(|schema| schema.source == DocumentType::Json) {
             let root = Bytes::from_static(b"$");
             return self.load(&root, &root);
         }
         self.loads_whole_hash = true;
         for (name, field) in std::mem::take(&mut self.sortables) {
-            self.define_input(&name, Input::Verbatim(field));
+            self.define_input(&name, SlotSource::Verbatim(field));
         }
     }
 
     /// Allocates a slot for all fields of the Redis hash, if the request has `LOAD *`.
-    pub(super) fn whole_hash(&mut self) -> Option<Slot> {
-        self.loads_whole_hash.then(|| self.hidden_input(Input::Hash))
+    pub(super) fn allocate_whole_hash_slot(&mut self) -> Option<Slot> {
+        self.loads_whole_hash.then(|| self.define_hidden_input(SlotSource::Hash))
     }
 
     /// The slot of a property. A field of the schema needs no LOAD: its first use makes it a property.
     pub(super) fn resolve(&mut self, name: &Bytes) -> Option<Slot> {
-        if name == MATCHED_TERMS {
-            return Some(self.hidden_input(Input::MatchedTerms));
+        if name == MATCHED_TERMS_PROPERTY {
+            return Some(self.define_hidden_input(SlotSource::MatchedTerms));
         }
         if let Some(&position) = self.positions.get(name) {
             return Some(self.properties[position].1);
         }
         let input = match self.schema?.field(name) {
-            Some(field) if self.loads_whole_hash => Input::Verbatim(field),
-            Some(field) if field.sortable => Input::Sortable(field),
-            Some(field) => Input::Field(field),
-            None if name == KEY => Input::Key,
-            None if self.scores.contains_key(name) => Input::Number(self.scores[name]),
-            None if self.loads_whole_hash => Input::Other(Locator::new(Source::Hash, name)),
+            Some(field) if self.loads_whole_hash => SlotSource::Verbatim(field),
+            Some(field) if field.sortable => SlotSource::Sortable(field),
+            Some(field) => SlotSource::Field(field),
+            None if name == KEY_PROPERTY => SlotSource::Key,
+            None if self.scores.contains_key(name) => SlotSource::Number(self.scores[name]),
+            None if self.loads_whole_hash => SlotSource::Other(FieldLocator::new(DocumentType::Hash, name)),
             None => return None,
         };
         Some(self.define_input(name, input))
     }
 
     /// Like `resolve`, but fails for an unknown property, with a message that ends in `error_suffix`.
-    pub(super) fn require(&mut self, name: &Bytes, error_suffix: &str) -> Result<Slot, Error> {
+    pub(super) fn require_slot(&mut self, name: &Bytes, error_suffix: &str) -> Result<Slot, Error> {
         self.resolve(name).map_or_else(|| refuse(format!("Property `{}` {error_suffix}", excerpt(name))), Ok)
     }
 
     pub(super) fn resolve_order(&mut self, order: &[(Bytes, Direction)]) -> Result<Vec<(Slot, Direction)>, Error> {
         order
             .iter()
-            .map(|(name, direction)| Ok((self.require(name, "not loaded nor in schema")?, *direction)))
+            .map(|(name, direction)| Ok((self.require_slot(name, "not loaded nor in schema")?, *direction)))
             .collect()
     }
 }

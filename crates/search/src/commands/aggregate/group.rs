@@ -14,7 +14,7 @@ use crate::error::{Error, excerpt, refuse};
 use crate::expression::Value;
 
 /// The estimated memory overhead of one group in the `BTreeMap` of groups.
-const GROUP_BYTES: usize = 128;
+const GROUP_OVERHEAD_BYTES: usize = 128;
 
 /// A GROUPBY clause with its reducers.
 pub(super) struct Grouping {
@@ -48,14 +48,14 @@ impl Grouping {
         }
         for reduce in reducers {
             grouping.reducers.push(Reducer::new(reduce, columns, budget)?);
-            define(reduce.name.cloned().unwrap_or_else(|| generated_name(reduce)))?;
+            define(reduce.name.cloned().unwrap_or_else(|| default_reducer_alias(reduce)))?;
         }
         Ok((grouping, group_columns))
     }
 }
 
 /// The name that Redis gives to a reducer without AS.
-fn generated_name(reduce: &ReduceClause<'_>) -> Bytes {
+fn default_reducer_alias(reduce: &ReduceClause<'_>) -> Bytes {
     let args = reduce.args.iter().map(strip_at_sign).collect::<Vec<_>>().join(&b',');
     [b"__generated_alias", &reduce.function[..], &args].concat().to_ascii_lowercase().into()
 }
@@ -82,7 +82,11 @@ impl<'p> Groups<'p> {
         // `chosen` enumerates the combinations like the digits of a mixed-radix counter.
         let mut chosen = vec![0; choices.len()];
         loop {
-            self.add(choices.iter().zip(&chosen).map(|(items, &at)| items[at].clone()).collect(), row, budget)?;
+            self.add_to_group(
+                choices.iter().zip(&chosen).map(|(items, &at)| items[at].clone()).collect(),
+                row,
+                budget,
+            )?;
             let Some(digit) = (0..chosen.len()).find(|&digit| chosen[digit] + 1 < choices[digit].len()) else {
                 return Ok(());
             };
@@ -91,21 +95,21 @@ impl<'p> Groups<'p> {
         }
     }
 
-    fn add(&mut self, key: Vec<Value>, row: &Row, budget: &dyn Budget) -> Result<(), Error> {
+    fn add_to_group(&mut self, key: Vec<Value>, row: &Row, budget: &dyn Budget) -> Result<(), Error> {
         let reducers = &self.grouping.reducers;
         let key_bytes: usize = key.iter().map(Value::bytes_len).sum();
         budget.spend(50 + key_bytes / 2 * (self.groups.len() + 4).ilog2() as usize)?;
         let accumulators = match self.groups.entry(key) {
             Entry::Occupied(group) => group.into_mut(),
             Entry::Vacant(place) => {
-                budget.hold(GROUP_BYTES + key_bytes + reducers.len() * size_of::<Accumulator<'_>>())?;
-                place.insert(reducers.iter().map(Reducer::start).collect())
+                budget.hold(GROUP_OVERHEAD_BYTES + key_bytes + reducers.len() * size_of::<Accumulator<'_>>())?;
+                place.insert(reducers.iter().map(Reducer::new_accumulator).collect())
             }
         };
         accumulators
             .iter_mut()
             .zip(reducers)
-            .try_for_each(|(accumulator, reducer)| accumulator.add(reducer.value_in(row), row, budget))
+            .try_for_each(|(accumulator, reducer)| accumulator.add(reducer.input_value(row), row, budget))
     }
 
     pub(super) fn into_rows(self, budget: &dyn Budget) -> impl ExactSizeIterator<Item = Result<Row, Error>> {

@@ -6,19 +6,19 @@ use bytes::Bytes;
 
 use super::row::{Row, Slot};
 use crate::budget::Budget;
-use crate::documents::fields::Fields;
+use crate::documents::fields::FieldsToLoad;
 use crate::documents::{Content, Document};
 use crate::error::Error;
 use crate::execute::Match;
 use crate::expression::Value;
 use crate::schema::values::{OwnedSortValue, sort_value};
-use crate::schema::{Field, Kind, Locator};
+use crate::schema::{Field, FieldKind, FieldLocator};
 
 /// The most terms that `matched_terms` returns, as in Redis.
 const MATCHED_TERMS_MAX: usize = 100;
 
 /// Where the value of a slot comes from.
-pub(super) enum Input<'s> {
+pub(super) enum SlotSource<'s> {
     Key,
     /// The document's write version as fixed-width hex, so that it sorts in write order.
     Version,
@@ -33,7 +33,7 @@ pub(super) enum Input<'s> {
     /// A SORTABLE field that is not loaded. It is in lower case, unless the field is UNF (unnormalized).
     Sortable(&'s Field),
     /// A hash field or JSONPath that the schema does not declare.
-    Other(Locator),
+    Other(FieldLocator),
     /// All fields of a hash, as a map.
     Hash,
 }
@@ -48,14 +48,20 @@ pub(super) struct RowSource<'a> {
 }
 
 /// The fields that [`read_row`] needs of a document.
-pub(super) fn fields_of(inputs: &[(Slot, Input<'_>)]) -> Fields {
-    let mut fields = Fields::default();
+pub(super) fn fields_for_inputs(inputs: &[(Slot, SlotSource<'_>)]) -> FieldsToLoad {
+    let mut fields = FieldsToLoad::default();
     for (_, input) in inputs {
         match input {
-            Input::Field(field) | Input::Verbatim(field) | Input::Sortable(field) => field.locator.add_to(&mut fields),
-            Input::Other(locator) => locator.add_unparsed_to(&mut fields),
-            Input::Hash => fields.add_whole_hash(),
-            Input::Key | Input::Version | Input::Score | Input::MatchedTerms | Input::Number(_) => {}
+            SlotSource::Field(field) | SlotSource::Verbatim(field) | SlotSource::Sortable(field) => {
+                field.locator.add_to(&mut fields)
+            }
+            SlotSource::Other(locator) => locator.add_unparsed_to(&mut fields),
+            SlotSource::Hash => fields.add_whole_hash(),
+            SlotSource::Key
+            | SlotSource::Version
+            | SlotSource::Score
+            | SlotSource::MatchedTerms
+            | SlotSource::Number(_) => {}
         }
     }
     fields
@@ -63,7 +69,7 @@ pub(super) fn fields_of(inputs: &[(Slot, Input<'_>)]) -> Fields {
 
 /// Builds the row for a document, and charges its memory to `budget`.
 pub(super) fn read_row(
-    inputs: &[(Slot, Input<'_>)],
+    inputs: &[(Slot, SlotSource<'_>)],
     source: &RowSource<'_>,
     dialect: u8,
     budget: &dyn Budget,
@@ -73,55 +79,60 @@ pub(super) fn read_row(
     // The last slot comes first, so that the row grows once.
     for (slot, input) in inputs.iter().rev() {
         if let Some(value) = input.read(source, dialect, budget)? {
-            row.set(*slot, value.held(budget)?);
+            row.set(*slot, value.charged_to(budget)?);
         }
     }
     Ok(row)
 }
 
-impl Input<'_> {
+impl SlotSource<'_> {
     fn read(&self, source: &RowSource<'_>, dialect: u8, budget: &dyn Budget) -> Result<Option<Value>, Error> {
         let &RowSource { document, numbers, found } = source;
         let load = |locator| Value::load(locator, document, dialect, budget);
         Ok(match (self, document.content) {
-            (Input::Key, _) => Some(Value::from_text(document.key)),
-            (Input::Version, _) => Some(Value::Text(format!("v{:016x}", document.version).into())),
-            (Input::Score, _) => found.map(|found| Value::Number(found.score)),
-            (Input::MatchedTerms, _) => found.map(|found| {
+            (SlotSource::Key, _) => Some(Value::from_text(document.key)),
+            (SlotSource::Version, _) => Some(Value::Text(format!("v{:016x}", document.version).into())),
+            (SlotSource::Score, _) => found.map(|found| Value::Number(found.score)),
+            (SlotSource::MatchedTerms, _) => found.map(|found| {
                 Value::List(found.terms().into_iter().take(MATCHED_TERMS_MAX).map(Value::from_text).collect())
             }),
-            (Input::Number(at), _) => numbers[*at].map(Value::Number),
-            (Input::Field(field), Content::Json(_)) if field.sortable && dialect >= 3 => {
-                sortable(field, document, dialect, budget)?
+            (SlotSource::Number(at), _) => numbers[*at].map(Value::Number),
+            (SlotSource::Field(field), Content::Json(_)) if field.sortable && dialect >= 3 => {
+                load_sortable_value(field, document, dialect, budget)?
             }
-            (Input::Field(field), Content::Json(_)) => load(&field.locator)?,
-            (Input::Field(field), Content::Hash(_)) => {
+            (SlotSource::Field(field), Content::Json(_)) => load(&field.locator)?,
+            (SlotSource::Field(field), Content::Hash(_)) => {
                 load(&field.locator)?.map(|text| numeric_value(field, &text).unwrap_or(text))
             }
-            (Input::Verbatim(field), _) => {
+            (SlotSource::Verbatim(field), _) => {
                 load(&field.locator)?.map(|value| match (numeric_value(field, &value), value) {
                     (Some(number), Value::Text(text)) => Value::Printed(Box::new(number), text),
                     (_, value) => value,
                 })
             }
-            (Input::Sortable(field), _) => sortable(field, document, dialect, budget)?,
-            (Input::Other(locator), _) => load(locator)?,
-            (Input::Hash, Content::Hash(pairs)) => Some(Value::Map(
+            (SlotSource::Sortable(field), _) => load_sortable_value(field, document, dialect, budget)?,
+            (SlotSource::Other(locator), _) => load(locator)?,
+            (SlotSource::Hash, Content::Hash(pairs)) => Some(Value::Map(
                 pairs.iter().map(|(name, value)| (Bytes::copy_from_slice(name), Value::from_text(value))).collect(),
             )),
-            (Input::Hash, Content::Json(_)) => None,
+            (SlotSource::Hash, Content::Json(_)) => None,
         })
     }
 }
 
 fn numeric_value(field: &Field, text: &Value) -> Option<Value> {
-    if matches!(field.kind, Kind::Numeric) { text.to_number().map(Value::Number) } else { None }
+    if matches!(field.kind, FieldKind::Numeric) { text.to_number().map(Value::Number) } else { None }
 }
 
 /// The value by which a field sorts. From dialect 3 on, a field with several values shows all of them.
-fn sortable(field: &Field, document: Document<'_>, dialect: u8, budget: &dyn Budget) -> Result<Option<Value>, Error> {
+fn load_sortable_value(
+    field: &Field,
+    document: Document<'_>,
+    dialect: u8,
+    budget: &dyn Budget,
+) -> Result<Option<Value>, Error> {
     if let (Content::Json(json), 3..) = (document.content, dialect)
-        && !matches!(field.locator.select(json, budget)?[..], [only] if only.as_array().is_none())
+        && !matches!(field.locator.parsed_json_values(json, budget)?[..], [only] if only.as_array().is_none())
     {
         return Value::load(&field.locator, document, dialect, budget);
     }

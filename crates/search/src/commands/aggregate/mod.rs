@@ -30,7 +30,7 @@ pub(crate) use reply::rows_reply;
 pub use request::{AGGREGATION_ARGUMENTS_MAX, CursorOptions, GROUPINGS_MAX};
 pub(crate) use request::{Request, check_argument_count};
 
-use crate::budget::Scope;
+use crate::budget::ScopedBudget;
 use crate::documents::Documents;
 use crate::error::Error;
 use crate::execute::for_each_match;
@@ -50,7 +50,7 @@ pub fn aggregate(
 ) -> Result<Reply, Error> {
     documents.spend(args.iter().map(|word| 100 + word.len()).sum())?;
     let request = Request::parse(args)?;
-    let rows = run(index, &request, protocol, documents)?;
+    let rows = run_aggregation(index, &request, protocol, documents)?;
     Ok(if request.cursor.is_some() { Reply::Array(vec![rows, Reply::Integer(0)]) } else { rows })
 }
 
@@ -61,7 +61,7 @@ pub fn cursor_options(args: &[Bytes]) -> Option<CursorOptions> {
 }
 
 /// Parses the query of FT.AGGREGATE. Also returns whether ADDSCORES asks for scores.
-pub(crate) fn query_of(
+pub(crate) fn parse_aggregate_query(
     index: &IndexDefinition,
     args: &[Bytes],
     documents: &dyn Documents,
@@ -70,7 +70,7 @@ pub(crate) fn query_of(
     Ok((Query::parse(index, request.query, &request.options, documents)?, request.adds_scores))
 }
 
-fn run(
+fn run_aggregation(
     index: &IndexDefinition,
     request: &Request<'_>,
     protocol: ProtocolVersion,
@@ -79,9 +79,9 @@ fn run(
     let query = Query::parse(index, request.query, &request.options, documents)?;
     let plan = Plan::new(&index.schema, request, &query, documents)?;
     let mut pipeline = Pipeline::new(&plan, documents);
-    let fields = input::fields_of(&plan.inputs);
+    let fields = input::fields_for_inputs(&plan.inputs);
     let visited = for_each_match(index, &query, request.adds_scores, &fields, documents, &mut |found| {
-        let scope = Scope::new(documents);
+        let scope = ScopedBudget::new(documents);
         let source = input::RowSource { document: found.document, numbers: found.distances, found: Some(&found) };
         pipeline.push(input::read_row(&plan.inputs, &source, request.options.dialect, &scope)?)?;
         if pipeline.limit_reached() { Err(Error::Stopped) } else { Ok(()) }

@@ -10,17 +10,17 @@ use super::plan::{BoundExpression, Plan, Step};
 use super::reply;
 use super::row::{Row, Slot};
 use super::row_budget::{ROW_WORK_MAX, RowBudget};
-use super::sort::{Sorter, Window};
-use crate::budget::{Budget, Scope};
+use super::sort::{LimitWindow, Sorter};
+use crate::budget::{Budget, ScopedBudget};
 use crate::error::Error;
 
-/// A pipeline step with its runtime state. The state's memory is charged to the stage's `Scope`.
+/// A pipeline step with its runtime state. The state's memory is charged to the stage's `ScopedBudget`.
 enum Stage<'p> {
     Apply(&'p BoundExpression, Slot),
     Filter(&'p BoundExpression),
-    Limit { window: Window, seen: usize },
-    Sort(Sorter<'p>, Scope<'p>),
-    Group(Groups<'p>, Scope<'p>),
+    Limit { window: LimitWindow, seen: usize },
+    Sort(Sorter<'p>, ScopedBudget<'p>),
+    Group(Groups<'p>, ScopedBudget<'p>),
 }
 
 pub(super) struct Pipeline<'p> {
@@ -40,8 +40,8 @@ impl<'p> Pipeline<'p> {
             Step::Apply(formula, slot) => Stage::Apply(formula, *slot),
             Step::Filter(formula) => Stage::Filter(formula),
             Step::Limit(window) => Stage::Limit { window: *window, seen: 0 },
-            Step::Sort(order, window) => Stage::Sort(Sorter::new(order, *window), Scope::new(budget)),
-            Step::Group(grouping) => Stage::Group(Groups::new(grouping), Scope::new(budget)),
+            Step::Sort(order, window) => Stage::Sort(Sorter::new(order, *window), ScopedBudget::new(budget)),
+            Step::Group(grouping) => Stage::Group(Groups::new(grouping), ScopedBudget::new(budget)),
         });
         Pipeline { plan, budget, stages: stages.collect(), total: 0, limit_reached: false, output: Vec::new() }
     }
@@ -60,12 +60,12 @@ impl<'p> Pipeline<'p> {
 
     /// Sends a row through the stages, until one keeps or drops it. Returns whether it was the last one that a LIMIT needs.
     fn run_stages(&mut self, mut row: Row) -> Result<bool, Error> {
-        let scope = Scope::new(self.budget);
+        let scope = ScopedBudget::new(self.budget);
         let row_budget = RowBudget { budget: self.budget, work_left: &Cell::new(ROW_WORK_MAX) };
         let mut is_last = false;
         for stage in &mut self.stages {
             match stage {
-                Stage::Apply(formula, slot) => row.set(*slot, formula.evaluate(&row, &row_budget)?.held(&scope)?),
+                Stage::Apply(formula, slot) => row.set(*slot, formula.evaluate(&row, &row_budget)?.charged_to(&scope)?),
                 Stage::Filter(formula) => {
                     if !formula.evaluate(&row, &row_budget)?.is_true() {
                         self.total -= 1;

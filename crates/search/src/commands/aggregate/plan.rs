@@ -4,10 +4,10 @@ use bytes::Bytes;
 
 use super::columns::Columns;
 use super::group::Grouping;
-use super::input::Input;
+use super::input::SlotSource;
 use super::request::{Clause, Request, SortLimit};
 use super::row::{Row, Slot};
-use super::sort::{Direction, Window};
+use super::sort::{Direction, LimitWindow};
 use crate::budget::Budget;
 use crate::error::Error;
 use crate::expression::{EXPRESSION_BYTES_MAX, Expression, Value};
@@ -18,10 +18,10 @@ use crate::schema::Schema;
 const COST_OF_PARSED_BYTE: usize = 64;
 
 /// The name under which a row exposes its relevance score.
-pub(super) const SCORE: &[u8] = b"__score";
+pub(super) const SCORE_PROPERTY: &[u8] = b"__score";
 
 pub(super) struct Plan<'s> {
-    pub(super) inputs: Vec<(Slot, Input<'s>)>,
+    pub(super) inputs: Vec<(Slot, SlotSource<'s>)>,
     pub(super) steps: Vec<Step>,
     /// The properties after the last step.
     pub(super) columns: Columns<'s>,
@@ -33,8 +33,8 @@ pub(super) struct Plan<'s> {
 pub(super) enum Step {
     Apply(BoundExpression, Slot),
     Filter(BoundExpression),
-    Limit(Window),
-    Sort(Vec<(Slot, Direction)>, Window),
+    Limit(LimitWindow),
+    Sort(Vec<(Slot, Direction)>, LimitWindow),
     Group(Grouping),
 }
 
@@ -48,7 +48,7 @@ impl BoundExpression {
     fn new(text: &[u8], columns: &mut Columns<'_>, budget: &dyn Budget) -> Result<BoundExpression, Error> {
         charge_parsing(text, budget)?;
         let expression = Expression::parse(text)?;
-        let slots = expression.properties.iter().map(|name| columns.require(name, "not loaded nor in pipeline"));
+        let slots = expression.properties.iter().map(|name| columns.require_slot(name, "not loaded nor in pipeline"));
         Ok(BoundExpression { slots: slots.collect::<Result<_, _>>()?, expression })
     }
 
@@ -74,10 +74,10 @@ impl<'s> Plan<'s> {
         let mut columns = Columns::of_documents(schema);
         columns.is_ordered = query.nearest.is_some();
         for (at, name) in query.distance_names().iter().enumerate() {
-            columns.define_input(name, Input::Number(at));
+            columns.define_input(name, SlotSource::Number(at));
         }
         if request.adds_scores {
-            columns.define_input(&Bytes::from_static(SCORE), Input::Score);
+            columns.define_input(&Bytes::from_static(SCORE_PROPERTY), SlotSource::Score);
         }
         Plan::with_columns(columns, request, budget)
     }
@@ -108,7 +108,7 @@ impl<'s> Plan<'s> {
                 }
                 Clause::SortLimit(SortLimit { order: Some(order), window }) => {
                     columns.is_ordered = true;
-                    steps.push(Step::Sort(columns.resolve_order(order)?, window.unwrap_or(Window::SORT_DEFAULT)));
+                    steps.push(Step::Sort(columns.resolve_order(order)?, window.unwrap_or(LimitWindow::SORT_DEFAULT)));
                 }
                 Clause::SortLimit(SortLimit { order: None, window }) => steps.extend(window.map(Step::Limit)),
                 Clause::Group { properties, reducers } => {
@@ -119,7 +119,7 @@ impl<'s> Plan<'s> {
                 }
             }
         }
-        let whole_hash = columns.whole_hash();
+        let whole_hash = columns.allocate_whole_hash_slot();
         inputs.extend(columns.take_inputs());
         Ok(Plan { inputs, steps, columns, whole_hash, counts_all: request.counts_all })
     }

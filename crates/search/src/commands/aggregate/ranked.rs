@@ -4,14 +4,14 @@ use bytes::Bytes;
 use dstore_resp::Reply;
 
 use super::columns::Columns;
-use super::input::{Input, RowSource, fields_of, read_row};
+use super::input::{RowSource, SlotSource, fields_for_inputs, read_row};
 use super::pipeline::Pipeline;
-use super::plan::{Plan, SCORE, Step};
+use super::plan::{Plan, SCORE_PROPERTY, Step};
 use super::request::{Clause, Request};
-use crate::budget::{Budget, Scope};
+use crate::budget::{Budget, ScopedBudget};
 use crate::documents::{Document, Documents};
 use crate::error::{Error, excerpt, refuse};
-use crate::expression::KEY;
+use crate::expression::KEY_PROPERTY;
 use crate::schema::Schema;
 
 /// A hit of FT.HYBRID, with its fused score.
@@ -42,26 +42,26 @@ impl<'s> HybridPlan<'s> {
         names: ScoreNames<'_>,
         budget: &dyn Budget,
     ) -> Result<HybridPlan<'s>, Error> {
-        let (mut columns, score) = (Columns::of_documents(schema), Bytes::from_static(SCORE));
+        let (mut columns, score) = (Columns::of_documents(schema), Bytes::from_static(SCORE_PROPERTY));
         columns.is_ordered = true;
         columns.scores.insert(score.clone(), 0);
         let loads = request.clauses.iter().any(|clause| matches!(clause, Clause::Load { .. } | Clause::LoadAll));
         if !loads {
-            columns.define_input(&KEY.into(), Input::Key);
+            columns.define_input(&KEY_PROPERTY.into(), SlotSource::Key);
         }
         let fused = names.fused.or((!loads).then_some(&score));
         for (at, name) in [fused].into_iter().chain(names.subscores).enumerate() {
             let Some(name) = name else { continue };
-            if name != SCORE && schema.field(name).is_some() {
+            if name != SCORE_PROPERTY && schema.field(name).is_some() {
                 return refuse(format!("Property `{}` already exists in schema", excerpt(name)));
             }
-            if name == KEY || *columns.scores.entry(name.clone()).or_insert(at) != at {
+            if name == KEY_PROPERTY || *columns.scores.entry(name.clone()).or_insert(at) != at {
                 return refuse(format!("Property `{}` specified more than once", excerpt(name)));
             }
-            columns.define_input(name, Input::Number(at));
+            columns.define_input(name, SlotSource::Number(at));
         }
         let mut plan = Plan::with_columns(columns, request, budget)?;
-        if plan.inputs.iter().any(|(_, input)| matches!(input, Input::MatchedTerms)) {
+        if plan.inputs.iter().any(|(_, input)| matches!(input, SlotSource::MatchedTerms)) {
             return refuse("matched_terms is not supported on FT.HYBRID");
         }
         // Without FILTER or GROUPBY the total is known in advance, so no document after the requested page is read.
@@ -76,19 +76,20 @@ impl<'s> HybridPlan<'s> {
         documents: &dyn Documents,
     ) -> Result<(usize, Vec<Reply>), Error> {
         let (plan, count) = (&self.plan, ranking.len());
-        let needs_content = plan.inputs.iter().any(|(_, input)| !matches!(input, Input::Key | Input::Number(_)));
-        let fields = fields_of(&plan.inputs);
+        let needs_content =
+            plan.inputs.iter().any(|(_, input)| !matches!(input, SlotSource::Key | SlotSource::Number(_)));
+        let fields = fields_for_inputs(&plan.inputs);
         let mut pipeline = Pipeline::new(plan, documents);
         for HybridHit { key, score, subscores: [first, second] } in ranking {
             let mut push = |document: Document<'_>| {
                 let source = RowSource { document, numbers: &[Some(score), first, second], found: None };
-                let scope = Scope::new(documents);
+                let scope = ScopedBudget::new(documents);
                 pipeline.push(read_row(&plan.inputs, &source, self.dialect, &scope)?)
             };
             if needs_content {
                 documents.load_fields(key, &fields, &mut push)?;
             } else {
-                push(Document::unread(key))?;
+                push(Document::key_only(key))?;
             }
             if pipeline.limit_reached() {
                 break;

@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 
 use dstore_numbers::SplitMix64;
 
-use super::collect::{Collect, CollectState};
+use super::collect::{CollectReducer, CollectState};
 use super::columns::Columns;
 use super::request::{ReduceClause, strip_at_sign, unknown_argument};
 use super::row::{Row, Slot};
 use super::sort::{Direction, SortKey};
-use crate::arguments::{Arguments, OptionError, keyword};
+use crate::arguments::{Arguments, OptionError, uppercase_keyword};
 use crate::budget::Budget;
 use crate::collector::top_k::sortable_bits;
 use crate::error::{Error, excerpt, refuse};
@@ -18,7 +18,7 @@ use crate::expression::Value;
 /// The largest RANDOM_SAMPLE, as in Redis.
 const SAMPLE_SIZE_MAX: usize = 1000;
 /// The estimated memory of a `BTreeSet`'s first node.
-const SET_BYTES: usize = 12 * size_of::<Value>();
+const SET_OVERHEAD_BYTES: usize = 12 * size_of::<Value>();
 
 /// A REDUCE clause.
 pub(super) struct Reducer {
@@ -30,13 +30,13 @@ pub(super) struct Reducer {
 enum Function {
     Count,
     /// SUM, AVG, MIN, MAX or STDDEV, over a group's numeric values.
-    Statistic(fn(&Statistics) -> f64),
+    Statistic(fn(&RunningStats) -> f64),
     Quantile(f64),
     /// COUNT_DISTINCT or TOLIST, over a group's distinct values.
     Distinct(fn(BTreeSet<Value>) -> Value),
     First(Option<(Slot, Direction)>),
     Sample(usize),
-    Collect(Collect),
+    Collect(CollectReducer),
 }
 
 impl Reducer {
@@ -48,17 +48,17 @@ impl Reducer {
         let name = excerpt(reduce.function);
         let args = &mut Arguments::new(reduce.args);
         let mut property = |args: &mut Arguments<'_>| match args.next() {
-            Some(property) => columns.require(&strip_at_sign(property), "not present in document or pipeline"),
+            Some(property) => columns.require_slot(&strip_at_sign(property), "not present in document or pipeline"),
             None => refuse(format!("Missing arguments for {name}")),
         };
-        let (slot, function) = match keyword(reduce.function).as_str() {
+        let (slot, function) = match uppercase_keyword(reduce.function).as_str() {
             "COUNT" if reduce.args.is_empty() => (None, Function::Count),
             "COUNT" => return refuse("Count accepts 0 values only"),
             "SUM" => (Some(property(args)?), Function::Statistic(|all| all.sum)),
             "AVG" => (Some(property(args)?), Function::Statistic(|all| all.sum / all.count)),
             "MIN" => (Some(property(args)?), Function::Statistic(|all| all.min)),
             "MAX" => (Some(property(args)?), Function::Statistic(|all| all.max)),
-            "STDDEV" => (Some(property(args)?), Function::Statistic(Statistics::deviation)),
+            "STDDEV" => (Some(property(args)?), Function::Statistic(RunningStats::sample_std_deviation)),
             "QUANTILE" => (Some(property(args)?), Function::Quantile(parse_quantile(args, &name)?)),
             "COUNT_DISTINCT" | "COUNT_DISTINCTISH" => {
                 (Some(property(args)?), Function::Distinct(|all| all.len().into()))
@@ -68,9 +68,9 @@ impl Reducer {
             "FIRST_VALUE" => {
                 let slot = property(args)?;
                 let by = if args.accept("BY") { Some((property(args)?, parse_direction(args))) } else { None };
-                (Some(slot), Function::First(by.or_else(|| columns.write_order_key())))
+                (Some(slot), Function::First(by.or_else(|| columns.last_write_sort_key())))
             }
-            "COLLECT" => (None, Function::Collect(Collect::new(args, columns, budget)?)),
+            "COLLECT" => (None, Function::Collect(CollectReducer::new(args, columns, budget)?)),
             _ => return refuse(format!("No such reducer: {name}")),
         };
         match args.peek() {
@@ -79,37 +79,37 @@ impl Reducer {
         }
     }
 
-    pub(super) fn value_in<'r>(&self, row: &'r Row) -> Option<&'r Value> {
+    pub(super) fn input_value<'r>(&self, row: &'r Row) -> Option<&'r Value> {
         row.get(self.slot?)
     }
 
-    pub(super) fn start(&self) -> Accumulator<'_> {
+    pub(super) fn new_accumulator(&self) -> Accumulator<'_> {
         match &self.function {
             Function::Count => Accumulator::Count(0),
-            Function::Statistic(result) => Accumulator::Statistic(Statistics::EMPTY, *result),
+            Function::Statistic(result) => Accumulator::Statistic(RunningStats::EMPTY, *result),
             Function::Quantile(quantile) => Accumulator::Quantile(Vec::new(), *quantile),
             Function::Distinct(result) => Accumulator::Distinct(BTreeSet::new(), *result),
             Function::First(by) => Accumulator::First { by: *by, best: None },
             Function::Sample(size) => Accumulator::Sample { size: *size, seen: 0, sample: Vec::new() },
-            Function::Collect(collect) => Accumulator::Collect(collect.start()),
+            Function::Collect(collect) => Accumulator::Collect(collect.new_group_state()),
         }
     }
 }
 
 fn parse_quantile(args: &mut Arguments<'_>, name: &str) -> Result<f64, Error> {
-    let quantile = args.float().map_err(|_| OptionError::Type.of(name))?;
+    let quantile = args.next_float().map_err(|_| OptionError::Type.for_option(name))?;
     if !(0.0..=1.0).contains(&quantile) {
         return refuse("Percentage must be between 0.0 and 1.0");
     }
     // Redis's optional resolution argument is validated but ignored, since the quantile is exact here.
-    if args.peek().is_some() && args.positive().is_err() {
+    if args.peek().is_some() && args.next_positive().is_err() {
         return refuse("Invalid resolution");
     }
     Ok(quantile)
 }
 
 fn parse_sample_size(args: &mut Arguments<'_>) -> Result<usize, Error> {
-    let size = args.unsigned().map_err(|bad| bad.of("<sample size>"))?;
+    let size = args.next_unsigned().map_err(|bad| bad.for_option("<sample size>"))?;
     if size > SAMPLE_SIZE_MAX { refuse("Sample size too large") } else { Ok(size) }
 }
 
@@ -120,7 +120,7 @@ fn parse_direction(args: &mut Arguments<'_>) -> Direction {
 /// The state of one reducer in one group.
 pub(super) enum Accumulator<'p> {
     Count(usize),
-    Statistic(Statistics, fn(&Statistics) -> f64),
+    Statistic(RunningStats, fn(&RunningStats) -> f64),
     Quantile(Vec<f64>, f64),
     Distinct(BTreeSet<Value>, fn(BTreeSet<Value>) -> Value),
     First { by: Option<(Slot, Direction)>, best: Option<Box<(SortKey, Value)>> },
@@ -147,7 +147,7 @@ impl Accumulator<'_> {
             Accumulator::Distinct(values, _) => {
                 budget.spend(bytes / 2 * (values.len() + 1).ilog2() as usize)?;
                 if value.is_some_and(|value| values.insert(value.clone())) {
-                    budget.hold(bytes + if values.len() == 1 { SET_BYTES } else { size_of::<Value>() })?;
+                    budget.hold(bytes + if values.len() == 1 { SET_OVERHEAD_BYTES } else { size_of::<Value>() })?;
                 }
             }
             Accumulator::First { by, best } => {
@@ -155,7 +155,7 @@ impl Accumulator<'_> {
                 budget.spend(key.bytes_len())?;
                 if best.as_deref().is_none_or(|(best_key, _)| key < *best_key) {
                     budget.hold(key.bytes_len())?;
-                    let value = value.cloned().unwrap_or(Value::Null).held(budget)?;
+                    let value = value.cloned().unwrap_or(Value::Null).charged_to(budget)?;
                     if let Some((key, value)) = best.replace(Box::new((key, value))).as_deref() {
                         budget.release(key.bytes_len() + value.bytes_len());
                     }
@@ -166,9 +166,9 @@ impl Accumulator<'_> {
                 let Some(value) = value else { return Ok(()) };
                 *seen += 1;
                 if sample.len() < *size {
-                    sample.push(value.clone().held(budget)?);
+                    sample.push(value.clone().charged_to(budget)?);
                 } else if let Some(place) = sample.get_mut(pseudorandom_below(*seen)) {
-                    budget.release(std::mem::replace(place, value.clone().held(budget)?).bytes_len());
+                    budget.release(std::mem::replace(place, value.clone().charged_to(budget)?).bytes_len());
                 }
             }
             Accumulator::Collect(collected) => collected.add(row, budget)?,
@@ -200,7 +200,7 @@ fn pseudorandom_below(bound: usize) -> usize {
     SplitMix64::at(0, bound as u64) as usize % bound
 }
 
-pub(super) struct Statistics {
+pub(super) struct RunningStats {
     count: f64,
     sum: f64,
     min: f64,
@@ -210,9 +210,9 @@ pub(super) struct Statistics {
     squares: f64,
 }
 
-impl Statistics {
-    const EMPTY: Statistics =
-        Statistics { count: 0.0, sum: 0.0, min: f64::INFINITY, max: f64::NEG_INFINITY, mean: 0.0, squares: 0.0 };
+impl RunningStats {
+    const EMPTY: RunningStats =
+        RunningStats { count: 0.0, sum: 0.0, min: f64::INFINITY, max: f64::NEG_INFINITY, mean: 0.0, squares: 0.0 };
 
     fn add(&mut self, number: f64) {
         self.count += 1.0;
@@ -225,7 +225,7 @@ impl Statistics {
     }
 
     /// The standard deviation of a sample.
-    fn deviation(&self) -> f64 {
+    fn sample_std_deviation(&self) -> f64 {
         if self.count < 2.0 { 0.0 } else { (self.squares / (self.count - 1.0)).sqrt() }
     }
 }

@@ -11,7 +11,7 @@ use crate::expression::Value;
 use crate::numbers::format_number;
 
 /// The per-row memory overhead: a slot in a growing vector, and the RESP3 wrapper map.
-const ROW_BYTES: usize = 6 * size_of::<Reply>();
+const ROW_OVERHEAD_BYTES: usize = 6 * size_of::<Reply>();
 
 /// Converts a row to a map of its properties, and charges the memory to `budget`.
 pub(super) fn row_reply(row: &Row, plan: &Plan<'_>, budget: &dyn Budget) -> Result<Reply, Error> {
@@ -19,10 +19,10 @@ pub(super) fn row_reply(row: &Row, plan: &Plan<'_>, budget: &dyn Budget) -> Resu
     if let Some(Value::Map(fields)) = plan.whole_hash.and_then(|slot| row.get(slot)) {
         for (name, value) in fields.iter().filter(|(name, _)| !plan.columns.has(name)) {
             budget.hold(size_of::<Reply>() + name.len())?;
-            pairs.push((name.clone(), value.clone().held(budget)?));
+            pairs.push((name.clone(), value.clone().charged_to(budget)?));
         }
     }
-    budget.hold(ROW_BYTES)?;
+    budget.hold(ROW_OVERHEAD_BYTES)?;
     map_reply(pairs, budget)
 }
 

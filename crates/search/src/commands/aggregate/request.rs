@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 
-use super::sort::{Direction, Window, parse_order};
-use crate::arguments::{Arguments, OptionError, keyword};
+use super::sort::{Direction, LimitWindow, parse_order};
+use crate::arguments::{Arguments, OptionError, uppercase_keyword};
 use crate::error::{Error, excerpt, refuse};
 use crate::query::QueryOptions;
 
@@ -56,7 +56,7 @@ pub(super) struct ReduceClause<'a> {
 #[derive(Default)]
 pub(super) struct SortLimit {
     pub(super) order: Option<Vec<(Bytes, Direction)>>,
-    pub(super) window: Option<Window>,
+    pub(super) window: Option<LimitWindow>,
 }
 
 /// The name of a property without its optional `@`.
@@ -82,23 +82,23 @@ impl<'a> Request<'a> {
         let Some(query) = args.next() else { return refuse("No query string provided") };
         let mut request = Request { query, ..Request::default() };
         loop {
-            while request.options.accept(args)? {}
+            while request.options.accept_common_option(args)? {}
             let Some(word) = args.next() else { return Ok(request) };
-            match keyword(word).as_str() {
-                "SORTBY" => request.sort(args, false)?,
+            match uppercase_keyword(word).as_str() {
+                "SORTBY" => request.parse_sortby(args, false)?,
                 "ADDSCORES" => request.adds_scores = true,
                 "WITHCOUNT" => request.counts_all = true,
                 "WITHOUTCOUNT" => request.counts_all = false,
                 name @ ("RETURN" | "SUMMARIZE" | "HIGHLIGHT") => {
                     return refuse(format!("{name} is not supported on FT.AGGREGATE"));
                 }
-                _ => request.common_clause("FT.AGGREGATE", word, args, all.len())?,
+                _ => request.parse_common_clause("FT.AGGREGATE", word, args, all.len())?,
             }
         }
     }
 
     /// Parses the aggregation clauses that end FT.HYBRID. `count` is the command's total number of arguments, for positions in errors.
-    pub(crate) fn parse_for_ranking(
+    pub(crate) fn parse_hybrid_clauses(
         args: &mut Arguments<'a>,
         count: usize,
         options: QueryOptions,
@@ -106,45 +106,47 @@ impl<'a> Request<'a> {
         let mut request = Request { options, ..Request::default() };
         let (mut has_sortby, mut has_nosort) = (false, false);
         while let Some(word) = args.peek() {
-            let name = keyword(word);
+            let name = uppercase_keyword(word);
             if matches!(name.as_str(), "PARAMS" | "TIMEOUT" | "DIALECT") {
-                request.options.accept(args)?;
+                request.options.accept_common_option(args)?;
                 continue;
             }
             args.next();
             match name.as_str() {
                 "SORTBY" => {
                     has_sortby = true;
-                    request.sort(args, true)?;
+                    request.parse_sortby(args, true)?;
                 }
                 "NOSORT" => has_nosort = true,
                 "EXPLAINSCORE" => return refuse("EXPLAINSCORE is not supported"),
-                _ => request.common_clause("FT.HYBRID", word, args, count)?,
+                _ => request.parse_common_clause("FT.HYBRID", word, args, count)?,
             }
         }
         if has_sortby && has_nosort {
             return refuse("NOSORT is not allowed with SORTBY");
         }
         if request.cursor.is_none() {
-            request.sort_limit().window.get_or_insert(Window::SORT_DEFAULT);
+            request.sort_limit_or_insert().window.get_or_insert(LimitWindow::SORT_DEFAULT);
         }
         Ok(request)
     }
 
     /// Parses the rest of a clause that FT.AGGREGATE and FT.HYBRID share. `count` is the command's total number of arguments.
-    fn common_clause(
+    fn parse_common_clause(
         &mut self,
         command: &str,
         word: &[u8],
         args: &mut Arguments<'a>,
         count: usize,
     ) -> Result<(), Error> {
-        match keyword(word).as_str() {
-            "LOAD" => self.load(args)?,
-            "APPLY" => self.apply(args)?,
-            "FILTER" => self.clauses.push(Clause::Filter(args.value().map_err(|bad| bad.of("APPLY/FILTER"))?)),
-            "GROUPBY" => self.group(args)?,
-            "LIMIT" => self.sort_limit().window = Some(Window::parse(args)?),
+        match uppercase_keyword(word).as_str() {
+            "LOAD" => self.parse_load(args)?,
+            "APPLY" => self.parse_apply(args)?,
+            "FILTER" => {
+                self.clauses.push(Clause::Filter(args.next_value().map_err(|bad| bad.for_option("APPLY/FILTER"))?))
+            }
+            "GROUPBY" => self.parse_groupby(args)?,
+            "LIMIT" => self.sort_limit_or_insert().window = Some(LimitWindow::parse(args)?),
             "WITHCURSOR" => self.cursor = Some(parse_cursor(args)?),
             "FORMAT" if args.accept("STRING") => {}
             "FORMAT" => return refuse(format!("{command} supports only FORMAT STRING")),
@@ -153,7 +155,7 @@ impl<'a> Request<'a> {
         Ok(())
     }
 
-    fn load(&mut self, args: &mut Arguments<'a>) -> Result<(), Error> {
+    fn parse_load(&mut self, args: &mut Arguments<'a>) -> Result<(), Error> {
         if self.groupings > 0 {
             return refuse("LOAD cannot be applied after projectors or reducers");
         }
@@ -161,7 +163,7 @@ impl<'a> Request<'a> {
             self.clauses.push(Clause::LoadAll);
             return Ok(());
         }
-        let mut fields = Arguments::new(args.counted().map_err(|bad| bad.of("LOAD"))?);
+        let mut fields = Arguments::new(args.next_counted_list().map_err(|bad| bad.for_option("LOAD"))?);
         while let Some(identifier) = fields.next().map(strip_at_sign) {
             let name = if fields.accept("AS") { fields.next().cloned() } else { Some(identifier.clone()) };
             let Some(name) = name else { return refuse("LOAD path AS name - must be accompanied with NAME") };
@@ -170,18 +172,19 @@ impl<'a> Request<'a> {
         Ok(())
     }
 
-    fn apply(&mut self, args: &mut Arguments<'a>) -> Result<(), Error> {
-        let expression = args.value().map_err(|bad| bad.of("APPLY/FILTER"))?;
-        let name = if args.accept("AS") { args.value().or_else(|_| refuse("AS needs argument"))? } else { expression };
+    fn parse_apply(&mut self, args: &mut Arguments<'a>) -> Result<(), Error> {
+        let expression = args.next_value().map_err(|bad| bad.for_option("APPLY/FILTER"))?;
+        let name =
+            if args.accept("AS") { args.next_value().or_else(|_| refuse("AS needs argument"))? } else { expression };
         self.clauses.push(Clause::Apply { expression, name });
         Ok(())
     }
 
-    fn group(&mut self, args: &mut Arguments<'a>) -> Result<(), Error> {
+    fn parse_groupby(&mut self, args: &mut Arguments<'a>) -> Result<(), Error> {
         if self.groupings == GROUPINGS_MAX {
             return refuse(format!("An aggregation is limited to {GROUPINGS_MAX} GROUPBY steps"));
         }
-        let properties = args.counted().map_err(|bad| bad.of("GROUPBY"))?;
+        let properties = args.next_counted_list().map_err(|bad| bad.for_option("GROUPBY"))?;
         if let Some(name) = properties.iter().find(|name| !name.starts_with(b"@")) {
             return refuse(format!(
                 "Bad arguments for GROUPBY: Unknown property `{0}`. Did you mean `@{0}`?",
@@ -190,9 +193,9 @@ impl<'a> Request<'a> {
         }
         let mut reducers = Vec::new();
         while args.accept("REDUCE") {
-            let function = args.value().map_err(|bad| bad.of("REDUCE"))?;
-            let counted = args.counted().map_err(|bad| bad.of(&excerpt(function)))?;
-            let name = args.accept("AS").then(|| args.value()).transpose().map_err(|bad| bad.of("AS"))?;
+            let function = args.next_value().map_err(|bad| bad.for_option("REDUCE"))?;
+            let counted = args.next_counted_list().map_err(|bad| bad.for_option(&excerpt(function)))?;
+            let name = args.accept("AS").then(|| args.next_value()).transpose().map_err(|bad| bad.for_option("AS"))?;
             reducers.push(ReduceClause { function, args: counted, name });
         }
         self.clauses.push(Clause::Group { properties, reducers });
@@ -201,21 +204,21 @@ impl<'a> Request<'a> {
         Ok(())
     }
 
-    fn sort(&mut self, args: &mut Arguments<'a>, takes_bare_names: bool) -> Result<(), Error> {
-        let sort_limit = self.sort_limit();
+    fn parse_sortby(&mut self, args: &mut Arguments<'a>, takes_bare_names: bool) -> Result<(), Error> {
+        let sort_limit = self.sort_limit_or_insert();
         if sort_limit.order.is_some() {
             return refuse("Multiple SORTBY steps are not allowed. Sort multiple fields in a single step");
         }
         sort_limit.order = Some(parse_order(args, takes_bare_names)?);
         if args.accept("MAX") {
-            let max = args.unsigned().map_err(|_| OptionError::Type.of("MAX"))?;
-            sort_limit.window.get_or_insert(Window::SORT_DEFAULT).count =
-                if max == 0 { Window::SORT_DEFAULT.count } else { max };
+            let max = args.next_unsigned().map_err(|_| OptionError::Type.for_option("MAX"))?;
+            sort_limit.window.get_or_insert(LimitWindow::SORT_DEFAULT).count =
+                if max == 0 { LimitWindow::SORT_DEFAULT.count } else { max };
         }
         Ok(())
     }
 
-    fn sort_limit(&mut self) -> &mut SortLimit {
+    fn sort_limit_or_insert(&mut self) -> &mut SortLimit {
         let at = *self.sort_limit_at.get_or_insert_with(|| {
             self.clauses.push(Clause::SortLimit(SortLimit::default()));
             self.clauses.len() - 1
@@ -229,9 +232,9 @@ fn parse_cursor(args: &mut Arguments<'_>) -> Result<CursorOptions, Error> {
     let mut options = CURSOR_DEFAULTS;
     loop {
         if args.accept("COUNT") {
-            options.count = args.positive().map_err(|bad| bad.of("COUNT"))?;
+            options.count = args.next_positive().map_err(|bad| bad.for_option("COUNT"))?;
         } else if args.accept("MAXIDLE") {
-            let idle_ms = args.positive().map_err(|bad| bad.of("MAXIDLE"))?;
+            let idle_ms = args.next_positive().map_err(|bad| bad.for_option("MAXIDLE"))?;
             options.idle_ms_max = CURSOR_DEFAULTS.idle_ms_max.min(idle_ms as u64);
         } else {
             return Ok(options);

@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use bytes::Bytes;
 
 use super::row::{Row, Slot};
-use crate::arguments::{Arguments, keyword};
+use crate::arguments::{Arguments, uppercase_keyword};
 use crate::budget::Budget;
 use crate::collector::top_k::TopK;
 use crate::error::{Error, excerpt, refuse};
@@ -23,8 +23,8 @@ pub(super) enum Direction {
 /// Parses SORTBY's argument count and sort keys. With `takes_bare_names`, a property may lack its `@` prefix.
 pub(super) fn parse_order(args: &mut Arguments<'_>, takes_bare_names: bool) -> Result<Vec<(Bytes, Direction)>, Error> {
     let mut order = Vec::new();
-    for word in args.counted().map_err(|bad| bad.of("SORTBY"))? {
-        match (keyword(word).as_str(), order.last_mut()) {
+    for word in args.next_counted_list().map_err(|bad| bad.for_option("SORTBY"))? {
+        match (uppercase_keyword(word).as_str(), order.last_mut()) {
             ("ASC", Some((_, direction))) => *direction = Direction::Ascending,
             ("DESC", Some((_, direction))) => *direction = Direction::Descending,
             _ if word.starts_with(b"@") => order.push((word.slice(1..), Direction::Ascending)),
@@ -40,23 +40,23 @@ pub(super) fn parse_order(args: &mut Arguments<'_>, takes_bare_names: bool) -> R
 
 /// The rows that LIMIT keeps.
 #[derive(Clone, Copy)]
-pub(super) struct Window {
+pub(super) struct LimitWindow {
     pub(super) offset: usize,
     pub(super) count: usize,
 }
 
-impl Window {
-    pub(super) const ALL: Window = Window { offset: 0, count: usize::MAX };
+impl LimitWindow {
+    pub(super) const ALL: LimitWindow = LimitWindow { offset: 0, count: usize::MAX };
     /// Redis's default for a SORTBY without MAX or LIMIT: the first ten rows.
-    pub(super) const SORT_DEFAULT: Window = Window { offset: 0, count: 10 };
+    pub(super) const SORT_DEFAULT: LimitWindow = LimitWindow { offset: 0, count: 10 };
 
-    pub(super) fn parse(args: &mut Arguments<'_>) -> Result<Window, Error> {
+    pub(super) fn parse(args: &mut Arguments<'_>) -> Result<LimitWindow, Error> {
         if args.rest().len() < 2 {
             return refuse("LIMIT requires two arguments");
         }
-        match (args.unsigned(), args.unsigned()) {
+        match (args.next_unsigned(), args.next_unsigned()) {
             (Ok(1..), Ok(0)) => refuse("The `offset` of the LIMIT must be 0 when `num` is 0"),
-            (Ok(offset), Ok(count)) => Ok(Window { offset, count }),
+            (Ok(offset), Ok(count)) => Ok(LimitWindow { offset, count }),
             _ => refuse("LIMIT needs two numeric arguments"),
         }
     }
@@ -77,8 +77,8 @@ pub(super) enum SortKey {
 impl SortKey {
     pub(super) fn new(value: Option<&Value>, direction: Direction) -> SortKey {
         match (value, direction) {
-            (Some(value), Direction::Ascending) => SortKey::Ascending(value.plain().clone()),
-            (Some(value), Direction::Descending) => SortKey::Descending(Reverse(value.plain().clone())),
+            (Some(value), Direction::Ascending) => SortKey::Ascending(value.without_printed_form().clone()),
+            (Some(value), Direction::Descending) => SortKey::Descending(Reverse(value.without_printed_form().clone())),
             (None, _) => SortKey::Missing,
         }
     }
@@ -100,7 +100,7 @@ pub(super) struct Sorter<'p> {
 }
 
 impl<'p> Sorter<'p> {
-    pub(super) fn new(order: &'p [(Slot, Direction)], window: Window) -> Sorter<'p> {
+    pub(super) fn new(order: &'p [(Slot, Direction)], window: LimitWindow) -> Sorter<'p> {
         Sorter { order, offset: window.offset, best: TopK::new(window.end()), tie_breaker: 0 }
     }
 

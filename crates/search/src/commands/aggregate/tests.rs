@@ -58,7 +58,7 @@ impl Shop {
     }
 
     fn within(&self, line: &str, work_max: usize, bytes_max: usize) -> Result<String, Error> {
-        let documents = self.documents.within(&self.index, work_max, bytes_max);
+        let documents = self.documents.index_view_with_budget(&self.index, work_max, bytes_max);
         aggregate(&self.index, &words(line), ProtocolVersion::Resp2, &documents).map(|reply| shown(&reply))
     }
 

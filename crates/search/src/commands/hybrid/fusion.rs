@@ -47,16 +47,18 @@ impl<'a> Fusion<'a> {
         }
         let mut settings = ClauseOptions::default();
         let method = if args.accept("RRF") {
-            settings.read(
+            settings.parse_all(
                 "RRF",
-                args.counted().map_err(|bad| bad.of("RRF"))?,
+                args.next_counted_list().map_err(|bad| bad.for_option("RRF"))?,
                 &["CONSTANT", "WINDOW", YIELD_SCORE_AS],
             )?;
-            Method::ReciprocalRank { constant: settings.number("CONSTANT", 0.0)?.unwrap_or(RRF_CONSTANT_DEFAULT) }
+            Method::ReciprocalRank {
+                constant: settings.get_float_at_least("CONSTANT", 0.0)?.unwrap_or(RRF_CONSTANT_DEFAULT),
+            }
         } else if args.accept("LINEAR") {
-            let words = args.counted().map_err(|bad| bad.of("LINEAR"))?;
-            settings.read("LINEAR", words, &["ALPHA", "BETA", "WINDOW", YIELD_SCORE_AS])?;
-            match (settings.number("ALPHA", f64::MIN)?, settings.number("BETA", f64::MIN)?) {
+            let words = args.next_counted_list().map_err(|bad| bad.for_option("LINEAR"))?;
+            settings.parse_all("LINEAR", words, &["ALPHA", "BETA", "WINDOW", YIELD_SCORE_AS])?;
+            match (settings.get_float_at_least("ALPHA", f64::MIN)?, settings.get_float_at_least("BETA", f64::MIN)?) {
                 (Some(alpha), Some(beta)) => Method::Linear { weights: [alpha, beta] },
                 (None, None) => Method::Linear { weights: LINEAR_WEIGHTS_DEFAULT },
                 _ => return refuse("LINEAR requires both ALPHA and BETA, or neither"),
@@ -67,7 +69,7 @@ impl<'a> Fusion<'a> {
         settings.accept(args, &[YIELD_SCORE_AS])?;
         Ok(Fusion {
             method,
-            window: settings.count("WINDOW")?.unwrap_or(WINDOW_DEFAULT),
+            window: settings.get_result_count("WINDOW")?.unwrap_or(WINDOW_DEFAULT),
             score_name: settings.get(YIELD_SCORE_AS),
         })
     }
@@ -99,7 +101,7 @@ impl<'a> Fusion<'a> {
 }
 
 /// The text (0) or vector (1) ranking with its original scores. WITHCURSOR returns the two separately.
-pub(super) fn unfused(rankings: &[Ranking; 2], subquery: usize) -> impl ExactSizeIterator<Item = HybridHit<'_>> {
+pub(super) fn unfused_hits(rankings: &[Ranking; 2], subquery: usize) -> impl ExactSizeIterator<Item = HybridHit<'_>> {
     rankings[subquery].iter().map(move |(key, score)| HybridHit {
         key,
         score: *score,

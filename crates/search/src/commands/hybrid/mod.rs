@@ -24,13 +24,13 @@ use crate::collector::partial_result::PartialResult;
 use crate::commands::aggregate::{self, CursorOptions, HybridPlan};
 use crate::documents::Documents;
 use crate::error::Error;
-use crate::execute::count_terms;
 use crate::execute::matcher::TermDetail;
+use crate::execute::query_doc_frequencies;
 use crate::execute::score;
 use crate::index::IndexDefinition;
 
 /// The constant reported as `execution_time`. This crate has no clock, but clients expect a positive time.
-const EXECUTION_MS: f64 = 0.001;
+const PLACEHOLDER_EXECUTION_MS: f64 = 0.001;
 
 /// FT.HYBRID. After WITHCURSOR the reply maps `SEARCH` and `VSIM` each to one page with all rows of that subquery, and the cursor 0.
 /// The caller may replace these by cursors with the [`hybrid_cursor_options`].
@@ -49,7 +49,7 @@ pub fn hybrid(
     let entry = |(name, value)| (Reply::Simple(name), value);
     if request.steps.cursor.is_some() {
         let page = |subquery: usize| -> Result<Reply, Error> {
-            let (total, rows) = plan.run(fusion::unfused(&rankings, subquery), documents)?;
+            let (total, rows) = plan.run(fusion::unfused_hits(&rankings, subquery), documents)?;
             Ok(Reply::Array(vec![aggregate::rows_reply(total, rows, protocol), Reply::Integer(0)]))
         };
         return Ok(Reply::Map([("SEARCH", page(0)?), ("VSIM", page(1)?)].map(entry).into()));
@@ -59,7 +59,7 @@ pub fn hybrid(
         ("total_results", Reply::Integer(total as i64)),
         ("results", Reply::Array(rows)),
         ("warnings", Reply::Array(Vec::new())),
-        ("execution_time", Reply::Double(EXECUTION_MS)),
+        ("execution_time", Reply::Double(PLACEHOLDER_EXECUTION_MS)),
     ];
     Ok(Reply::Map(entries.map(entry).into()))
 }
@@ -78,12 +78,12 @@ pub(crate) fn shard_top_keys(
     documents: &dyn Documents,
 ) -> Result<PartialResult, Error> {
     let (_, subqueries) = parse(index, args, documents)?;
-    if !has_global_stats && score::detail(&subqueries.text) > TermDetail::Verdict {
-        count_terms(index, &subqueries.text, documents)?;
+    if !has_global_stats && score::required_term_detail(&subqueries.text) > TermDetail::Verdict {
+        query_doc_frequencies(index, &subqueries.text, documents)?;
         return Ok(PartialResult { needs_sums: true, ..PartialResult::default() });
     }
     let keys = subqueries.rank(index, documents)?.into_iter().flatten().map(|(key, _)| key);
-    Ok(PartialResult::of(BTreeSet::from_iter(keys)))
+    Ok(PartialResult::from_items(BTreeSet::from_iter(keys)))
 }
 
 fn parse<'a>(

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::fusion::Fusion;
 use super::vector::VectorSubquery;
-use crate::arguments::{Arguments, OptionError, keyword};
+use crate::arguments::{Arguments, OptionError, uppercase_keyword};
 use crate::commands::aggregate::{self, ScoreNames};
 use crate::commands::search::RESULTS_MAX;
 use crate::error::{Error, excerpt, refuse};
@@ -29,20 +29,20 @@ impl<'a> Request<'a> {
         if !args.accept("SEARCH") {
             return refuse("SEARCH argument is required");
         }
-        let text = args.value().map_err(|bad| bad.of("SEARCH"))?;
+        let text = args.next_value().map_err(|bad| bad.for_option("SEARCH"))?;
         let (mut options, mut search) = (QueryOptions::default(), ClauseOptions::default());
         options.dialect = 2;
         options.prefers_short_keys = true;
         while !args.accept("VSIM") {
             let Some(word) = args.peek() else { return refuse("VSIM argument is required") };
-            if matches!(keyword(word).as_str(), "SCORER" | "BM25STD_TANH_FACTOR") {
-                options.accept(args)?;
+            if matches!(uppercase_keyword(word).as_str(), "SCORER" | "BM25STD_TANH_FACTOR") {
+                options.accept_common_option(args)?;
             } else if !search.accept(args, &[YIELD_SCORE_AS])? {
-                return unknown(word, "SEARCH");
+                return refuse_unknown_argument(word, "SEARCH");
             }
         }
         let (vector, fusion) = (VectorSubquery::parse(args)?, Fusion::parse(args)?);
-        let steps = aggregate::Request::parse_for_ranking(args, all.len(), options)?;
+        let steps = aggregate::Request::parse_hybrid_clauses(args, all.len(), options)?;
         if steps.options.dialect == 1 {
             return refuse("FT.HYBRID requires DIALECT 2 or higher");
         }
@@ -54,7 +54,7 @@ impl<'a> Request<'a> {
     }
 }
 
-fn unknown<T>(word: &[u8], clause: &str) -> Result<T, Error> {
+fn refuse_unknown_argument<T>(word: &[u8], clause: &str) -> Result<T, Error> {
     refuse(format!("Unknown argument `{}` in {clause}", excerpt(word)))
 }
 
@@ -69,42 +69,42 @@ impl<'a> ClauseOptions<'a> {
         if self.get(name).is_some() {
             return refuse(format!("Duplicate {name} argument"));
         }
-        self.0.push((name, args.value().map_err(|bad| bad.of(name))?));
+        self.0.push((name, args.next_value().map_err(|bad| bad.for_option(name))?));
         Ok(true)
     }
 
     /// Parses all of `words` as options of `clause`. Fails for an option that is not among `names`.
-    pub(super) fn read(&mut self, clause: &str, words: &'a [Bytes], names: &[&'static str]) -> Result<(), Error> {
+    pub(super) fn parse_all(&mut self, clause: &str, words: &'a [Bytes], names: &[&'static str]) -> Result<(), Error> {
         let args = &mut Arguments::new(words);
         while self.accept(args, names)? {}
-        args.peek().map_or(Ok(()), |word| unknown(word, clause))
+        args.peek().map_or(Ok(()), |word| refuse_unknown_argument(word, clause))
     }
 
     pub(super) fn get(&self, name: &str) -> Option<&'a Bytes> {
         self.0.iter().find(|(own, _)| *own == name).map(|(_, value)| *value)
     }
 
-    fn parsed<T>(
+    fn get_parsed<T>(
         &self,
         name: &str,
         parse: impl Fn(&mut Arguments<'a>) -> Result<T, OptionError>,
     ) -> Result<Option<T>, Error> {
         let parsed = self.get(name).map(|value| parse(&mut Arguments::new(std::slice::from_ref(value))));
-        parsed.transpose().map_err(|bad| bad.of(name))
+        parsed.transpose().map_err(|bad| bad.for_option(name))
     }
 
     /// Parses the option `name` as a document count, from 1 to [`RESULTS_MAX`].
-    pub(super) fn count(&self, name: &str) -> Result<Option<usize>, Error> {
-        match self.parsed(name, Arguments::positive)? {
+    pub(super) fn get_result_count(&self, name: &str) -> Result<Option<usize>, Error> {
+        match self.get_parsed(name, Arguments::next_positive)? {
             Some(count) if count > RESULTS_MAX => refuse(format!("{name} exceeds maximum of {RESULTS_MAX}")),
             count => Ok(count),
         }
     }
 
     /// Parses the option `name` as a finite number of at least `min`.
-    pub(super) fn number(&self, name: &str, min: f64) -> Result<Option<f64>, Error> {
-        self.parsed(name, |args| {
-            Some(args.float()?).filter(|number| (min..=f64::MAX).contains(number)).ok_or(OptionError::Bounds)
+    pub(super) fn get_float_at_least(&self, name: &str, min: f64) -> Result<Option<f64>, Error> {
+        self.get_parsed(name, |args| {
+            Some(args.next_float()?).filter(|number| (min..=f64::MAX).contains(number)).ok_or(OptionError::Bounds)
         })
     }
 }

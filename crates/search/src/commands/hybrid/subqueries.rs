@@ -8,7 +8,7 @@ use crate::budget::Budget;
 use crate::collector::top_k::{TopK, sortable_bits};
 use crate::documents::Documents;
 use crate::error::{Error, refuse};
-use crate::execute::{CollectOptions, MatchedKey, for_each_key};
+use crate::execute::{CollectOptions, MatchedKey, for_each_matched_key};
 use crate::index::IndexDefinition;
 use crate::query::{Condition, Node, Query, TermSetQuery};
 
@@ -44,14 +44,19 @@ impl Subqueries {
         clear_weights_of_tags(&mut text.root, &text.probes);
         let metric = request.vector.metric(index)?;
         let filter = request.vector.filter.map(|filter| parse(filter, "FILTER")).transpose()?;
-        Ok(Subqueries { text, vector: request.vector.query(index, filter, window, options, budget)?, metric, window })
+        Ok(Subqueries {
+            text,
+            vector: request.vector.build_query(index, filter, window, options, budget)?,
+            metric,
+            window,
+        })
     }
 
     /// Runs the text query (SEARCH) and the vector query (VSIM), and returns the top hits of each.
     pub(super) fn rank(&self, index: &IndexDefinition, documents: &dyn Documents) -> Result<[Ranking; 2], Error> {
         let lowest = |query, wanted, cost_of: fn(&MatchedKey<'_>) -> f64| {
             let mut best = TopK::<((u64, usize), Bytes), f64>::new(self.window);
-            for_each_key(index, query, wanted, documents, &mut |matched| {
+            for_each_matched_key(index, query, wanted, documents, &mut |matched| {
                 let (cost, key) = (cost_of(&matched), matched.key);
                 let rank = (sortable_bits(cost), key.len());
                 if best.threshold().is_some_and(|(bar, last)| (*bar, &last[..]) <= (rank, key)) {

@@ -6,13 +6,13 @@ use bytes::Bytes;
 use dstore_vectors::Metric;
 
 use super::request::{ClauseOptions, YIELD_SCORE_AS};
-use crate::arguments::{Arguments, OptionError, keyword};
+use crate::arguments::{Arguments, OptionError, uppercase_keyword};
 use crate::budget::Budget;
 use crate::error::{Error, excerpt, refuse};
 use crate::index::IndexDefinition;
 use crate::numbers::parse_integer;
 use crate::query::{Condition, Proximity, Query, QueryOptions};
-use crate::schema::Kind;
+use crate::schema::FieldKind;
 
 /// Redis's default for K.
 const K_DEFAULT: usize = 10;
@@ -38,15 +38,15 @@ impl<'a> VectorSubquery<'a> {
         };
         let mut settings = ClauseOptions::default();
         if args.accept("KNN") {
-            let words = args.counted().map_err(|bad| bad.of("KNN"))?;
-            settings.read("KNN", words, &["K", "EF_RUNTIME", "SHARD_K_RATIO", YIELD_SCORE_AS])?;
+            let words = args.next_counted_list().map_err(|bad| bad.for_option("KNN"))?;
+            settings.parse_all("KNN", words, &["K", "EF_RUNTIME", "SHARD_K_RATIO", YIELD_SCORE_AS])?;
         } else if args.accept("RANGE") {
-            settings.read(
+            settings.parse_all(
                 "RANGE",
-                args.counted().map_err(|bad| bad.of("RANGE"))?,
+                args.next_counted_list().map_err(|bad| bad.for_option("RANGE"))?,
                 &["RADIUS", "EPSILON", YIELD_SCORE_AS],
             )?;
-            settings.get("RADIUS").ok_or_else(|| OptionError::Missing.of("RADIUS"))?;
+            settings.get("RADIUS").ok_or_else(|| OptionError::Missing.for_option("RADIUS"))?;
         }
         while settings.accept(args, &["SHARD_K_RATIO", YIELD_SCORE_AS])? {}
         let filter = args.accept("FILTER").then(|| parse_filter(args, &mut settings)).transpose()?;
@@ -60,14 +60,14 @@ impl<'a> VectorSubquery<'a> {
 
     pub(super) fn metric(&self, index: &IndexDefinition) -> Result<Metric, Error> {
         match index.schema.field(self.field).map(|field| &field.kind) {
-            Some(Kind::Vector(options)) => Ok(options.metric),
+            Some(FieldKind::Vector(options)) => Ok(options.metric),
             Some(_) => refuse(format!("Expected a VECTOR field `{}`", excerpt(self.field))),
             None => refuse(format!("Unknown field `{}`", excerpt(self.field))),
         }
     }
 
     /// Builds the vector query, which yields exactly one named distance. `filter` must yield none.
-    pub(super) fn query(
+    pub(super) fn build_query(
         &self,
         index: &IndexDefinition,
         filter: Option<Query>,
@@ -81,8 +81,8 @@ impl<'a> VectorSubquery<'a> {
         let mut own = QueryOptions::default();
         own.dialect = options.dialect;
         own.prefers_short_keys = options.prefers_short_keys;
-        own.accept(&mut Arguments::new(&["PARAMS".into(), "2".into(), "vector".into(), blob.clone()]))?;
-        let mut query = Query::parse(index, &self.text(window)?, &own, budget)?;
+        own.accept_common_option(&mut Arguments::new(&["PARAMS".into(), "2".into(), "vector".into(), blob.clone()]))?;
+        let mut query = Query::parse(index, &self.format_query_text(window)?, &own, budget)?;
         if let Some(Query { root, probes, .. }) = filter {
             query.probes = probes;
             query.root = match query.nearest {
@@ -95,14 +95,14 @@ impl<'a> VectorSubquery<'a> {
 
     /// Builds the vector query's text, without its filter. Values are parsed and formatted again,
     /// so that no argument can change the query's structure.
-    fn text(&self, window: usize) -> Result<Vec<u8>, Error> {
+    fn format_query_text(&self, window: usize) -> Result<Vec<u8>, Error> {
         let mut field = vec![b'@'];
         for &byte in self.field {
             field.extend((byte.is_ascii_punctuation() || byte.is_ascii_whitespace()).then_some(b'\\'));
             field.push(byte);
         }
-        let attributes = self.attributes()?;
-        if let Some(radius) = self.settings.number("RADIUS", 0.0)? {
+        let attributes = self.format_attributes()?;
+        if let Some(radius) = self.settings.get_float_at_least("RADIUS", 0.0)? {
             if FILTER_SETTINGS.iter().any(|name| self.settings.get(name).is_some()) {
                 return refuse("POLICY and BATCH_SIZE require KNN");
             }
@@ -110,20 +110,20 @@ impl<'a> VectorSubquery<'a> {
         }
         // The parser allows HYBRID_POLICY only with a filter, so a placeholder stands in until `query` substitutes the real filter.
         let stand_in = if self.filter.is_some() { "'filter'" } else { "*" };
-        let count = self.settings.count("K")?.unwrap_or(K_DEFAULT).min(window);
+        let count = self.settings.get_result_count("K")?.unwrap_or(K_DEFAULT).min(window);
         Ok([format!("{stand_in}=>[KNN {count} ").into(), field, format!(" $vector]=>{{{attributes}}}").into()].concat())
     }
 
-    fn attributes(&self) -> Result<String, Error> {
+    fn format_attributes(&self) -> Result<String, Error> {
         let mut text = String::from("$YIELD_DISTANCE_AS: __vsim_distance");
         for name in ["EF_RUNTIME", "BATCH_SIZE", "EPSILON", "SHARD_K_RATIO"] {
-            text.extend(self.settings.number(name, 0.0)?.map(|number| format!("; ${name}: {number}")));
+            text.extend(self.settings.get_float_at_least(name, 0.0)?.map(|number| format!("; ${name}: {number}")));
         }
-        text += match self.settings.get("POLICY").map(|word| keyword(word)).as_deref() {
+        text += match self.settings.get("POLICY").map(|word| uppercase_keyword(word)).as_deref() {
             None => "",
             Some("ADHOC" | "ADHOC_BF") => "; $HYBRID_POLICY: ADHOC_BF",
             Some("BATCHES") => "; $HYBRID_POLICY: BATCHES",
-            Some(_) => return Err(OptionError::Unknown.of("POLICY")),
+            Some(_) => return Err(OptionError::Unknown.for_option("POLICY")),
         };
         Ok(text)
     }
@@ -132,10 +132,11 @@ impl<'a> VectorSubquery<'a> {
 /// Parses FILTER's query and options, with or without a leading argument count.
 fn parse_filter<'a>(args: &mut Arguments<'a>, settings: &mut ClauseOptions<'a>) -> Result<&'a Bytes, Error> {
     let is_counted = args.peek().is_some_and(|word| parse_integer(word).is_some());
-    let words = if is_counted { args.counted() } else { args.value().map(std::slice::from_ref) };
-    let (query, rest) =
-        words.and_then(|words| words.split_first().ok_or(OptionError::Missing)).map_err(|bad| bad.of("FILTER"))?;
-    settings.read("FILTER", rest, &FILTER_SETTINGS)?;
+    let words = if is_counted { args.next_counted_list() } else { args.next_value().map(std::slice::from_ref) };
+    let (query, rest) = words
+        .and_then(|words| words.split_first().ok_or(OptionError::Missing))
+        .map_err(|bad| bad.for_option("FILTER"))?;
+    settings.parse_all("FILTER", rest, &FILTER_SETTINGS)?;
     while settings.accept(args, &FILTER_SETTINGS)? {}
     Ok(query)
 }

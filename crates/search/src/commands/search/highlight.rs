@@ -7,30 +7,30 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use crate::arguments::{Arguments, OptionError};
-use crate::budget::{Budget, Scope};
+use crate::budget::{Budget, ScopedBudget};
 use crate::documents::Document;
 use crate::error::{Error, excerpt, refuse};
 use crate::execute::matcher::{Matcher, TermDetail, TermId};
 use crate::index::IndexDefinition;
 use crate::index::field_values::{FieldValues, IndexingOutcome};
 use crate::query::Query;
-use crate::schema::{Field, Kind, TextOptions};
-use crate::tokenizer::{Language, is_separator, words};
+use crate::schema::{Field, FieldKind, TextOptions};
+use crate::tokenizer::{Language, is_separator, word_ranges};
 
 /// The assumed word length with which SUMMARIZE converts LEN from words to bytes, as in Redis.
-const WORD_BYTES: usize = 6;
+const ASSUMED_WORD_BYTES: usize = 6;
 /// Matches that are at most this many words apart are in one fragment.
-const FRAGMENT_GAP_MAX: usize = 8;
+const FRAGMENT_GAP_WORDS_MAX: usize = 8;
 
 /// The options HIGHLIGHT and SUMMARIZE. Each may be repeated for other fields.
 #[derive(Default)]
 pub(super) struct HighlightOptions<'a> {
-    highlights: Vec<ForFields<'a, Tags<'a>>>,
-    summaries: Vec<ForFields<'a, SummarizeOptions<'a>>>,
+    highlights: Vec<FieldScopedOptions<'a, Tags<'a>>>,
+    summaries: Vec<FieldScopedOptions<'a, SummarizeOptions<'a>>>,
 }
 
 /// The field names and options of one HIGHLIGHT or SUMMARIZE clause. An empty list means all fields.
-type ForFields<'a, T> = (&'a [Bytes], T);
+type FieldScopedOptions<'a, T> = (&'a [Bytes], T);
 
 #[derive(Clone, Copy, Default)]
 struct Tags<'a> {
@@ -46,10 +46,10 @@ struct SummarizeOptions<'a> {
 }
 
 impl<'a> HighlightOptions<'a> {
-    pub(super) fn take_highlight(&mut self, args: &mut Arguments<'a>) -> Result<(), OptionError> {
-        let fields = if args.accept("FIELDS") { args.counted()? } else { &[] };
+    pub(super) fn parse_highlight(&mut self, args: &mut Arguments<'a>) -> Result<(), OptionError> {
+        let fields = if args.accept("FIELDS") { args.next_counted_list()? } else { &[] };
         let tags = if args.accept("TAGS") {
-            Tags { open: args.value()?, close: args.value()? }
+            Tags { open: args.next_value()?, close: args.next_value()? }
         } else {
             Tags { open: b"<b>", close: b"</b>" }
         };
@@ -57,16 +57,16 @@ impl<'a> HighlightOptions<'a> {
         Ok(())
     }
 
-    pub(super) fn take_summarize(&mut self, args: &mut Arguments<'a>) -> Result<(), OptionError> {
-        let fields = if args.accept("FIELDS") { args.counted()? } else { &[] };
+    pub(super) fn parse_summarize(&mut self, args: &mut Arguments<'a>) -> Result<(), OptionError> {
+        let fields = if args.accept("FIELDS") { args.next_counted_list()? } else { &[] };
         let mut fragments = SummarizeOptions { count: 3, words: 20, separator: b"... " };
         loop {
             if args.accept("FRAGS") {
-                fragments.count = args.unsigned()?;
+                fragments.count = args.next_unsigned()?;
             } else if args.accept("LEN") {
-                fragments.words = args.unsigned()?;
+                fragments.words = args.next_unsigned()?;
             } else if args.accept("SEPARATOR") {
-                fragments.separator = args.value()?;
+                fragments.separator = args.next_value()?;
             } else {
                 self.summaries.push((fields, fragments));
                 return Ok(());
@@ -76,7 +76,11 @@ impl<'a> HighlightOptions<'a> {
 }
 
 /// Returns the options of the last clause that applies to the field `name`.
-fn setting<T: Copy>(settings: &[ForFields<'_, T>], name: &Bytes, budget: &dyn Budget) -> Result<Option<T>, Error> {
+fn options_for_field<T: Copy>(
+    settings: &[FieldScopedOptions<'_, T>],
+    name: &Bytes,
+    budget: &dyn Budget,
+) -> Result<Option<T>, Error> {
     for (fields, setting) in settings.iter().rev() {
         budget.spend((5 + name.len() / 16) * fields.len())?;
         if fields.is_empty() || fields.contains(name) {
@@ -137,32 +141,39 @@ impl<'a> Highlighter<'a> {
     }
 
     /// Finds the query terms that `document` matches, for the following calls of `mark`.
-    pub(super) fn read(&mut self, document: Document<'_>) -> Result<(), Error> {
+    pub(super) fn find_matched_terms(&mut self, document: Document<'_>) -> Result<(), Error> {
         self.matched.clear();
-        let scope = Scope::new(self.budget);
-        let IndexingOutcome::Indexed(field_values) = FieldValues::of(self.index, document, &scope)? else {
+        let scope = ScopedBudget::new(self.budget);
+        let IndexingOutcome::Indexed(field_values) = FieldValues::extract_within_limits(self.index, document, &scope)?
+        else {
             return Ok(());
         };
         self.language = field_values.language;
-        self.matcher.read(&field_values)?;
-        if let Some((hit, _)) = self.matcher.test(&field_values, &scope)? {
+        self.matcher.analyze_document(&field_values)?;
+        if let Some((hit, _)) = self.matcher.match_current_document(&field_values, &scope)? {
             hit.for_each_term(&mut |term| _ = self.matched.insert(term));
         }
         Ok(())
     }
 
     /// Highlights or summarizes `text` in place, if it comes from an indexed TEXT field. `name` is the field's alias in the reply.
-    pub(super) fn mark(&mut self, name: &Bytes, field_name: &[u8], text: &mut Bytes) -> Result<(), Error> {
-        let Some(&Field { kind: Kind::Text(options), indexed: true, .. }) = self.index.schema.field(field_name) else {
+    pub(super) fn highlight_or_summarize(
+        &mut self,
+        name: &Bytes,
+        field_name: &[u8],
+        text: &mut Bytes,
+    ) -> Result<(), Error> {
+        let Some(&Field { kind: FieldKind::Text(options), indexed: true, .. }) = self.index.schema.field(field_name)
+        else {
             return Ok(());
         };
-        let tags = setting(&self.markup.highlights, name, self.budget)?;
-        let fragments = setting(&self.markup.summaries, name, self.budget)?;
+        let tags = options_for_field(&self.markup.highlights, name, self.budget)?;
+        let fragments = options_for_field(&self.markup.summaries, name, self.budget)?;
         if tags.is_none() && fragments.is_none() {
             return Ok(());
         }
-        let scope = Scope::new(self.budget);
-        let occurrences = self.occurrences(text, options, &scope)?;
+        let scope = ScopedBudget::new(self.budget);
+        let occurrences = self.find_occurrences(text, options, &scope)?;
         let mut writer = SnippetWriter {
             text,
             language: self.language,
@@ -171,7 +182,7 @@ impl<'a> Highlighter<'a> {
             out: Vec::new(),
         };
         match fragments {
-            Some(fragments) if !occurrences.is_empty() => writer.fragments(&occurrences, fragments)?,
+            Some(fragments) if !occurrences.is_empty() => writer.write_best_fragments(&occurrences, fragments)?,
             Some(fragments) if tags.is_none() => writer.write_first_words(fragments)?,
             _ => writer.write_tagged(0..text.len(), &occurrences)?,
         }
@@ -179,11 +190,17 @@ impl<'a> Highlighter<'a> {
         Ok(())
     }
 
-    fn occurrences(&mut self, text: &[u8], options: TextOptions, scope: &Scope<'_>) -> Result<Vec<Occurrence>, Error> {
+    fn find_occurrences(
+        &mut self,
+        text: &[u8],
+        options: TextOptions,
+        scope: &ScopedBudget<'_>,
+    ) -> Result<Vec<Occurrence>, Error> {
         scope.spend(20 * text.len())?;
         let (mut occurrences, mut position) = (Vec::<Occurrence>::new(), 0);
-        for bytes in words(text, self.language) {
-            let Some(mut terms) = self.matcher.terms_of(&text[bytes.clone()], self.language, options)? else {
+        for bytes in word_ranges(text, self.language) {
+            let Some(mut terms) = self.matcher.query_terms_for_word(&text[bytes.clone()], self.language, options)?
+            else {
                 continue;
             };
             if let Some(term) = terms.find(|term| self.matched.contains(term)) {
@@ -230,9 +247,9 @@ impl SnippetWriter<'_> {
     }
 
     /// Writes the fragments with the most different terms, in the order of the text.
-    fn fragments(&mut self, occurrences: &[Occurrence], options: SummarizeOptions<'_>) -> Result<(), Error> {
+    fn write_best_fragments(&mut self, occurrences: &[Occurrence], options: SummarizeOptions<'_>) -> Result<(), Error> {
         let mut chosen: Vec<&[Occurrence]> =
-            occurrences.chunk_by(|a, b| b.position - a.position <= FRAGMENT_GAP_MAX).collect();
+            occurrences.chunk_by(|a, b| b.position - a.position <= FRAGMENT_GAP_WORDS_MAX).collect();
         chosen.sort_by_cached_key(|fragment| Reverse(BTreeSet::from_iter(fragment.iter().map(|word| word.term)).len()));
         chosen.truncate(options.count);
         chosen.sort_by_key(|fragment| fragment[0].position);
@@ -242,9 +259,9 @@ impl SnippetWriter<'_> {
             let mut part = first.bytes.start..last.bytes.end;
             let other_words = last.position + 1 - first.position - fragment.len();
             if options.words > other_words {
-                let context = ((options.words - other_words) / 2).saturating_mul(WORD_BYTES);
+                let context = ((options.words - other_words) / 2).saturating_mul(ASSUMED_WORD_BYTES);
                 let next_start = chosen.get(at + 1).map_or(self.text.len() - 1, |next| next[0].bytes.start);
-                part.start = self.next_word(part.start.saturating_sub(context).max(previous_end)..part.start);
+                part.start = self.next_word_start(part.start.saturating_sub(context).max(previous_end)..part.start);
                 if part.end < next_start {
                     part.end = self
                         .last_word_end(part.end..part.end.saturating_add(context).min(next_start) + 1)
@@ -262,7 +279,7 @@ impl SnippetWriter<'_> {
 
     /// Writes the first words of a text without matches.
     fn write_first_words(&mut self, options: SummarizeOptions<'_>) -> Result<(), Error> {
-        let limit = options.count.saturating_mul(options.words).saturating_add(1).saturating_mul(WORD_BYTES);
+        let limit = options.count.saturating_mul(options.words).saturating_add(1).saturating_mul(ASSUMED_WORD_BYTES);
         let end = (limit < self.text.len()).then(|| self.last_word_end(0..limit)).flatten();
         self.push(&self.text[..end.unwrap_or(self.text.len())])?;
         self.squeeze_spaces(0);
@@ -275,7 +292,7 @@ impl SnippetWriter<'_> {
     }
 
     /// The start of the first word after a separator in this part of the text, or else the part's end.
-    fn next_word(&self, part: Range<usize>) -> usize {
+    fn next_word_start(&self, part: Range<usize>) -> usize {
         if let Some(at) = part.clone().find(|&at| self.is_chinese_at(at)) {
             return at;
         }

@@ -16,12 +16,12 @@ pub(crate) use request::Request;
 
 use crate::collector::partial_result::PartialResult;
 use crate::collector::top_k::{TopK, sortable_bits};
-use crate::documents::fields::Fields;
+use crate::documents::fields::FieldsToLoad;
 use crate::documents::{Document, Documents};
 use crate::error::{Error, excerpt, refuse};
 use crate::execute::matcher::{Distances, TermDetail};
 use crate::execute::score;
-use crate::execute::{CollectOptions, count_matches, count_terms, for_each_key, list_matches};
+use crate::execute::{CollectOptions, count_matches, for_each_matched_key, list_matches, query_doc_frequencies};
 use crate::index::IndexDefinition;
 use crate::numbers::format_significant;
 use crate::query::{Query, Scorer};
@@ -43,9 +43,9 @@ pub fn search(
     let (request, query) = Request::parse(index, args, documents)?;
     let order = Order::new(index, &request, &query)?;
     let mut projection = Projection::new(index, &request, &query, documents)?;
-    let (total, page) = rank(index, &request, &query, order, documents)?;
+    let (total, page) = collect_result_page(index, &request, &query, order, documents)?;
     let entry = |(name, value)| (Reply::Simple(name), value);
-    let mut fields = if request.no_content { Fields::default() } else { projection.fields() };
+    let mut fields = if request.no_content { FieldsToLoad::default() } else { projection.fields_to_load() };
     if let Some(payload) = index.options.payload_field.as_ref().filter(|_| request.with_payloads) {
         payload.add_to(&mut fields);
     }
@@ -53,7 +53,8 @@ pub fn search(
     for row in page {
         documents.spend(200)?;
         documents.hold(12 * size_of::<Reply>())?;
-        let reply_parts = reply_parts(index, &request, &mut projection, &fields, row, documents)?.into_iter().flatten();
+        let reply_parts =
+            hit_reply_parts(index, &request, &mut projection, &fields, row, documents)?.into_iter().flatten();
         match protocol {
             ProtocolVersion::Resp2 => results.extend(reply_parts.map(|(_, value)| value)),
             ProtocolVersion::Resp3 => {
@@ -89,20 +90,22 @@ pub(crate) fn shard_top_keys(
     if query.nearest.is_some() {
         return list_matches(index, &query, with_scores, documents);
     }
-    let needs_counts = with_scores && score::detail(&query) > TermDetail::Verdict;
+    let needs_counts = with_scores && score::required_term_detail(&query) > TermDetail::Verdict;
     // BM25STD.NORM divides by the highest score, so the best-scoring document is needed even if SORTBY leaves it off the page.
     let needs_highest = needs_counts && !is_by_score && query.options.scorer == Scorer::Bm25StdNorm;
     if !has_global_stats && ((needs_counts && is_by_score) || needs_highest) {
-        count_terms(index, &query, documents)?;
+        query_doc_frequencies(index, &query, documents)?;
         return Ok(PartialResult { needs_sums: true, ..PartialResult::default() });
     }
     let request = Request { offset: 0, count: request.offset + request.count, ..request };
-    let (total, mut rows) = rank(index, &request, &query, order, documents)?;
+    let (total, mut rows) = collect_result_page(index, &request, &query, order, documents)?;
     if needs_highest {
-        rows.extend(rank(index, &Request { count: 1, ..Request::default() }, &query, Order::Score, documents)?.1);
+        rows.extend(
+            collect_result_page(index, &Request { count: 1, ..Request::default() }, &query, Order::Score, documents)?.1,
+        );
     }
     let keys = BTreeSet::from_iter(rows.into_iter().map(|row| row.key));
-    Ok(PartialResult { unlisted: total as u64 - keys.len() as u64, ..PartialResult::of(keys) })
+    Ok(PartialResult { unlisted: total as u64 - keys.len() as u64, ..PartialResult::from_items(keys) })
 }
 
 #[derive(Clone, Copy)]
@@ -125,7 +128,7 @@ impl<'a> Order<'a> {
 }
 
 /// A hit on the result page, before its document is loaded.
-struct Row {
+struct PageHit {
     key: Bytes,
     score: f64,
     sort_value: Option<OwnedSortValue>,
@@ -168,13 +171,13 @@ impl<T> Rank<T> {
 }
 
 /// Returns the number of matches, and the rows of the page.
-fn rank(
+fn collect_result_page(
     index: &IndexDefinition,
     request: &Request<'_>,
     query: &Query,
     order: Order<'_>,
     documents: &dyn Documents,
-) -> Result<(i64, Vec<Row>), Error> {
+) -> Result<(i64, Vec<PageHit>), Error> {
     if request.count == 0 {
         return Ok((count_matches(index, query, documents)? as i64, Vec::new()));
     }
@@ -182,11 +185,11 @@ fn rank(
     let best = matches!(order, Order::Score).then_some(request.offset + request.count);
     let wanted = CollectOptions { scores: request.with_scores || best.is_some(), in_order: false, sort_field, best };
     let (mut best, mut total) = (TopK::<Rank<Vec<u8>>, _>::new(request.offset + request.count), 0);
-    let mut sorted_by = Fields::default();
+    let mut sorted_by = FieldsToLoad::default();
     if let Order::Field(_, field) = order {
         field.locator.add_to(&mut sorted_by);
     }
-    let unlisted = for_each_key(index, query, wanted, documents, &mut |matched| {
+    let unlisted = for_each_matched_key(index, query, wanted, documents, &mut |matched| {
         total += 1;
         let mut loaded = None;
         let value = match (order, matched.sort_value) {
@@ -218,22 +221,22 @@ fn rank(
             SortKey::Number(_) => OwnedSortValue::Number(number),
             SortKey::Text(text) => OwnedSortValue::Text(text.into()),
         });
-        Row { key: key.into(), score, sort_value, distances }
+        PageHit { key: key.into(), score, sort_value, distances }
     });
     Ok((unlisted.saturating_add(total) as i64, page.collect()))
 }
 
 /// One element of a hit's reply (id, score, payload, sort key or fields), with its RESP3 map key. None if the request does not ask for it.
-type ReplyPart = Option<(&'static str, Reply)>;
+type HitReplyPart = Option<(&'static str, Reply)>;
 
-fn reply_parts(
+fn hit_reply_parts(
     index: &IndexDefinition,
     request: &Request<'_>,
     projection: &mut Projection<'_>,
-    fields: &Fields,
-    row: Row,
+    fields: &FieldsToLoad,
+    row: PageHit,
     documents: &dyn Documents,
-) -> Result<[ReplyPart; 5], Error> {
+) -> Result<[HitReplyPart; 5], Error> {
     let (mut payload, mut content) = (Reply::Null, Vec::new());
     let payload_field = index.options.payload_field.as_ref().filter(|_| request.with_payloads);
     if !fields.is_empty() {
@@ -245,12 +248,12 @@ fn reply_parts(
                 payload = Reply::Bulk(Bytes::copy_from_slice(text));
             }
             if !request.no_content {
-                content = projection.content(document, &row.distances)?;
+                content = projection.project_document(document, &row.distances)?;
             }
             Ok(())
         })?;
     } else if !request.no_content {
-        content = projection.content(Document::unread(&row.key), &row.distances)?;
+        content = projection.project_document(Document::key_only(&row.key), &row.distances)?;
     }
     let sort_key = || match row.sort_value {
         Some(OwnedSortValue::Number(number)) => Reply::Bulk(format!("#{}", format_significant(number, 17)).into()),

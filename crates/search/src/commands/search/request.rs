@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::highlight::HighlightOptions;
-use crate::arguments::{Arguments, keyword};
+use crate::arguments::{Arguments, uppercase_keyword};
 use crate::budget::Budget;
 use crate::error::{Error, excerpt, refuse};
 use crate::index::IndexDefinition;
@@ -49,7 +49,10 @@ impl<'a> Request<'a> {
         let mut options = QueryOptions::default();
         while let Some(word) = args.peek() {
             let position = words.len() - args.rest().len();
-            if !(options.accept(&mut args)? || options.accept_filter(&mut args)? || request.take_option(&mut args)?) {
+            if !(options.accept_common_option(&mut args)?
+                || options.accept_filter(&mut args)?
+                || request.accept_option(&mut args)?)
+            {
                 return refuse(format!("Unknown argument `{}` at position {position} for <main>", excerpt(word)));
             }
         }
@@ -57,23 +60,23 @@ impl<'a> Request<'a> {
     }
 
     /// Reads the next option. Returns whether it is known.
-    fn take_option(&mut self, args: &mut Arguments<'a>) -> Result<bool, Error> {
-        match args.next().map(|word| keyword(word)).unwrap_or_default().as_str() {
+    fn accept_option(&mut self, args: &mut Arguments<'a>) -> Result<bool, Error> {
+        match args.next().map(|word| uppercase_keyword(word)).unwrap_or_default().as_str() {
             "NOCONTENT" => self.no_content = true,
             "WITHSCORES" => self.with_scores = true,
             "WITHPAYLOADS" => self.with_payloads = true,
             "WITHSORTKEYS" => self.with_sort_keys = true,
             // The count is always exact.
             "WITHCOUNT" | "WITHOUTCOUNT" => {}
-            "LIMIT" => self.take_limit(args)?,
+            "LIMIT" => self.parse_limit(args)?,
             "SORTBY" if self.sort_by.is_some() => return refuse("Multiple SORTBY steps are not allowed"),
             "SORTBY" => {
-                self.sort_by = Some(args.value().or_else(|_| refuse("Bad SORTBY arguments"))?);
+                self.sort_by = Some(args.next_value().or_else(|_| refuse("Bad SORTBY arguments"))?);
                 self.descending = !args.accept("ASC") && args.accept("DESC");
             }
-            "RETURN" => self.add_returned(args.counted().map_err(|bad| bad.of("RETURN"))?)?,
-            "HIGHLIGHT" => self.markup.take_highlight(args).or_else(|_| refuse("Bad arguments for HIGHLIGHT"))?,
-            "SUMMARIZE" => self.markup.take_summarize(args).or_else(|_| refuse("Bad arguments for SUMMARIZE"))?,
+            "RETURN" => self.add_return_fields(args.next_counted_list().map_err(|bad| bad.for_option("RETURN"))?)?,
+            "HIGHLIGHT" => self.markup.parse_highlight(args).or_else(|_| refuse("Bad arguments for HIGHLIGHT"))?,
+            "SUMMARIZE" => self.markup.parse_summarize(args).or_else(|_| refuse("Bad arguments for SUMMARIZE"))?,
             "FORMAT" if args.accept("STRING") => {}
             "FORMAT" => return refuse("Only FORMAT STRING is supported"),
             "EXPLAINSCORE" => return refuse("EXPLAINSCORE is not supported"),
@@ -82,11 +85,11 @@ impl<'a> Request<'a> {
         Ok(true)
     }
 
-    fn take_limit(&mut self, args: &mut Arguments<'_>) -> Result<(), Error> {
+    fn parse_limit(&mut self, args: &mut Arguments<'_>) -> Result<(), Error> {
         if args.rest().len() < 2 {
             return refuse("LIMIT requires two arguments");
         }
-        let (Ok(offset), Ok(count)) = (args.unsigned(), args.unsigned()) else {
+        let (Ok(offset), Ok(count)) = (args.next_unsigned(), args.next_unsigned()) else {
             return refuse("LIMIT needs two numeric arguments");
         };
         if count == 0 && offset > 0 {
@@ -103,7 +106,7 @@ impl<'a> Request<'a> {
         Ok(())
     }
 
-    fn add_returned(&mut self, words: &'a [Bytes]) -> Result<(), Error> {
+    fn add_return_fields(&mut self, words: &'a [Bytes]) -> Result<(), Error> {
         self.no_content |= words.is_empty();
         let mut args = Arguments::new(words);
         while let Some(identifier) = args.next() {

@@ -4,16 +4,19 @@
 
 use std::ops::Range;
 
-use super::terms::{BytesMap, TermId, Terms};
-use crate::budget::{Budget, Scope};
+use super::terms::{BytesMap, TermId, TermTable};
+use crate::budget::{Budget, ScopedBudget};
 use crate::error::Error;
 use crate::index::IndexDefinition;
 use crate::index::field_values::FieldValues;
-use crate::schema::{FieldMask, Kind, TextOptions};
-use crate::tokenizer::{Language, PHONETIC_MARK, STEM_MARK, SYNONYM_MARK, marked, normalize, phonetic_code, words};
+use crate::schema::{FieldKind, FieldMask, TextOptions};
+use crate::tokenizer::{
+    Language, PHONETIC_MARK, STEM_TERM_PREFIX, SYNONYM_TERM_PREFIX, normalize, phonetic_code, prefixed_term,
+    word_ranges,
+};
 
 /// The word cache is cleared when it exceeds this size: about 50,000 words.
-const CACHE_BYTES_MAX: usize = 4 << 20;
+const WORD_CACHE_BYTES_MAX: usize = 4 << 20;
 const CACHE_ENTRY_BYTES: usize = 72;
 /// Shorter words are not stemmed. This is Redis's MINSTEMLEN.
 const STEMMED_BYTES_MIN: usize = 4;
@@ -36,7 +39,7 @@ pub(crate) struct Analyzer<'a> {
     /// The TEXT fields to tokenize, each with its position in the schema.
     fields: Vec<(usize, TextOptions)>,
     /// Accounts for the memory of the cache.
-    scope: Scope<'a>,
+    scope: ScopedBudget<'a>,
     /// Caches each word's terms, as a range of `forms`. The key is the word plus all else that affects analysis:
     /// language, field options and `epoch`.
     cache: BytesMap<Range<usize>>,
@@ -50,13 +53,13 @@ impl<'a> Analyzer<'a> {
     pub(crate) fn new(index: &'a IndexDefinition, needed: FieldMask, budget: &'a dyn Budget) -> Analyzer<'a> {
         let fields =
             Vec::from_iter(index.schema.fields.iter().enumerate().filter_map(|(position, field)| match field.kind {
-                Kind::Text(options) if field.mask & needed != 0 => Some((position, options)),
+                FieldKind::Text(options) if field.mask & needed != 0 => Some((position, options)),
                 _ => None,
             }));
         Analyzer {
             index,
             fields,
-            scope: Scope::new(budget),
+            scope: ScopedBudget::new(budget),
             cache: BytesMap::default(),
             forms: Vec::new(),
             word: Vec::new(),
@@ -65,7 +68,11 @@ impl<'a> Analyzer<'a> {
     }
 
     /// Tokenizes a document's TEXT fields, and records their postings in `terms`. Returns the word count, weighted by field.
-    pub(crate) fn read(&mut self, field_values: &FieldValues<'_>, terms: &mut Terms<'_>) -> Result<u32, Error> {
+    pub(crate) fn analyze_text_fields(
+        &mut self,
+        field_values: &FieldValues<'_>,
+        terms: &mut TermTable<'_>,
+    ) -> Result<u32, Error> {
         self.epoch = field_values.epoch;
         let (mut position, mut length) = (0u32, 0u32);
         for needed in 0..self.fields.len() {
@@ -80,8 +87,10 @@ impl<'a> Analyzer<'a> {
                 let empty = (text.is_empty() && field.indexes_empty).then_some(0..0);
                 // As in Redis, an empty text takes a position even if it is not indexed.
                 position = position.saturating_add((text.is_empty() && !field.indexes_empty).into());
-                for word in words(text, field_values.language).chain(empty) {
-                    let Some(forms) = self.forms(&text[word], field_values.language, options, terms)? else { continue };
+                for word in word_ranges(text, field_values.language).chain(empty) {
+                    let Some(forms) = self.analyze_word(&text[word], field_values.language, options, terms)? else {
+                        continue;
+                    };
                     position = position.saturating_add(1);
                     length = length.saturating_add(weight);
                     for form in forms {
@@ -100,12 +109,12 @@ impl<'a> Analyzer<'a> {
 
     /// Analyzes one word, and returns those of its terms that `terms` tracks. `None` for a stop word, or a word that
     /// normalizes to nothing.
-    pub(super) fn forms(
+    pub(super) fn analyze_word(
         &mut self,
         raw: &[u8],
         language: Language,
         options: TextOptions,
-        terms: &mut Terms<'_>,
+        terms: &mut TermTable<'_>,
     ) -> Result<Option<&[WordTerm]>, Error> {
         normalize(raw, &mut self.word);
         if self.word.is_empty() && !raw.is_empty() || self.index.options.stop_words.contains(&self.word) {
@@ -113,16 +122,16 @@ impl<'a> Analyzer<'a> {
         }
         // An English stem has the same first letter as its word. Testing that letter lets most words skip the stemmer and the cache.
         let initial = self.word.first().filter(|byte| byte.is_ascii_alphanumeric() && language == Language::default());
-        if !terms.may_match_initial(initial.copied()) {
+        if !terms.may_match_first_byte(initial.copied()) {
             return Ok(Some(&[]));
         }
         let word_len = self.word.len();
-        self.word.extend([language.number(), options.stems.into(), options.phonetic.into()]);
+        self.word.extend([language.in_memory_id(), options.stems.into(), options.phonetic.into()]);
         self.word.extend(self.epoch.to_le_bytes());
         if let Some(known) = self.cache.get(&self.word) {
             return Ok(Some(&self.forms[known.clone()]));
         }
-        if self.scope.held_bytes() > CACHE_BYTES_MAX {
+        if self.scope.held_bytes() > WORD_CACHE_BYTES_MAX {
             self.cache.clear();
             self.forms.clear();
             self.scope.release_all();
@@ -130,7 +139,7 @@ impl<'a> Analyzer<'a> {
         let (word, start) = (&self.word[..word_len], self.forms.len());
         let mut add = |text: &[u8], is_stem| {
             self.scope.spend(400 + text.len())?;
-            terms.find(text).map(|found| self.forms.extend(found.map(|term| WordTerm { term, is_stem })))
+            terms.intern_text_term(text).map(|found| self.forms.extend(found.map(|term| WordTerm { term, is_stem })))
         };
         add(word, false)?;
         if options.stems
@@ -138,18 +147,18 @@ impl<'a> Analyzer<'a> {
             && let stem = language.stem(word)
             && stem != word
         {
-            add(&marked(STEM_MARK, &stem), true)?;
+            add(&prefixed_term(STEM_TERM_PREFIX, &stem), true)?;
         }
         if options.phonetic
             && word_len >= PHONETIC_BYTES_MIN
             && let Some(phonetic_code) = phonetic_code(word)
         {
-            add(&marked(PHONETIC_MARK, &phonetic_code), false)?;
+            add(&prefixed_term(PHONETIC_MARK, &phonetic_code), false)?;
         }
         for group in
             self.index.synonym_groups_of(word).filter(|group| !self.index.skips.skips_synonym(word, group, self.epoch))
         {
-            add(&marked(SYNONYM_MARK, group), false)?;
+            add(&prefixed_term(SYNONYM_TERM_PREFIX, group), false)?;
         }
         self.scope.hold(CACHE_ENTRY_BYTES + word_len + size_of_val(&self.forms[start..]))?;
         self.cache.insert(self.word.clone(), start..self.forms.len());

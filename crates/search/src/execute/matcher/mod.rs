@@ -8,12 +8,12 @@ use smallvec::{SmallVec, smallvec};
 
 pub(crate) use analyzer::Analyzer;
 pub(crate) use proximity::SlopConstraint;
-pub(crate) use terms::{TermId, Terms};
+pub(crate) use terms::{TermId, TermTable};
 
 use crate::budget::Budget;
 use crate::error::Error;
 use crate::index::IndexDefinition;
-use crate::index::field_values::{FieldValues, Item};
+use crate::index::field_values::{FieldValue, FieldValues};
 use crate::query::{Condition, Node, Proximity, Query, VectorClause};
 use crate::schema::{FieldMask, TextOptions};
 use crate::tokenizer::{Language, PatternKind};
@@ -23,7 +23,7 @@ pub(crate) type Distances = SmallVec<[Option<f64>; 1]>;
 
 /// The tree of subqueries and terms that a document matched. The score is computed from it later, without the document.
 #[derive(Debug)]
-pub(crate) enum Hit {
+pub(crate) enum HitTree {
     Term {
         term: TermId,
         frequency: u32,
@@ -35,32 +35,32 @@ pub(crate) enum Hit {
     /// A match of a condition that adds nothing to any score.
     Unscored,
     Group {
-        kind: GroupKind,
+        kind: HitGroupKind,
         weight: f64,
-        hits: Vec<Hit>,
+        hits: Vec<HitTree>,
     },
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum GroupKind {
+pub(crate) enum HitGroupKind {
     Intersection,
     Union,
     /// The expansions of one prefix, wildcard or fuzzy pattern. As in Redis, only one of them counts for the score.
     Pattern,
 }
 
-impl Hit {
+impl HitTree {
     pub(crate) fn for_each_term(&self, each: &mut impl FnMut(TermId)) {
         match self {
-            Hit::Term { term, .. } => each(*term),
-            Hit::Group { hits, .. } => hits.iter().for_each(|hit| hit.for_each_term(each)),
-            Hit::Everything | Hit::Value | Hit::Unscored => {}
+            HitTree::Term { term, .. } => each(*term),
+            HitTree::Group { hits, .. } => hits.iter().for_each(|hit| hit.for_each_term(each)),
+            HitTree::Everything | HitTree::Value | HitTree::Unscored => {}
         }
     }
 
     pub(crate) fn bytes_len(&self) -> usize {
-        let Hit::Group { hits, .. } = self else { return 0 };
-        hits.capacity() * size_of::<Hit>() + hits.iter().map(Hit::bytes_len).sum::<usize>()
+        let HitTree::Group { hits, .. } = self else { return 0 };
+        hits.capacity() * size_of::<HitTree>() + hits.iter().map(HitTree::bytes_len).sum::<usize>()
     }
 }
 
@@ -84,7 +84,7 @@ pub(crate) struct Matcher<'a> {
     query: &'a Query,
     budget: &'a dyn Budget,
     analyzer: Analyzer<'a>,
-    pub(crate) terms: Terms<'a>,
+    pub(crate) terms: TermTable<'a>,
 
     tag_fields: Vec<usize>,
 }
@@ -106,44 +106,44 @@ impl<'a> Matcher<'a> {
         });
         // As in Redis, frequencies and positions are counted across all TEXT fields, not only the searched ones.
         let needed = if detail == TermDetail::Verdict { searched } else { FieldMask::MAX };
-        let terms = Terms::new(&query.probes, detail, budget)?;
+        let terms = TermTable::new(&query.probes, detail, budget)?;
         let tag_fields = terms.tag_fields().collect();
         Ok(Matcher { index, query, budget, analyzer: Analyzer::new(index, needed, budget), terms, tag_fields })
     }
 
     /// Makes a document the current one, and finds the query's terms and tags in it. Returns its length: the word count, weighted by field.
-    pub(crate) fn read(&mut self, field_values: &FieldValues<'_>) -> Result<u32, Error> {
+    pub(crate) fn analyze_document(&mut self, field_values: &FieldValues<'_>) -> Result<u32, Error> {
         self.terms.clear_postings();
         for &field in &self.tag_fields {
             field_values.for_each_tag(self.index, field, self.budget, |tag| self.terms.record_tag(field, tag))?;
         }
-        self.analyzer.read(field_values, &mut self.terms)
+        self.analyzer.analyze_text_fields(field_values, &mut self.terms)
     }
 
     /// The query terms that a document's word matches, directly or by stem, phonetic code or synonym. `None` for a stop
     /// word.
-    pub(crate) fn terms_of(
+    pub(crate) fn query_terms_for_word(
         &mut self,
         word: &[u8],
         language: Language,
         options: TextOptions,
     ) -> Result<Option<impl Iterator<Item = TermId>>, Error> {
-        let forms = self.analyzer.forms(word, language, options, &mut self.terms)?;
+        let forms = self.analyzer.analyze_word(word, language, options, &mut self.terms)?;
         Ok(forms.map(|forms| forms.iter().map(|form| form.term)))
     }
 
     /// Evaluates the query on the current document. With KNN, it computes the distance and leaves the top-k selection
     /// to the caller. The hit's memory is charged to `scope`.
-    pub(crate) fn test(
+    pub(crate) fn match_current_document(
         &self,
         field_values: &FieldValues<'_>,
         scope: &dyn Budget,
-    ) -> Result<Option<(Hit, Distances)>, Error> {
+    ) -> Result<Option<(HitTree, Distances)>, Error> {
         let Some((hit, distances)) = self.match_without_knn(field_values, scope)? else { return Ok(None) };
         let Some(nearest) = &self.query.nearest else { return Ok(Some((hit, distances))) };
         let mut test = Evaluation { query: self.query, terms: &self.terms, field_values, budget: scope, distances };
-        let hit = if let Hit::Everything = hit { Hit::Unscored } else { hit };
-        Ok(test.is_near(&nearest.clause, None)?.then_some((hit, test.distances)))
+        let hit = if let HitTree::Everything = hit { HitTree::Unscored } else { hit };
+        Ok(test.match_vector_clause(&nearest.clause, None)?.then_some((hit, test.distances)))
     }
 
     /// Like `test`, but ignores the KNN clause.
@@ -151,79 +151,92 @@ impl<'a> Matcher<'a> {
         &self,
         field_values: &FieldValues<'_>,
         scope: &dyn Budget,
-    ) -> Result<Option<(Hit, Distances)>, Error> {
+    ) -> Result<Option<(HitTree, Distances)>, Error> {
         let distances = smallvec![None; self.query.distance_names().len()];
         let mut test = Evaluation { query: self.query, terms: &self.terms, field_values, budget: scope, distances };
-        Ok(test.node(&self.query.root)?.map(|hit| (hit, test.distances)))
+        Ok(test.match_node(&self.query.root)?.map(|hit| (hit, test.distances)))
     }
 
     /// The proximity penalty of the current document: how far apart its matched terms are. At least 1.
-    pub(crate) fn proximity_penalty(&self, hit: &Hit) -> Result<u32, Error> {
-        let Hit::Group { kind: GroupKind::Intersection | GroupKind::Union, hits, .. } = hit else { return Ok(1) };
+    pub(crate) fn proximity_penalty(&self, hit: &HitTree) -> Result<u32, Error> {
+        let HitTree::Group { kind: HitGroupKind::Intersection | HitGroupKind::Union, hits, .. } = hit else {
+            return Ok(1);
+        };
         proximity::proximity_penalty(hits, &self.terms, self.budget)
     }
 }
 
 /// The slop and order constraint of a node, if it is a phrase or another intersection that needs word positions.
 pub(crate) fn slop_constraint_of(node: &Node, query: &Query) -> Option<SlopConstraint> {
-    if let Condition::And(_, own) = node.condition { proximity::limit(own, query.options.proximity) } else { None }
+    if let Condition::And(_, own) = node.condition {
+        proximity::effective_slop_constraint(own, query.options.proximity)
+    } else {
+        None
+    }
 }
 
 /// The state of evaluating the query tree against one document.
 struct Evaluation<'a, 'd> {
     query: &'a Query,
-    terms: &'a Terms<'a>,
+    terms: &'a TermTable<'a>,
     field_values: &'a FieldValues<'d>,
     budget: &'a dyn Budget,
     distances: Distances,
 }
 
 impl Evaluation<'_, '_> {
-    fn node(&mut self, node: &Node) -> Result<Option<Hit>, Error> {
+    fn match_node(&mut self, node: &Node) -> Result<Option<HitTree>, Error> {
         self.budget.spend(20)?;
-        let group = |kind, hits: Vec<Hit>| (!hits.is_empty()).then_some(Hit::Group { kind, weight: node.weight, hits });
+        let group =
+            |kind, hits: Vec<HitTree>| (!hits.is_empty()).then_some(HitTree::Group { kind, weight: node.weight, hits });
         Ok(match &node.condition {
-            Condition::Everything => Some(Hit::Everything),
+            Condition::Everything => Some(HitTree::Everything),
             Condition::Nothing => None,
             Condition::TermSet(probe) => {
                 let is_pattern =
                     matches!(&self.query.probes[*probe].patterns[..], [pattern] if pattern.kind != PatternKind::Exact);
-                let kind = if is_pattern { GroupKind::Pattern } else { GroupKind::Union };
-                group(kind, self.terms.hits(*probe, node.fields, self.budget)?)
+                let kind = if is_pattern { HitGroupKind::Pattern } else { HitGroupKind::Union };
+                group(kind, self.terms.hits_for_leaf(*probe, node.fields, self.budget)?)
             }
             Condition::Numeric { field, interval } => self.match_any_value(
                 *field,
                 2,
-                |item| matches!(item, Item::Number(number) if interval.contains(*number)),
+                |item| matches!(item, FieldValue::Number(number) if interval.contains(*number)),
             )?,
-            Condition::Geo { field, circle } => {
-                self.match_any_value(*field, 100, |item| matches!(item, Item::Point(point) if circle.contains(*point)))?
-            }
+            Condition::Geo { field, circle } => self.match_any_value(
+                *field,
+                100,
+                |item| matches!(item, FieldValue::Point(point) if circle.contains(*point)),
+            )?,
             Condition::Shape { field, clause } => {
-                clause.admits(self.field_values.texts(*field), self.budget)?.then_some(Hit::Unscored)
+                clause.matches_any_wkt(self.field_values.texts(*field), self.budget)?.then_some(HitTree::Unscored)
             }
-            Condition::Near { clause, radius } => self.is_near(clause, Some(*radius))?.then_some(Hit::Unscored),
-            Condition::Missing { field } => self.field_values.is_missing(*field).then_some(Hit::Unscored),
-            Condition::And(children, proximity) => group(GroupKind::Intersection, self.all(children, *proximity)?),
-            Condition::Or(children) => group(GroupKind::Union, self.any(children)?),
-            Condition::Not(child) => self.node(child)?.is_none().then_some(Hit::Unscored),
+            Condition::Near { clause, radius } => {
+                self.match_vector_clause(clause, Some(*radius))?.then_some(HitTree::Unscored)
+            }
+            Condition::Missing { field } => self.field_values.is_missing(*field).then_some(HitTree::Unscored),
+            Condition::And(children, proximity) => {
+                group(HitGroupKind::Intersection, self.match_intersection(children, *proximity)?)
+            }
+            Condition::Or(children) => group(HitGroupKind::Union, self.match_union(children)?),
+            Condition::Not(child) => self.match_node(child)?.is_none().then_some(HitTree::Unscored),
             Condition::Optional(child) => {
-                group(GroupKind::Union, Vec::from_iter(self.node(child)?)).or(Some(Hit::Unscored))
+                group(HitGroupKind::Union, Vec::from_iter(self.match_node(child)?)).or(Some(HitTree::Unscored))
             }
         })
     }
 
     /// The hits of all children; empty if a child does not match or the proximity constraint fails.
-    fn all(&mut self, children: &[Node], proximity: Proximity) -> Result<Vec<Hit>, Error> {
+    fn match_intersection(&mut self, children: &[Node], proximity: Proximity) -> Result<Vec<HitTree>, Error> {
         let distances = self.distances.clone();
         let mut hits = Vec::new();
         for child in children {
-            let Some(hit) = self.node(child)? else { break };
+            let Some(hit) = self.match_node(child)? else { break };
             hits.push(hit);
         }
-        let limit = proximity::limit(proximity, self.query.options.proximity);
+        let limit = proximity::effective_slop_constraint(proximity, self.query.options.proximity);
         if hits.len() < children.len()
-            || !limit.map_or(Ok(true), |limit| limit.admits(&hits, self.terms, self.budget))?
+            || !limit.map_or(Ok(true), |limit| limit.matches_hits(&hits, self.terms, self.budget))?
         {
             self.distances = distances;
             hits.clear();
@@ -231,10 +244,10 @@ impl Evaluation<'_, '_> {
         Ok(hits)
     }
 
-    fn any(&mut self, children: &[Node]) -> Result<Vec<Hit>, Error> {
+    fn match_union(&mut self, children: &[Node]) -> Result<Vec<HitTree>, Error> {
         let mut hits = Vec::new();
         for child in children {
-            hits.extend(self.node(child)?);
+            hits.extend(self.match_node(child)?);
         }
         Ok(hits)
     }
@@ -243,21 +256,22 @@ impl Evaluation<'_, '_> {
         &self,
         field: usize,
         work: usize,
-        test: impl Fn(&Item<'_>) -> bool,
-    ) -> Result<Option<Hit>, Error> {
-        let items = self.field_values.items(field);
+        test: impl Fn(&FieldValue<'_>) -> bool,
+    ) -> Result<Option<HitTree>, Error> {
+        let items = self.field_values.values(field);
         self.budget.spend(work * items.len())?;
-        Ok(items.iter().any(test).then_some(Hit::Value))
+        Ok(items.iter().any(test).then_some(HitTree::Value))
     }
 
     /// Whether the field has a vector within the radius. Records the nearest one's distance if the clause names it.
-    fn is_near(&mut self, clause: &VectorClause, radius: Option<f64>) -> Result<bool, Error> {
-        let items = self.field_values.items(clause.field);
-        self.budget.spend(clause.origin.work() * items.len())?;
+    fn match_vector_clause(&mut self, clause: &VectorClause, radius: Option<f64>) -> Result<bool, Error> {
+        let items = self.field_values.values(clause.field);
+        self.budget.spend(clause.origin.distance_cost() * items.len())?;
         let vectors =
-            items.iter().filter_map(|item| if let Item::Vector(vector) = item { Some(*vector) } else { None });
+            items.iter().filter_map(|item| if let FieldValue::Vector(vector) = item { Some(*vector) } else { None });
         let least = vectors.map(|vector| clause.origin.distance(vector)).reduce(f64::min);
-        let distance = least.filter(|&distance| radius.is_none_or(|radius| clause.origin.is_within(distance, radius)));
+        let distance =
+            least.filter(|&distance| radius.is_none_or(|radius| clause.origin.is_within_radius(distance, radius)));
         if let Some(name) = clause.yields {
             self.distances[name] = distance;
         }

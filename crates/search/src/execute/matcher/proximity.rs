@@ -1,7 +1,7 @@
 //! Checks of word positions for phrases, SLOP and INORDER. Operands without positions, such as tags, are ignored.
 
-use super::{Hit, Terms};
-use crate::budget::{Budget, Scope};
+use super::{HitTree, TermTable};
+use crate::budget::{Budget, ScopedBudget};
 use crate::error::Error;
 use crate::query::Proximity;
 
@@ -12,7 +12,7 @@ pub(crate) struct SlopConstraint {
 }
 
 /// An intersection's slop and order constraint, from its own attributes or else the query's options. `None` if it has no constraint.
-pub(super) fn limit(own: Proximity, default: Proximity) -> Option<SlopConstraint> {
+pub(super) fn effective_slop_constraint(own: Proximity, default: Proximity) -> Option<SlopConstraint> {
     if own.is_phrase {
         return Some(SlopConstraint { slop: 0, in_order: true });
     }
@@ -23,9 +23,14 @@ pub(super) fn limit(own: Proximity, default: Proximity) -> Option<SlopConstraint
 impl SlopConstraint {
     /// Whether the matched operands `hits` occur with at most `slop` other words between them, and in order if that is
     /// required.
-    pub(super) fn admits(self, hits: &[Hit], terms: &Terms<'_>, budget: &dyn Budget) -> Result<bool, Error> {
-        let scope = Scope::new(budget);
-        self.matches_positions(&positions(hits, terms, &scope)?, budget)
+    pub(super) fn matches_hits(
+        self,
+        hits: &[HitTree],
+        terms: &TermTable<'_>,
+        budget: &dyn Budget,
+    ) -> Result<bool, Error> {
+        let scope = ScopedBudget::new(budget);
+        self.matches_positions(&positions_per_hit(hits, terms, &scope)?, budget)
     }
 
     /// Like `admits`, given the ascending positions of each operand. No list may be empty.
@@ -71,16 +76,16 @@ impl SlopConstraint {
 
 /// The proximity penalty that TFIDF and BM25 scores are divided by: the L2 norm of the smallest position gaps between
 /// adjacent operands.
-pub(super) fn proximity_penalty(hits: &[Hit], terms: &Terms<'_>, budget: &dyn Budget) -> Result<u32, Error> {
-    let scope = Scope::new(budget);
-    let squares = positions(hits, terms, &scope)?
+pub(super) fn proximity_penalty(hits: &[HitTree], terms: &TermTable<'_>, budget: &dyn Budget) -> Result<u32, Error> {
+    let scope = ScopedBudget::new(budget);
+    let squares = positions_per_hit(hits, terms, &scope)?
         .windows(2)
-        .map(|pair| least_distance(&pair[0], &pair[1]).pow(2))
+        .map(|pair| smallest_position_gap(&pair[0], &pair[1]).pow(2))
         .fold(0, u64::saturating_add);
     Ok(if squares == 0 { hits.len() as u32 - 1 } else { squares.isqrt() as u32 }.max(1))
 }
 
-fn least_distance(mut left: &[i64], mut right: &[i64]) -> u64 {
+fn smallest_position_gap(mut left: &[i64], mut right: &[i64]) -> u64 {
     let mut least = u64::MAX;
     while let ([a, after_a @ ..], [b, after_b @ ..], 2..) = (left, right, least) {
         least = least.min(a.abs_diff(*b));
@@ -90,7 +95,11 @@ fn least_distance(mut left: &[i64], mut right: &[i64]) -> u64 {
 }
 
 /// One sorted list of word positions for each hit. Hits without positions are left out.
-fn positions(hits: &[Hit], terms: &Terms<'_>, scope: &Scope<'_>) -> Result<Vec<Vec<i64>>, Error> {
+fn positions_per_hit(
+    hits: &[HitTree],
+    terms: &TermTable<'_>,
+    scope: &ScopedBudget<'_>,
+) -> Result<Vec<Vec<i64>>, Error> {
     let mut lists = Vec::new();
     for hit in hits {
         let mut count = 0;

@@ -1,17 +1,17 @@
-//! [`Terms`]: the terms and tags that a query looks for, each with its posting in the current document.
+//! [`TermTable`]: the terms and tags that a query looks for, each with its posting in the current document.
 
 use std::collections::BTreeMap;
 
 use smallvec::SmallVec;
 
-use super::{Hit, TermDetail};
-use crate::budget::{Budget, Scope};
-use crate::collector::partial_result::TermCount;
+use super::{HitTree, TermDetail};
+use crate::budget::{Budget, ScopedBudget};
+use crate::collector::partial_result::TermDocFrequency;
 use crate::error::Error;
 use crate::query::TermSetQuery;
 use crate::schema::FieldMask;
 use crate::segment::format::PostingPayload;
-use crate::tokenizer::{PHONETIC_MARK, Pattern, PatternKind, STEM_MARK, SYNONYM_MARK};
+use crate::tokenizer::{PHONETIC_MARK, Pattern, PatternKind, STEM_TERM_PREFIX, SYNONYM_TERM_PREFIX};
 
 /// A hash map with a random seed, since clients choose the keys. No result depends on its iteration order, so the crate stays deterministic.
 pub(super) type BytesMap<V> = hashbrown::HashMap<Vec<u8>, V, foldhash::fast::RandomState>;
@@ -46,12 +46,12 @@ struct Dictionary<'a> {
     patterns: Vec<(usize, &'a Pattern)>,
 }
 
-pub(crate) struct Terms<'a> {
+pub(crate) struct TermTable<'a> {
     probes: &'a [TermSetQuery],
     detail: TermDetail,
     budget: &'a dyn Budget,
     /// Accounts for the memory of the current document's postings.
-    postings: Scope<'a>,
+    postings: ScopedBudget<'a>,
     /// One dictionary per TAG field, and one under `None` for all TEXT fields.
     dictionaries: BTreeMap<Option<usize>, Dictionary<'a>>,
     terms: Vec<Term>,
@@ -66,21 +66,21 @@ pub(crate) struct Terms<'a> {
     frequency_max: u32,
 }
 
-impl<'a> Terms<'a> {
+impl<'a> TermTable<'a> {
     pub(crate) fn new(
         probes: &'a [TermSetQuery],
         detail: TermDetail,
         budget: &'a dyn Budget,
-    ) -> Result<Terms<'a>, Error> {
-        let mut terms = Terms {
+    ) -> Result<TermTable<'a>, Error> {
+        let mut terms = TermTable {
             probes,
             detail,
             budget,
-            postings: Scope::new(budget),
+            postings: ScopedBudget::new(budget),
             dictionaries: BTreeMap::from_iter((detail >= TermDetail::AllTerms).then(Default::default)),
             terms: Vec::new(),
             exact_terms: 0,
-            first_bytes: if detail >= TermDetail::AllTerms { u128::MAX } else { first_bytes_of(probes) },
+            first_bytes: if detail >= TermDetail::AllTerms { u128::MAX } else { first_byte_mask(probes) },
             present: Vec::new(),
             found: vec![Vec::new(); probes.len()],
             frequency_max: 0,
@@ -121,12 +121,12 @@ impl<'a> Terms<'a> {
     /// Whether a word that begins with the ASCII byte `initial` could produce a tracked term. With `None`, whether any
     /// word could.
     #[inline]
-    pub(super) fn may_match_initial(&self, initial: Option<u8>) -> bool {
+    pub(super) fn may_match_first_byte(&self, initial: Option<u8>) -> bool {
         self.first_bytes & initial.map_or(u128::MAX, |byte| 1 << byte) != 0
     }
 
     /// The id of a TEXT term, if the query looks for it or `detail` requires all terms.
-    pub(super) fn find(&mut self, text: &[u8]) -> Result<Option<TermId>, Error> {
+    pub(super) fn intern_text_term(&mut self, text: &[u8]) -> Result<Option<TermId>, Error> {
         self.intern(None, text, self.detail >= TermDetail::AllTerms)
     }
 
@@ -143,7 +143,7 @@ impl<'a> Terms<'a> {
             return Ok(Some(id));
         }
         let mut probes = Vec::new();
-        let is_code = tag_field.is_none() && matches!(text, [PHONETIC_MARK | SYNONYM_MARK, ..]);
+        let is_code = tag_field.is_none() && matches!(text, [PHONETIC_MARK | SYNONYM_TERM_PREFIX, ..]);
         for (probe, pattern) in if is_code { &[][..] } else { &dictionary.patterns } {
             if pattern.matches(text, self.budget)? {
                 probes.push(*probe);
@@ -173,7 +173,7 @@ impl<'a> Terms<'a> {
 
     /// Marks a term as present in the current document, and returns its posting. The caller must set a non-zero frequency.
     #[inline]
-    fn posting(&mut self, id: TermId) -> Result<&mut Posting, Error> {
+    fn posting_or_insert(&mut self, id: TermId) -> Result<&mut Posting, Error> {
         let term = &mut self.terms[id.0];
         if term.posting.frequency == 0 {
             self.budget.spend(20 + 10 * term.probes.len())?;
@@ -187,7 +187,7 @@ impl<'a> Terms<'a> {
 
     pub(super) fn record_tag(&mut self, field: usize, tag: &[u8]) -> Result<(), Error> {
         if let Some(id) = self.intern(Some(field), tag, false)? {
-            self.posting(id)?.frequency = 1;
+            self.posting_or_insert(id)?.frequency = 1;
         }
         Ok(())
     }
@@ -200,7 +200,7 @@ impl<'a> Terms<'a> {
         weight: u32,
     ) -> Result<(), Error> {
         self.budget.spend(10)?;
-        let posting = self.posting(id)?;
+        let posting = self.posting_or_insert(id)?;
         let frequency = posting.frequency.saturating_add(weight);
         posting.frequency = frequency;
         posting.fields |= field;
@@ -217,7 +217,7 @@ impl<'a> Terms<'a> {
     /// Sets a term's posting for the current document to one read from a segment.
     pub(crate) fn set_stored_posting(&mut self, id: TermId, payload: PostingPayload<'_>) -> Result<(), Error> {
         let needs_positions = self.detail >= TermDetail::Positions;
-        let posting = self.posting(id)?;
+        let posting = self.posting_or_insert(id)?;
         (posting.frequency, posting.fields) = (payload.frequency, payload.fields);
         if needs_positions {
             posting.positions.extend(payload.positions());
@@ -225,25 +225,27 @@ impl<'a> Terms<'a> {
         Ok(())
     }
 
-    /// The postings of the current document, each with the index of its term in [`Terms::all`].
+    /// The postings of the current document, each with the index of its term in [`TermTable::all`].
     pub(crate) fn postings(&self) -> impl Iterator<Item = (usize, &Posting)> {
         self.present.iter().map(|id| (id.0, &self.terms[id.0].posting))
     }
 
     /// Adds `documents` to a term's document frequency.
-    pub(crate) fn count(&mut self, id: TermId, documents: u64) {
+    pub(crate) fn add_doc_frequency(&mut self, id: TermId, documents: u64) {
         self.terms[id.0].documents += documents;
     }
 
     /// The non-zero document frequencies of the query's terms, sorted by field and term.
-    pub(crate) fn counts(&self) -> Vec<TermCount> {
+    pub(crate) fn doc_frequencies(&self) -> Vec<TermDocFrequency> {
         let mut counts = Vec::new();
         for (tag_field, dictionary) in &self.dictionaries {
             let terms = dictionary.ids.values().map(|id| self.get(*id));
-            counts.extend(terms.filter(|term| term.documents > 0 && !term.probes.is_empty()).map(|term| TermCount {
-                tag_field: tag_field.map(|field| field as u32),
-                text: term.text.clone().into(),
-                documents: term.documents,
+            counts.extend(terms.filter(|term| term.documents > 0 && !term.probes.is_empty()).map(|term| {
+                TermDocFrequency {
+                    tag_field: tag_field.map(|field| field as u32),
+                    text: term.text.clone().into(),
+                    documents: term.documents,
+                }
             }));
         }
         counts.sort_unstable();
@@ -251,7 +253,7 @@ impl<'a> Terms<'a> {
     }
 
     /// Replaces a term's document frequency, if the query looks for the term.
-    pub(crate) fn set_doc_frequency(&mut self, count: &TermCount) -> Result<(), Error> {
+    pub(crate) fn set_doc_frequency(&mut self, count: &TermDocFrequency) -> Result<(), Error> {
         if let Some(id) = self.query_term_id(count.tag_field.map(|field| field as usize), &count.text)? {
             self.terms[id.0].documents = count.documents;
         }
@@ -259,7 +261,7 @@ impl<'a> Terms<'a> {
     }
 
     /// Increments the document frequency of each term in the current document.
-    pub(crate) fn add_to_doc_frequencies(&mut self) {
+    pub(crate) fn increment_doc_frequencies(&mut self) {
         for id in &self.present {
             self.terms[id.0].documents += 1;
         }
@@ -275,31 +277,36 @@ impl<'a> Terms<'a> {
     }
 
     /// The term hits of one query leaf in these fields of the current document.
-    pub(super) fn hits(&self, probe: usize, fields: FieldMask, scope: &dyn Budget) -> Result<Vec<Hit>, Error> {
+    pub(super) fn hits_for_leaf(
+        &self,
+        probe: usize,
+        fields: FieldMask,
+        scope: &dyn Budget,
+    ) -> Result<Vec<HitTree>, Error> {
         let found = &self.found[probe];
         if found.is_empty() {
             return Ok(Vec::new());
         }
         scope.spend(40 * found.len())?;
-        scope.hold(found.len() * size_of::<Hit>())?;
+        scope.hold(found.len() * size_of::<HitTree>())?;
         let mut hits = Vec::with_capacity(found.len());
         for &term in found {
             let posting = &self.terms[term.0].posting;
             if posting.fields & fields != 0 || self.probes[probe].tag_field.is_some() {
-                hits.push(Hit::Term { term, frequency: posting.frequency });
+                hits.push(HitTree::Term { term, frequency: posting.frequency });
             }
         }
         // A sum of floats depends on its order, and documents with the same terms must tie.
         let place = |id: &TermId| (id.0.min(self.exact_terms), &self.terms[id.0].text);
-        hits.sort_by_key(|hit| if let Hit::Term { term, .. } = hit { Some(place(term)) } else { None });
+        hits.sort_by_key(|hit| if let HitTree::Term { term, .. } = hit { Some(place(term)) } else { None });
         Ok(hits)
     }
 }
 
-fn first_bytes_of(probes: &[TermSetQuery]) -> u128 {
+fn first_byte_mask(probes: &[TermSetQuery]) -> u128 {
     let patterns = probes.iter().filter(|probe| probe.tag_field.is_none()).flat_map(|probe| &probe.patterns);
-    patterns.fold(0, |first_bytes, pattern| match pattern.prefix() {
-        [STEM_MARK, byte, ..] | [byte, ..] if byte.is_ascii_alphanumeric() => first_bytes | 1 << byte,
+    patterns.fold(0, |first_bytes, pattern| match pattern.literal_prefix() {
+        [STEM_TERM_PREFIX, byte, ..] | [byte, ..] if byte.is_ascii_alphanumeric() => first_bytes | 1 << byte,
         _ => u128::MAX,
     })
 }

@@ -9,11 +9,11 @@ mod wkt;
 
 use bytes::Bytes;
 
-use ring::{Location, Ring};
-pub(crate) use space::Coordinates;
+use ring::{PointLocation, Ring};
+pub(crate) use space::CoordinateSystem;
 use space::Vertex;
 
-use crate::budget::{Budget, Scope};
+use crate::budget::{Budget, ScopedBudget};
 use crate::error::{Error, refuse};
 
 /// The maximum number of vertices in a shape.
@@ -30,7 +30,7 @@ pub(crate) enum Relation {
 }
 
 impl Relation {
-    pub(crate) const NAMES: [(&str, Relation); 4] = [
+    pub(crate) const BY_KEYWORD: [(&str, Relation); 4] = [
         ("CONTAINS", Relation::Contains),
         ("WITHIN", Relation::Within),
         ("DISJOINT", Relation::Disjoint),
@@ -43,7 +43,7 @@ impl Relation {
 pub(crate) struct ShapeClause {
     pub(crate) relation: Relation,
     pub(crate) text: Bytes,
-    coordinates: Coordinates,
+    coordinates: CoordinateSystem,
     shape: Shape,
 }
 
@@ -51,10 +51,10 @@ impl ShapeClause {
     pub(crate) fn new(
         relation: Relation,
         text: &[u8],
-        coordinates: Coordinates,
+        coordinates: CoordinateSystem,
         budget: &dyn Budget,
     ) -> Result<ShapeClause, Error> {
-        match Shape::parse(text, coordinates, budget).and_then(|shape| shape.check(budget).map(|()| shape)) {
+        match Shape::parse(text, coordinates, budget).and_then(|shape| shape.validate_rings(budget).map(|()| shape)) {
             Ok(shape) => Ok(ShapeClause { relation, text: Bytes::copy_from_slice(text), coordinates, shape }),
             Err(Error::Refused(why)) => refuse(format!("Error querying geoshape index: {why}")),
             Err(stopped) => Err(stopped),
@@ -62,9 +62,13 @@ impl ShapeClause {
     }
 
     /// Whether any of a document's WKT strings is a valid shape that satisfies this clause.
-    pub(crate) fn admits<'t>(&self, texts: impl Iterator<Item = &'t [u8]>, budget: &dyn Budget) -> Result<bool, Error> {
+    pub(crate) fn matches_any_wkt<'t>(
+        &self,
+        texts: impl Iterator<Item = &'t [u8]>,
+        budget: &dyn Budget,
+    ) -> Result<bool, Error> {
         for text in texts {
-            match self.test(text, &Scope::new(budget)) {
+            match self.matches_wkt(text, &ScopedBudget::new(budget)) {
                 Ok(false) | Err(Error::Refused(_)) => {}
                 result => return result,
             }
@@ -72,7 +76,7 @@ impl ShapeClause {
         Ok(false)
     }
 
-    fn test(&self, text: &[u8], budget: &dyn Budget) -> Result<bool, Error> {
+    fn matches_wkt(&self, text: &[u8], budget: &dyn Budget) -> Result<bool, Error> {
         let shape = Shape::parse(text, self.coordinates, budget)?;
         let holds = match self.relation {
             Relation::Contains => self.shape.is_within(&shape, budget)?,
@@ -82,7 +86,7 @@ impl ShapeClause {
         };
         // Only a matching shape is validated, which saves that cost for most shapes.
         if holds {
-            shape.check(budget)?;
+            shape.validate_rings(budget)?;
         }
         Ok(holds)
     }
@@ -104,24 +108,24 @@ fn any_ring(rings: &[Ring], test: impl Fn(&Ring) -> Result<bool, Error>) -> Resu
     rings.iter().map(test).find(|result| *result != Ok(false)).unwrap_or(Ok(false))
 }
 
-fn invalid<T>(flaw: &str) -> Result<T, Error> {
+fn refuse_invalid_geometry<T>(flaw: &str) -> Result<T, Error> {
     refuse(format!("invalid geometry: Geometry has {flaw}"))
 }
 
 impl Shape {
     /// Refuses a polygon whose rings cross, or whose holes are misplaced.
-    fn check(&self, budget: &dyn Budget) -> Result<(), Error> {
+    fn validate_rings(&self, budget: &dyn Budget) -> Result<(), Error> {
         let Shape::Polygon(Polygon { shell, holes }) = self else { return Ok(()) };
         if shell.touches_itself(budget)? || any_ring(holes, |hole| hole.touches_itself(budget))? {
-            return invalid("invalid self-intersections");
+            return refuse_invalid_geometry("invalid self-intersections");
         }
         for (at, hole) in holes.iter().enumerate() {
             let relation = hole.relate(shell, budget)?;
             if relation.runs_outside || !relation.runs_inside {
-                return invalid("interior rings defined outside the outer boundary");
+                return refuse_invalid_geometry("interior rings defined outside the outer boundary");
             }
             if any_ring(&holes[..at], |other| hole.overlaps(other, budget))? {
-                return invalid("overlapping interior rings");
+                return refuse_invalid_geometry("overlapping interior rings");
             }
         }
         Ok(())
@@ -131,7 +135,7 @@ impl Shape {
     fn is_within(&self, other: &Shape, budget: &dyn Budget) -> Result<bool, Error> {
         match (self, other) {
             (_, Shape::Point(_)) => Ok(false),
-            (Shape::Point(point), Shape::Polygon(outer)) => Ok(outer.locate(*point, budget)? == Location::Inside),
+            (Shape::Point(point), Shape::Polygon(outer)) => Ok(outer.locate(*point, budget)? == PointLocation::Inside),
             (Shape::Polygon(inner), Shape::Polygon(outer)) => {
                 let cuts_inner = |hole: &Ring| {
                     Ok(hole.overlaps(&inner.shell, budget)?
@@ -146,7 +150,7 @@ impl Shape {
         match (self, other) {
             (Shape::Point(one), Shape::Point(other)) => Ok(one == other),
             (Shape::Point(point), Shape::Polygon(polygon)) | (Shape::Polygon(polygon), Shape::Point(point)) => {
-                Ok(polygon.locate(*point, budget)? != Location::Outside)
+                Ok(polygon.locate(*point, budget)? != PointLocation::Outside)
             }
             (Shape::Polygon(one), Shape::Polygon(other)) => {
                 Ok(one.intersects(&other.shell, budget)? || other.intersects(&one.shell, budget)?)
@@ -156,12 +160,12 @@ impl Shape {
 }
 
 impl Polygon {
-    fn locate(&self, point: Vertex, budget: &dyn Budget) -> Result<Location, Error> {
+    fn locate(&self, point: Vertex, budget: &dyn Budget) -> Result<PointLocation, Error> {
         for hole in &self.holes {
             match hole.locate(point, budget)? {
-                Location::Inside => return Ok(Location::Outside),
-                Location::Boundary => return Ok(Location::Boundary),
-                Location::Outside => {}
+                PointLocation::Inside => return Ok(PointLocation::Outside),
+                PointLocation::Boundary => return Ok(PointLocation::Boundary),
+                PointLocation::Outside => {}
             }
         }
         self.shell.locate(point, budget)

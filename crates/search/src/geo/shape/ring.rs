@@ -2,8 +2,8 @@
 //!
 //! No point of intersection is ever computed: all answers follow from the side of an edge on which a vertex lies.
 
-use super::invalid;
-use super::space::{BoundingBox, Coordinates, Vertex};
+use super::refuse_invalid_geometry;
+use super::space::{BoundingBox, CoordinateSystem, Vertex};
 use crate::budget::Budget;
 use crate::error::Error;
 
@@ -11,7 +11,7 @@ use crate::error::Error;
 const EDGE_TEST_COST: usize = 50;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Location {
+pub(super) enum PointLocation {
     Inside,
     Boundary,
     Outside,
@@ -27,7 +27,7 @@ pub(super) struct RingRelation {
 
 #[derive(Debug)]
 pub(super) struct Ring {
-    coordinates: Coordinates,
+    coordinates: CoordinateSystem,
     /// At least three vertices, with the interior on their left. Consecutive vertices differ, including the last and the first.
     vertices: Vec<Vertex>,
     /// The bounding box of the edges. On the sphere, the interior may bulge out of it.
@@ -37,17 +37,18 @@ pub(super) struct Ring {
 
 impl Ring {
     /// Creates a ring. The vertices may be in either winding order, and the last need not repeat the first.
-    pub(super) fn new(mut vertices: Vec<Vertex>, coordinates: Coordinates) -> Result<Ring, Error> {
+    pub(super) fn new(mut vertices: Vec<Vertex>, coordinates: CoordinateSystem) -> Result<Ring, Error> {
         vertices.dedup();
         if vertices.first() == vertices.last() {
             vertices.pop();
         }
-        let [first, _, _, ..] = vertices[..] else { return invalid("too few points") };
+        let [first, _, _, ..] = vertices[..] else { return refuse_invalid_geometry("too few points") };
         let Some(hemisphere_pole) = coordinates.hemisphere_pole(&vertices) else {
-            return invalid("the size of a hemisphere");
+            return refuse_invalid_geometry("the size of a hemisphere");
         };
-        let mut ring = Ring { coordinates, vertices, bounds: BoundingBox::of(first), hemisphere_pole };
-        ring.bounds = ring.edges().map(|edge| coordinates.bounds(edge)).fold(ring.bounds, BoundingBox::with);
+        let mut ring = Ring { coordinates, vertices, bounds: BoundingBox::from_point(first), hemisphere_pole };
+        ring.bounds =
+            ring.edges().map(|edge| coordinates.edge_bounding_box(edge)).fold(ring.bounds, BoundingBox::union);
         // The orientation is the sign of the ring's area under a gnomonic projection, which keeps edges straight.
         let area: f64 = ring
             .edges()
@@ -68,40 +69,40 @@ impl Ring {
     }
 
     /// Locates a point by ray casting: counts the edges crossed between the point and the outside.
-    pub(super) fn locate(&self, point: Vertex, budget: &dyn Budget) -> Result<Location, Error> {
+    pub(super) fn locate(&self, point: Vertex, budget: &dyn Budget) -> Result<PointLocation, Error> {
         budget.spend(EDGE_TEST_COST)?;
         let space = self.coordinates;
         // Rejects points outside the ring's hemisphere or bounding box. On the sphere the interior bulges out of the
         // box, so the box is padded by as much as an arc along its diagonal would bulge.
         if point.dot(self.hemisphere_pole) <= 0.0
-            || !space.bounds([self.bounds.low, self.bounds.high]).intersects(&BoundingBox::of(point))
+            || !space.edge_bounding_box([self.bounds.low, self.bounds.high]).intersects(&BoundingBox::from_point(point))
         {
-            return Ok(Location::Outside);
+            return Ok(PointLocation::Outside);
         }
         budget.spend(EDGE_TEST_COST * self.vertices.len())?;
         let (ray, mut is_inside) = ([point, space.exterior_point(self.hemisphere_pole, &self.bounds)], false);
         for edge in self.edges() {
-            if space.is_on(edge, point) {
-                return Ok(Location::Boundary);
+            if space.is_on_edge(edge, point) {
+                return Ok(PointLocation::Boundary);
             }
             // A vertex on the ray counts as right of it.
-            let sides = edge.map(|end| if space.side(ray, end) > 0 { 1 } else { -1 });
-            is_inside ^= sides[0] != sides[1] && ray.map(|end| space.side(edge, end)) == [sides[1], sides[0]];
+            let sides = edge.map(|end| if space.side_of_edge(ray, end) > 0 { 1 } else { -1 });
+            is_inside ^= sides[0] != sides[1] && ray.map(|end| space.side_of_edge(edge, end)) == [sides[1], sides[0]];
         }
-        Ok(if is_inside { Location::Inside } else { Location::Outside })
+        Ok(if is_inside { PointLocation::Inside } else { PointLocation::Outside })
     }
 
     /// Classifies this ring's boundary against `other`. It can change sides only where the rings meet, so only these points are examined.
     pub(super) fn relate(&self, other: &Ring, budget: &dyn Budget) -> Result<RingRelation, Error> {
         let (space, mut relation) = (self.coordinates, RingRelation::default());
-        let has_both_sides = self.any_near_edges(other, budget, |own, at| {
+        let has_both_sides = self.any_candidate_edge_pair(other, budget, |own, at| {
             let (line @ [from, to], edge) = (self.edge(own), other.edge(at));
-            let side = if edge[0] != to && space.is_on(line, edge[0]) {
+            let side = if edge[0] != to && space.is_on_edge(line, edge[0]) {
                 other.side_of_corner(at, to)
-            } else if !edge.contains(&from) && space.is_on(edge, from) {
-                space.side(edge, to)
+            } else if !edge.contains(&from) && space.is_on_edge(edge, from) {
+                space.side_of_edge(edge, to)
             } else {
-                return space.cross(line, edge);
+                return space.edges_cross(line, edge);
             };
             relation.touches = true;
             relation.runs_inside |= side > 0;
@@ -112,7 +113,7 @@ impl Ring {
             return Ok(RingRelation { runs_inside: true, runs_outside: true, touches: true });
         }
         if !relation.touches {
-            relation.runs_inside = other.locate(self.vertices[0], budget)? == Location::Inside;
+            relation.runs_inside = other.locate(self.vertices[0], budget)? == PointLocation::Inside;
             relation.runs_outside = !relation.runs_inside;
         }
         Ok(relation)
@@ -122,8 +123,8 @@ impl Ring {
     /// edge (0).
     fn side_of_corner(&self, at: usize, point: Vertex) -> i8 {
         let (before, after) = (self.edge(at + self.vertices.len() - 1), self.edge(at));
-        let [one, other] = [before, after].map(|edge| self.coordinates.side(edge, point));
-        if self.coordinates.side(before, after[1]) > 0 { one.min(other) } else { one.max(other) }
+        let [one, other] = [before, after].map(|edge| self.coordinates.side_of_edge(edge, point));
+        if self.coordinates.side_of_edge(before, after[1]) > 0 { one.min(other) } else { one.max(other) }
     }
 
     pub(super) fn is_within(&self, other: &Ring, budget: &dyn Budget) -> Result<bool, Error> {
@@ -137,15 +138,16 @@ impl Ring {
 
     pub(super) fn touches_itself(&self, budget: &dyn Budget) -> Result<bool, Error> {
         let space = self.coordinates;
-        self.any_near_edges(self, budget, |one, other| {
+        self.any_candidate_edge_pair(self, budget, |one, other| {
             let is_apart = one != other && (one + 1) % self.vertices.len() != other;
             is_apart
-                && (space.is_on(self.edge(one), self.vertices[other]) || space.cross(self.edge(one), self.edge(other)))
+                && (space.is_on_edge(self.edge(one), self.vertices[other])
+                    || space.edges_cross(self.edge(one), self.edge(other)))
         })
     }
 
     /// Whether `test` holds for any edge of `self` and edge of `other` whose bounding boxes intersect. Uses a sweep along one axis.
-    fn any_near_edges(
+    fn any_candidate_edge_pair(
         &self,
         other: &Ring,
         budget: &dyn Budget,
@@ -157,7 +159,7 @@ impl Ring {
         budget.spend(2 * EDGE_TEST_COST * (self.vertices.len() + other.vertices.len()))?;
         let axis = self.bounds.longest_axis();
         let mut waiting = [(self, other), (other, self)].map(|(ring, near)| {
-            let all = ring.edges().map(|edge| ring.coordinates.bounds(edge)).enumerate();
+            let all = ring.edges().map(|edge| ring.coordinates.edge_bounding_box(edge)).enumerate();
             let mut edges = Vec::from_iter(all.filter(|(_, bounds)| bounds.intersects(&near.bounds)));
             edges.sort_unstable_by(|(_, one), (_, other)| other.low.0[axis].total_cmp(&one.low.0[axis]));
             edges

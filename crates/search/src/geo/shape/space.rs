@@ -1,4 +1,4 @@
-//! [`Coordinates`]: the geometric primitives that differ between planar and spherical coordinates.
+//! [`CoordinateSystem`]: the geometric primitives that differ between planar and spherical coordinates.
 //!
 //! A point of the plane is the vector (x, y, 1), and a point of the sphere is a unit vector. An edge is the shortest line between its ends.
 
@@ -7,7 +7,7 @@ use std::ops::Sub;
 /// The largest magnitude of a FLAT coordinate. Products of larger ones could overflow.
 const COORDINATE_MAX: f64 = 1e100;
 /// On the sphere, a point this near to an edge lies on it. It covers the rounding of sines, and is about 25 nanometres on Earth.
-const TOLERANCE: f64 = 4e-15;
+const ON_EDGE_TOLERANCE: f64 = 4e-15;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Vertex(pub(super) [f64; 3]);
@@ -49,11 +49,11 @@ pub(super) struct BoundingBox {
 }
 
 impl BoundingBox {
-    pub(super) fn of(point: Vertex) -> BoundingBox {
+    pub(super) fn from_point(point: Vertex) -> BoundingBox {
         BoundingBox { low: point, high: point }
     }
 
-    pub(super) fn with(self, other: BoundingBox) -> BoundingBox {
+    pub(super) fn union(self, other: BoundingBox) -> BoundingBox {
         BoundingBox { low: self.low.zip(other.low, f64::min), high: self.high.zip(other.high, f64::max) }
     }
 
@@ -69,23 +69,23 @@ impl BoundingBox {
 
 /// The coordinate system of a GEOSHAPE field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Coordinates {
+pub(crate) enum CoordinateSystem {
     Flat,
     /// Longitude and latitude in degrees.
     Spherical,
 }
 
-impl Coordinates {
+impl CoordinateSystem {
     pub(crate) fn name(self) -> &'static str {
         match self {
-            Coordinates::Flat => "FLAT",
-            Coordinates::Spherical => "SPHERICAL",
+            CoordinateSystem::Flat => "FLAT",
+            CoordinateSystem::Spherical => "SPHERICAL",
         }
     }
 
     /// Converts WKT coordinates to a 3D vertex. `None` if a coordinate is out of range.
     pub(super) fn vertex(self, x: f64, y: f64) -> Option<Vertex> {
-        if self == Coordinates::Flat {
+        if self == CoordinateSystem::Flat {
             return (x.abs() <= COORDINATE_MAX && y.abs() <= COORDINATE_MAX).then_some(Vertex([x, y, 1.0]));
         }
         // Equivalent coordinates (longitudes 360° apart, or any longitude at a pole) must give the same vector.
@@ -95,39 +95,43 @@ impl Coordinates {
     }
 
     /// 1 if a point is to the left of an edge's line, -1 if it is to the right, and 0 if it is on the line.
-    pub(super) fn side(self, [from, to]: [Vertex; 2], point: Vertex) -> i8 {
+    pub(super) fn side_of_edge(self, [from, to]: [Vertex; 2], point: Vertex) -> i8 {
         let flat = |Vertex([x, y, _])| robust::Coord { x, y };
         let (turn, tolerance) = match self {
-            Coordinates::Flat => (robust::orient2d(flat(from), flat(to), flat(point)), 0.0),
-            Coordinates::Spherical => (from.orientation(to, point), TOLERANCE * (to - from).length()),
+            CoordinateSystem::Flat => (robust::orient2d(flat(from), flat(to), flat(point)), 0.0),
+            CoordinateSystem::Spherical => (from.orientation(to, point), ON_EDGE_TOLERANCE * (to - from).length()),
         };
         i8::from(turn > tolerance) - i8::from(turn < -tolerance)
     }
 
     /// Whether a point lies on an edge, or at one of its ends.
-    pub(super) fn is_on(self, edge: [Vertex; 2], point: Vertex) -> bool {
-        (edge[0] - point).dot(edge[1] - point) <= 0.0 && self.side(edge, point) == 0
+    pub(super) fn is_on_edge(self, edge: [Vertex; 2], point: Vertex) -> bool {
+        (edge[0] - point).dot(edge[1] - point) <= 0.0 && self.side_of_edge(edge, point) == 0
     }
 
     /// Whether two edges cross between their ends. Great circles intersect twice, and the signs tell the two intersections apart.
-    pub(super) fn cross(self, one: [Vertex; 2], other: [Vertex; 2]) -> bool {
-        let side = self.side(one, other[0]);
-        side != 0 && self.side(one, other[1]) == -side && one.map(|end| self.side(other, end)) == [-side, side]
+    pub(super) fn edges_cross(self, one: [Vertex; 2], other: [Vertex; 2]) -> bool {
+        let side = self.side_of_edge(one, other[0]);
+        side != 0
+            && self.side_of_edge(one, other[1]) == -side
+            && one.map(|end| self.side_of_edge(other, end)) == [-side, side]
     }
 
-    pub(super) fn bounds(self, [from, to]: [Vertex; 2]) -> BoundingBox {
-        let bulge = if self == Coordinates::Flat { 0.0 } else { (to - from).dot(to - from) / 4.0 + TOLERANCE };
-        let BoundingBox { low, high } = BoundingBox::of(from).with(BoundingBox::of(to));
+    pub(super) fn edge_bounding_box(self, [from, to]: [Vertex; 2]) -> BoundingBox {
+        let bulge =
+            if self == CoordinateSystem::Flat { 0.0 } else { (to - from).dot(to - from) / 4.0 + ON_EDGE_TOLERANCE };
+        let BoundingBox { low, high } = BoundingBox::from_point(from).union(BoundingBox::from_point(to));
         BoundingBox { low: low - Vertex([bulge; 3]), high: high - Vertex([-bulge; 3]) }
     }
 
     /// A direction whose dot product with every vertex is positive. `None` if the vertices do not clearly fit in one hemisphere.
     pub(super) fn hemisphere_pole(self, vertices: &[Vertex]) -> Option<Vertex> {
-        if self == Coordinates::Flat {
+        if self == CoordinateSystem::Flat {
             return Some(Vertex([0.0, 0.0, 1.0]));
         }
         let add = |one: Vertex, other| one.zip(other, |one, other| one + other);
-        let BoundingBox { low, high } = vertices.iter().copied().map(BoundingBox::of).reduce(BoundingBox::with)?;
+        let BoundingBox { low, high } =
+            vertices.iter().copied().map(BoundingBox::from_point).reduce(BoundingBox::union)?;
         let middles = [add(low, high), vertices.iter().copied().reduce(add)?];
         middles.into_iter().find(|middle| vertices.iter().all(|vertex| vertex.dot(*middle) > 1e-6))
     }
@@ -137,9 +141,9 @@ impl Coordinates {
     pub(super) fn exterior_point(self, Vertex([x, y, _]): Vertex, bounds: &BoundingBox) -> Vertex {
         let width = x.hypot(y);
         match self {
-            Coordinates::Flat => Vertex([2.0 * bounds.high.0[0].abs() + 1.0, bounds.high.0[1], 1.0]),
-            Coordinates::Spherical if width == 0.0 => Vertex([1.0, 0.0, 0.0]),
-            Coordinates::Spherical => Vertex([-y / width, x / width, 0.0]),
+            CoordinateSystem::Flat => Vertex([2.0 * bounds.high.0[0].abs() + 1.0, bounds.high.0[1], 1.0]),
+            CoordinateSystem::Spherical if width == 0.0 => Vertex([1.0, 0.0, 0.0]),
+            CoordinateSystem::Spherical => Vertex([-y / width, x / width, 0.0]),
         }
     }
 }

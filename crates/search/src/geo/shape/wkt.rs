@@ -1,7 +1,7 @@
 //! Reads the well-known text (WKT) of a POINT or a POLYGON.
 
-use super::{Coordinates, Polygon, Ring, SHAPE_POINTS_MAX, Shape, Vertex, invalid};
-use crate::arguments::keyword;
+use super::{CoordinateSystem, Polygon, Ring, SHAPE_POINTS_MAX, Shape, Vertex, refuse_invalid_geometry};
+use crate::arguments::uppercase_keyword;
 use crate::budget::Budget;
 use crate::error::{Error, excerpt, refuse};
 use crate::numbers::parse_float;
@@ -11,33 +11,34 @@ const POINT_COST: usize = 200;
 
 impl Shape {
     /// Parses a shape from WKT, and charges its memory to `budget`.
-    pub(super) fn parse(text: &[u8], coordinates: Coordinates, budget: &dyn Budget) -> Result<Shape, Error> {
+    pub(super) fn parse(text: &[u8], coordinates: CoordinateSystem, budget: &dyn Budget) -> Result<Shape, Error> {
         budget.spend(100 + 4 * text.len())?;
         let mut reader = Reader { rest: text, coordinates, budget, points: 0 };
-        let shape = match keyword(reader.word()).as_str() {
-            "POINT" => match reader.list(Reader::vertex)?[..] {
+        let shape = match uppercase_keyword(reader.next_word()).as_str() {
+            "POINT" => match reader.parse_list(Reader::parse_vertex)?[..] {
                 [point] => Shape::Point(point),
-                _ => return invalid("too many points"),
+                _ => return refuse_invalid_geometry("too many points"),
             },
             "POLYGON" => {
-                let mut rings = reader.list(|reader| Ring::new(reader.list(Reader::vertex)?, coordinates))?;
+                let mut rings =
+                    reader.parse_list(|reader| Ring::new(reader.parse_list(Reader::parse_vertex)?, coordinates))?;
                 Shape::Polygon(Polygon { shell: rings.remove(0), holes: rings })
             }
             _ => return refuse("unknown geometry type"),
         };
-        if reader.rest.trim_ascii().is_empty() { Ok(shape) } else { reader.expected("the end") }
+        if reader.rest.trim_ascii().is_empty() { Ok(shape) } else { reader.refuse_expecting("the end") }
     }
 }
 
 struct Reader<'a> {
     rest: &'a [u8],
-    coordinates: Coordinates,
+    coordinates: CoordinateSystem,
     budget: &'a dyn Budget,
     points: usize,
 }
 
 impl<'a> Reader<'a> {
-    fn expected<T>(&self, what: &str) -> Result<T, Error> {
+    fn refuse_expecting<T>(&self, what: &str) -> Result<T, Error> {
         refuse(format!("Expected {what} at '{}'", excerpt(self.rest.trim_ascii())))
     }
 
@@ -45,7 +46,7 @@ impl<'a> Reader<'a> {
         self.rest.trim_ascii_start().strip_prefix(&[sign]).map(|rest| self.rest = rest).is_some()
     }
 
-    fn word(&mut self) -> &'a [u8] {
+    fn next_word(&mut self) -> &'a [u8] {
         let text = self.rest.trim_ascii_start();
         let len = text.iter().take_while(|byte| !byte.is_ascii_whitespace() && !b"(),".contains(byte)).count();
         self.rest = &text[len..];
@@ -53,26 +54,26 @@ impl<'a> Reader<'a> {
     }
 
     /// Parses a non-empty, comma-separated list in parentheses.
-    fn list<T>(&mut self, item: impl Fn(&mut Self) -> Result<T, Error>) -> Result<Vec<T>, Error> {
+    fn parse_list<T>(&mut self, item: impl Fn(&mut Self) -> Result<T, Error>) -> Result<Vec<T>, Error> {
         if !self.accept(b'(') {
-            return self.expected("'('");
+            return self.refuse_expecting("'('");
         }
         let mut items = vec![item(self)?];
         while self.accept(b',') {
             items.push(item(self)?);
         }
-        if self.accept(b')') { Ok(items) } else { self.expected("')'") }
+        if self.accept(b')') { Ok(items) } else { self.refuse_expecting("')'") }
     }
 
-    fn vertex(&mut self) -> Result<Vertex, Error> {
+    fn parse_vertex(&mut self) -> Result<Vertex, Error> {
         self.points += 1;
         if self.points > SHAPE_POINTS_MAX {
             return refuse(format!("A shape is limited to {SHAPE_POINTS_MAX} points"));
         }
         self.budget.spend(POINT_COST)?;
         self.budget.hold(POINT_COST)?;
-        let pair = parse_float(self.word()).zip(parse_float(self.word()));
+        let pair = parse_float(self.next_word()).zip(parse_float(self.next_word()));
         pair.and_then(|(x, y)| self.coordinates.vertex(x, y))
-            .map_or_else(|| invalid("point(s) with invalid coordinate(s)"), Ok)
+            .map_or_else(|| refuse_invalid_geometry("point(s) with invalid coordinate(s)"), Ok)
     }
 }

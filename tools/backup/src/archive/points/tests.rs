@@ -5,14 +5,14 @@ mod partial;
 use std::fs;
 use std::time::{Duration, SystemTime};
 
-use dstore_range::{Absorbed, Divided, Phase, Seal, Shape};
+use dstore_range::{AbsorbedRange, FreezePoint, LocalDescriptor, SplitChildState, SplitMergePhase};
 use dstore_storage::WriteOp;
 use dstore_storage::layout::{local, tag};
 
 use super::*;
 use crate::files::AccessMode;
 use crate::follow_ranges::MultiRangeArchiver;
-use crate::hash::hash;
+use crate::hash::sha256;
 use crate::location::StoreLocation;
 use crate::log_source::{CommitPosition, LogEnd, LogSource};
 use crate::manifest::{FORMAT_MULTI_RANGE, RangeBackup};
@@ -47,8 +47,8 @@ impl Model {
         self.logs.entry(range).or_default().extend([Bytes::new(), payload]);
     }
 
-    fn reshape(&mut self, range: u64, phase: Phase) {
-        let shape = Shape { span: key(0)..key(1), generation: self.now_ms, phase: Some(phase) };
+    fn reshape(&mut self, range: u64, phase: SplitMergePhase) {
+        let shape = LocalDescriptor { span: key(0)..key(1), generation: self.now_ms, phase: Some(phase) };
         self.log(range, WriteOp::Put { key: local::span_key(RangeId(range)), value: shape.encode() });
     }
 
@@ -64,14 +64,17 @@ impl Model {
 
     fn run(&mut self, steps: usize) {
         for _ in 0..steps {
-            let [written, cut, ..] = hash(&self.now_ms.to_be_bytes());
+            let [written, cut, ..] = sha256(&self.now_ms.to_be_bytes());
             self.write(written % KEYS, Bytes::new());
             let (cut, child) = (1 + cut % (KEYS - 1), self.now_ms);
             if let Some(right) = self.ranges.remove(&cut) {
-                let seal = Seal { index: self.logs[&right].len() as u64 + 1, term: 1 };
-                self.reshape(self.owner(cut), Phase::Absorbed(Absorbed { range: right, seal }));
+                let seal = FreezePoint { index: self.logs[&right].len() as u64 + 1, term: 1 };
+                self.reshape(self.owner(cut), SplitMergePhase::Absorbed(AbsorbedRange { range: right, seal }));
             } else {
-                self.reshape(self.owner(cut), Phase::Divided(Divided { child, end: key(2), ..Divided::default() }));
+                self.reshape(
+                    self.owner(cut),
+                    SplitMergePhase::Divided(SplitChildState { child, end: key(2), ..SplitChildState::default() }),
+                );
                 self.ranges.insert(cut, child);
                 self.logs.insert(child, Vec::new());
             }
@@ -80,7 +83,7 @@ impl Model {
 
     /// Writes enough incompressible data to rotate the archive file.
     fn fill_file(&mut self) {
-        let noise = (0..5_u32 << 15).flat_map(|number| hash(&number.to_be_bytes()));
+        let noise = (0..5_u32 << 15).flat_map(|number| sha256(&number.to_be_bytes()));
         self.write(0, noise.collect::<Vec<u8>>().into());
     }
 
@@ -104,12 +107,12 @@ impl Model {
 
     /// Archives up to now, three entries at a time. The node fails after `answers` replies.
     fn reach(&self, logs: &mut MultiRangeArchiver, answers: usize) -> anyhow::Result<()> {
-        logs.archive_to(&self.backup().point(), false, &mut Node(self, answers))
+        logs.archive_to_restore_point(&self.backup().restore_point(), false, &mut Node(self, answers))
     }
 
     fn archive(&self, logs: &mut MultiRangeArchiver) -> u64 {
         self.reach(logs, usize::MAX).unwrap();
-        logs.add_point(self.now_ms).unwrap();
+        logs.add_complete_restore_point(self.now_ms).unwrap();
         self.now_ms
     }
 
@@ -156,11 +159,16 @@ impl TestStore {
     }
 
     fn follow(&self, backup: &Manifest) -> MultiRangeArchiver {
-        MultiRangeArchiver::new(MultiRangeWriter::begin(self.files.clone(), backup).unwrap(), backup.point())
+        MultiRangeArchiver::new(MultiRangeWriter::begin(self.files.clone(), backup).unwrap(), backup.restore_point())
     }
 
     fn paths(&self) -> Vec<std::path::PathBuf> {
-        self.files.list_recursive(POINTS).unwrap().iter().map(|file| self.files.display_path(&file.name)).collect()
+        self.files
+            .list_recursive(RESTORE_POINTS_DIR)
+            .unwrap()
+            .iter()
+            .map(|file| self.files.display_path(&file.name))
+            .collect()
     }
 
     fn restore(&self, backup: &Manifest, until_ms: u64) -> Result<(Option<u64>, History), StoreError> {
@@ -186,7 +194,7 @@ fn each_key_gets_its_writes_in_order_from_any_backup_to_any_point() {
         model.run(1 + 7 * round);
         times.push(model.archive(&mut logs));
     }
-    let named = |range: &&u64| backups.iter().any(|backup| backup.point().indexes.contains_key(range));
+    let named = |range: &&u64| backups.iter().any(|backup| backup.restore_point().indexes.contains_key(range));
     assert!(model.logs.keys().filter(|range| !named(range)).count() > 50, "ranges live only between two points");
     for backup in &backups {
         for &ms in times.iter().filter(|ms| **ms > backup.began_ms) {
@@ -194,7 +202,7 @@ fn each_key_gets_its_writes_in_order_from_any_backup_to_any_point() {
         }
         assert_eq!(kept.restore(backup, backup.began_ms).unwrap(), (None, History::new()));
     }
-    assert_eq!(kept.store.archived_until(&backups).unwrap(), [model.now_ms; 13]);
+    assert_eq!(kept.store.archived_until_ms(&backups).unwrap(), [model.now_ms; 13]);
     assert_eq!(kept.store.verify_logs(&backups).unwrap(), 1);
 }
 
@@ -206,7 +214,7 @@ fn partial_points_follow_splits_and_merges_too() {
     for round in 0..8 {
         model.run(1 + 9 * round);
         let lag = logs.archive_all_committed(&mut Node(&model, usize::MAX)).unwrap().unwrap();
-        logs.add_partial_point(model.now_ms, &lag).unwrap();
+        logs.add_partial_restore_point(model.now_ms, &lag).unwrap();
         assert_eq!(kept.restore(&backup, u64::MAX).unwrap(), (Some(model.now_ms), model.history(&backup, u64::MAX)));
     }
 }
@@ -231,7 +239,7 @@ fn another_writer_continues_a_run_only_if_no_entry_is_missing_between_them() {
     assert!(
         matches!(kept.restore(&backups[0], u64::MAX), Err(StoreError::Interrupted { end_ms: ms, .. }) if ms == end_ms)
     );
-    assert_eq!(kept.store.archived_until(&backups).unwrap(), [end_ms, model.now_ms]);
+    assert_eq!(kept.store.archived_until_ms(&backups).unwrap(), [end_ms, model.now_ms]);
     assert_eq!(kept.store.verify_logs(&backups).unwrap(), 3);
     assert!(matches!(kept.store.verify_logs(&backups[..1]), Err(StoreError::Interrupted { .. })));
 }
@@ -251,7 +259,7 @@ fn a_restarted_writer_makes_no_gap_between_two_points_of_the_first() {
     model.now_ms += 5;
     let mut other = kept.follow(&Manifest { began_ms: model.now_ms, ..last_write });
     let end_ms = model.archive(&mut other);
-    assert_eq!(kept.store.archived_until(std::slice::from_ref(&first)).unwrap(), [end_ms]);
+    assert_eq!(kept.store.archived_until_ms(std::slice::from_ref(&first)).unwrap(), [end_ms]);
     for ms in before_ms..=end_ms {
         let point_ms = [end_ms, stopped_ms, before_ms].into_iter().find(|point_ms| *point_ms <= ms).unwrap();
         assert_eq!(kept.restore(&first, ms).unwrap(), (Some(point_ms), model.history(&first, point_ms)), "{ms}");

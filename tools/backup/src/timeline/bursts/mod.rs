@@ -12,22 +12,22 @@ use std::cell::Cell;
 
 use dstore_storage::layout::Stamp;
 
-use self::peaks::{PAUSE_MS, SECOND_MS, peaks, steady_until};
+use self::peaks::{DELETION_GAP_MS_MAX, SECOND_MS, find_rate_peaks, steady_load_end_ms};
 
 /// Number of deletions in one window of the analysis.
-const WINDOW_DELETIONS: usize = 400_000;
+const DELETIONS_PER_WINDOW: usize = 400_000;
 /// Key names are truncated to this length, which also bounds the depth of the prefix tree.
-const NAME_BYTES_MAX: usize = 128;
+const KEY_NAME_BYTES_MAX: usize = 128;
 /// Maximum passes over a window. A burst can hide another, so the remaining deletions are examined again.
-const PASSES_MAX: usize = 4;
+const DETECTION_PASSES_MAX: usize = 4;
 /// If more than this many sibling prefixes have similar bursts at the same time, they count as one burst of their parent.
-const SIBLINGS_MAX: usize = 8;
+const SIBLING_PREFIX_BURSTS_MAX: usize = 8;
 /// The deletions in this period before a burst are its baseline.
-const LOOK_BACK_MS: u64 = 60_000;
+const BASELINE_PERIOD_MS: u64 = 60_000;
 
 /// Unusually many deletions of keys with one prefix.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Burst {
+pub struct DeletionBurst {
     /// The timestamp of the first deletion.
     pub stamp: Stamp,
     /// The time of the last deletion, in milliseconds since the Unix epoch.
@@ -53,7 +53,7 @@ struct Deletion {
 }
 
 /// Deletions in the order of their timestamps; never empty.
-type Series<'a> = Vec<&'a Deletion>;
+type DeletionSeries<'a> = Vec<&'a Deletion>;
 
 /// A burst detector over a sliding window of deletions.
 pub(super) struct BurstDetector {
@@ -72,42 +72,42 @@ impl BurstDetector {
         BurstDetector {
             keys_min: keys_min.max(1),
             window: Vec::new(),
-            window_max: WINDOW_DELETIONS,
+            window_max: DELETIONS_PER_WINDOW,
             start_ms,
             reported: 0,
         }
     }
 
     /// Adds a deletion. When the window is full, returns its new bursts and slides it by half.
-    pub(super) fn add(&mut self, stamp: Stamp, db: u8, name: &[u8]) -> Vec<Burst> {
+    pub(super) fn add_deletion(&mut self, stamp: Stamp, db: u8, name: &[u8]) -> Vec<DeletionBurst> {
         let number = self.window.last().map_or(0, |last| last.number + 1);
-        let name = name[..name.len().min(NAME_BYTES_MAX)].into();
+        let name = name[..name.len().min(KEY_NAME_BYTES_MAX)].into();
         self.window.push(Deletion { stamp, db, name, number, is_taken: Cell::new(false) });
         if self.window.len() < self.window_max {
             return Vec::new();
         }
         // Leave the last quarter to the next window, so that each burst has a quarter of a window of context on both sides of its start.
-        let found = self.examine(number - self.window_max / 4, stamp.ms());
+        let found = self.find_unreported_bursts(number - self.window_max / 4, stamp.ms());
         self.start_ms = self.window.drain(..self.window_max / 2).next_back().map_or(0, |last| last.stamp.ms());
         found
     }
 
     /// Returns the remaining bursts.
-    pub(super) fn finish(mut self) -> Vec<Burst> {
-        self.examine(usize::MAX, u64::MAX)
+    pub(super) fn finish(mut self) -> Vec<DeletionBurst> {
+        self.find_unreported_bursts(usize::MAX, u64::MAX)
     }
 
     /// Finds the unreported bursts whose first deletion has a sequence number below `below`. The window ends at `end_ms`.
-    fn examine(&mut self, below: usize, end_ms: u64) -> Vec<Burst> {
+    fn find_unreported_bursts(&mut self, below: usize, end_ms: u64) -> Vec<DeletionBurst> {
         let mut left = Vec::from_iter(self.window.iter().inspect(|deletion| deletion.is_taken.set(false)));
         left.sort_by(|one, other| (one.db, &one.name).cmp(&(other.db, &other.name)));
-        let mut tree = PrefixSearch { keys_min: self.keys_min, start_ms: self.start_ms, found: Vec::new() };
+        let mut tree = PrefixBurstSearch { keys_min: self.keys_min, start_ms: self.start_ms, found: Vec::new() };
         let by_name = left.clone();
-        for pass in 0..PASSES_MAX {
+        for pass in 0..DETECTION_PASSES_MAX {
             let known = tree.found.len();
             for database in left.chunk_by(|one, other| one.db == other.db) {
-                for series in tree.visit(database) {
-                    tree.take(series);
+                for series in tree.find_bursts_under_prefix(database) {
+                    tree.record_burst(series);
                 }
             }
             if pass > 0 {
@@ -123,25 +123,26 @@ impl BurstDetector {
         let numbers = std::mem::replace(&mut self.reported, below)..below;
         tree.found.retain(|series| numbers.contains(&series[0].number));
         tree.found.sort_by_key(|series| series[0].stamp);
-        let burst = |series: &Series<'_>| {
+        let burst = |series: &DeletionSeries<'_>| {
             let (common, (_, last_ms)) = (common_prefix(series), time_span(series));
-            let prefix = Some(whole_segments(common)).filter(|prefix| !prefix.is_empty()).unwrap_or(common).to_vec();
+            let prefix =
+                Some(trim_to_last_separator(common)).filter(|prefix| !prefix.is_empty()).unwrap_or(common).to_vec();
             let (Deletion { stamp, db, .. }, keys) = (series[0], series.len() as u64);
-            Burst { stamp: *stamp, last_ms, db: *db, prefix, keys, may_go_on: last_ms + SECOND_MS >= end_ms }
+            DeletionBurst { stamp: *stamp, last_ms, db: *db, prefix, keys, may_go_on: last_ms + SECOND_MS >= end_ms }
         };
         tree.found.iter().map(burst).collect()
     }
 }
 
 /// The state of a bottom-up search for bursts in the tree of key prefixes of one window.
-struct PrefixSearch<'a> {
+struct PrefixBurstSearch<'a> {
     keys_min: usize,
     start_ms: u64,
-    found: Vec<Series<'a>>,
+    found: Vec<DeletionSeries<'a>>,
 }
 
-impl<'a> PrefixSearch<'a> {
-    fn take(&mut self, series: Series<'a>) {
+impl<'a> PrefixBurstSearch<'a> {
+    fn record_burst(&mut self, series: DeletionSeries<'a>) {
         for deletion in &series {
             deletion.is_taken.set(true);
         }
@@ -149,15 +150,17 @@ impl<'a> PrefixSearch<'a> {
     }
 
     /// Examines the deletions below one prefix, which are sorted by name. Returns the bursts that a shorter prefix may absorb.
-    fn visit(&mut self, by_name: &[&'a Deletion]) -> Vec<Series<'a>> {
+    fn find_bursts_under_prefix(&mut self, by_name: &[&'a Deletion]) -> Vec<DeletionSeries<'a>> {
         if by_name.len() < self.keys_min {
             return Vec::new();
         }
-        let prefix = whole_segments(common_prefix(by_name));
+        let prefix = trim_to_last_separator(common_prefix(by_name));
         let mut inner = Vec::new();
-        for child in by_name.chunk_by(|one, other| segment(one, prefix) == segment(other, prefix)) {
-            if !segment(child[0], prefix).is_empty() {
-                inner.extend(self.visit(child));
+        for child in by_name
+            .chunk_by(|one, other| key_segment_after_prefix(one, prefix) == key_segment_after_prefix(other, prefix))
+        {
+            if !key_segment_after_prefix(child[0], prefix).is_empty() {
+                inner.extend(self.find_bursts_under_prefix(child));
             }
         }
         inner.sort_by_key(|series| series[0].stamp);
@@ -166,17 +169,17 @@ impl<'a> PrefixSearch<'a> {
         let mut alone =
             Vec::from_iter((0..inner.len()).map(|at| is_independent_burst(&inner, at, &all, prefix))).into_iter();
         for series in inner.extract_if(.., |_| alone.next() == Some(true)) {
-            self.take(series);
+            self.record_burst(series);
         }
         all.retain(|deletion| !deletion.is_taken.get());
-        let peaks = peaks(&Vec::from_iter(all.iter().map(|it| it.stamp.ms())), self.keys_min, self.start_ms);
+        let peaks = find_rate_peaks(&Vec::from_iter(all.iter().map(|it| it.stamp.ms())), self.keys_min, self.start_ms);
         let mut spans =
             Vec::from_iter(peaks.into_iter().map(|peak| time_span(trim_baseline_start(&all[peak], &all, prefix))));
         for series in inner {
             let (first_ms, last_ms) = time_span(&series);
             let at = spans.partition_point(|span| span.1 < first_ms);
             match spans.get_mut(at).filter(|span| span.0 <= last_ms) {
-                None => self.take(series),
+                None => self.record_burst(series),
                 Some(span) if span.0 <= first_ms + SECOND_MS && last_ms <= span.1 + SECOND_MS => {
                     *span = (span.0.min(first_ms), span.1.max(last_ms));
                 }
@@ -202,36 +205,38 @@ impl<'a> PrefixSearch<'a> {
 
 /// Whether keys with the prefix of a series were deleted all the time, from the beginning of the window to the end of the series.
 fn is_steady_load(series: &[&Deletion], by_name: &[&Deletion], start_ms: u64) -> bool {
-    let (db, prefix) = (series[0].db, whole_segments(common_prefix(series)));
+    let (db, prefix) = (series[0].db, trim_to_last_separator(common_prefix(series)));
     let later = &by_name[by_name.partition_point(|it| (it.db, &it.name[..]) < (db, prefix))..];
     let alike = later.iter().take_while(|it| it.db == db && it.name.starts_with(prefix));
     let mut times_ms = Vec::from_iter(alike.map(|it| it.stamp.ms()));
     times_ms.sort_unstable();
-    steady_until(&times_ms, start_ms) >= Some(time_span(series).1)
+    steady_load_end_ms(&times_ms, start_ms) >= Some(time_span(series).1)
 }
 
 /// Whether the burst `inner[at]` is independent of the other deletions under `prefix`, which are in `all`. If so, it is
 /// reported separately.
-fn is_independent_burst(inner: &[Series<'_>], at: usize, all: &[&Deletion], prefix: &[u8]) -> bool {
-    let (own, (first_ms, last_ms)) = (segment(inner[at][0], prefix), time_span(&inner[at]));
+fn is_independent_burst(inner: &[DeletionSeries<'_>], at: usize, all: &[&Deletion], prefix: &[u8]) -> bool {
+    let (own, (first_ms, last_ms)) = (key_segment_after_prefix(inner[at][0], prefix), time_span(&inner[at]));
     let has_digit = |text: &[u8]| text.iter().any(u8::is_ascii_digit);
-    let is_similar = |other: &&Series<'_>| {
+    let is_similar = |other: &&DeletionSeries<'_>| {
         let (from_ms, to_ms) = time_span(other);
-        segment(other[0], prefix) != own
-            && from_ms.abs_diff(first_ms) <= PAUSE_MS
+        key_segment_after_prefix(other[0], prefix) != own
+            && from_ms.abs_diff(first_ms) <= DELETION_GAP_MS_MAX
             && to_ms - from_ms <= 2 * (last_ms - first_ms) + SECOND_MS
     };
-    let neighbours = inner[at.saturating_sub(2 * SIBLINGS_MAX)..].iter().take(4 * SIBLINGS_MAX);
+    let neighbours =
+        inner[at.saturating_sub(2 * SIBLING_PREFIX_BURSTS_MAX)..].iter().take(4 * SIBLING_PREFIX_BURSTS_MAX);
     // Keys under a prefix that ends in an id, such as `tenant:42:`, have one owner, so their bursts belong together.
     let is_below_id = prefix.rsplit(is_separator).nth(1).and_then(<[u8]>::first).is_some_and(u8::is_ascii_digit);
-    if is_below_id || neighbours.filter(is_similar).count() >= SIBLINGS_MAX {
+    if is_below_id || neighbours.filter(is_similar).count() >= SIBLING_PREFIX_BURSTS_MAX {
         return false;
     }
     if prefix.is_empty() || has_digit(own) && !has_digit(prefix) {
         return true;
     }
     // The burst is independent only if the other deletions continue at about their earlier rate.
-    let before = deletions_during(all, (first_ms.saturating_sub(LOOK_BACK_MS), first_ms.saturating_sub(SECOND_MS)));
+    let before =
+        deletions_during(all, (first_ms.saturating_sub(BASELINE_PERIOD_MS), first_ms.saturating_sub(SECOND_MS)));
     let Some(earliest) = before.first() else { return false };
     let usual = |ms: u64| before.len() as u64 * ms / (first_ms - earliest.stamp.ms()).max(1);
     let others = |margin_ms: u64| {
@@ -247,13 +252,17 @@ fn is_independent_burst(inner: &[Series<'_>], at: usize, all: &[&Deletion], pref
 /// Trims sparse deletions from the start of a peak, if keys with the same prefix were also being deleted before the
 /// peak.
 fn trim_baseline_start<'s, 'a>(mut peak: &'s [&'a Deletion], all: &[&Deletion], prefix: &[u8]) -> &'s [&'a Deletion] {
-    const EXAMPLES_MAX: usize = 100;
+    const BASELINE_SAMPLES_MAX: usize = 100;
     let (first_ms, last_ms) = time_span(peak);
-    let before = deletions_during(all, (first_ms.saturating_sub(LOOK_BACK_MS), first_ms.saturating_sub(1)));
+    let before = deletions_during(all, (first_ms.saturating_sub(BASELINE_PERIOD_MS), first_ms.saturating_sub(1)));
     let gap_ms_max = 10 * (last_ms - first_ms) / peak.len() as u64;
     while let [first, next, ..] = peak
         && next.stamp.ms() - first.stamp.ms() > gap_ms_max
-        && before.iter().rev().take(EXAMPLES_MAX).any(|usual| segment(usual, prefix) == segment(first, prefix))
+        && before
+            .iter()
+            .rev()
+            .take(BASELINE_SAMPLES_MAX)
+            .any(|usual| key_segment_after_prefix(usual, prefix) == key_segment_after_prefix(first, prefix))
     {
         peak = &peak[1..];
     }
@@ -275,12 +284,12 @@ fn is_separator(byte: &u8) -> bool {
 }
 
 /// The part of a name between a prefix and the end of the next separator; empty if there is none.
-fn segment<'a>(deletion: &'a Deletion, prefix: &[u8]) -> &'a [u8] {
+fn key_segment_after_prefix<'a>(deletion: &'a Deletion, prefix: &[u8]) -> &'a [u8] {
     let rest = &deletion.name[prefix.len()..];
     &rest[..rest.iter().position(is_separator).map_or(0, |at| at + 1)]
 }
 
-fn whole_segments(name: &[u8]) -> &[u8] {
+fn trim_to_last_separator(name: &[u8]) -> &[u8] {
     &name[..name.iter().rposition(is_separator).map_or(0, |at| at + 1)]
 }
 

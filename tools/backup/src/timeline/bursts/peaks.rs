@@ -4,21 +4,21 @@ use std::ops::Range;
 
 pub(super) const SECOND_MS: u64 = 1000;
 /// A pause longer than this ends a peak. It also ends a *run*: a series of deletions with one baseline rate.
-pub(super) const PAUSE_MS: u64 = 10_000;
-/// A peak's rate exceeds both `RATE_FACTOR` times the baseline rate and `RATE_MIN` deletions a second.
-const RATE_FACTOR: u64 = 4;
-const RATE_MIN: u64 = 2;
+pub(super) const DELETION_GAP_MS_MAX: u64 = 10_000;
+/// A peak's rate exceeds both `PEAK_TO_BASELINE_RATIO_MIN` times the baseline rate and `PEAK_DELETIONS_PER_SECOND_MIN` deletions a second.
+const PEAK_TO_BASELINE_RATIO_MIN: u64 = 4;
+const PEAK_DELETIONS_PER_SECOND_MIN: u64 = 2;
 /// A run shorter than this has a baseline rate of 0.
-const RUN_MS_MIN: u64 = 3000;
+const BASELINE_RUN_MS_MIN: u64 = 3000;
 /// A run of at least this length is the application's steady load, if it was under way when the observation began.
-const STEADY_MS: u64 = 60_000;
+const STEADY_LOAD_MS_MIN: u64 = 60_000;
 
 /// Finds the peaks in the ascending `times_ms`, observed from `start_ms` on. Returns index ranges of at least `count_min` elements.
-pub(super) fn peaks(times_ms: &[u64], count_min: usize, start_ms: u64) -> Vec<Range<usize>> {
+pub(super) fn find_rate_peaks(times_ms: &[u64], count_min: usize, start_ms: u64) -> Vec<Range<usize>> {
     let (mut all, mut offset) = (Vec::new(), 0);
-    for run in runs(times_ms) {
+    for run in split_at_pauses(times_ms) {
         let mut found = cusum_peaks(run, baseline_rate(run), count_min);
-        if found.is_empty() && !is_steady(run, start_ms) {
+        if found.is_empty() && !is_steady_load_run(run, start_ms) {
             // A slow script deletes at an even rate, so it shows only against a baseline of 0.
             found = cusum_peaks(run, 0, count_min);
         }
@@ -29,24 +29,24 @@ pub(super) fn peaks(times_ms: &[u64], count_min: usize, start_ms: u64) -> Vec<Ra
 }
 
 /// The end of the first run, if that run is the application's steady load.
-pub(super) fn steady_until(times_ms: &[u64], start_ms: u64) -> Option<u64> {
-    runs(times_ms).next().filter(|run| is_steady(run, start_ms))?.last().copied()
+pub(super) fn steady_load_end_ms(times_ms: &[u64], start_ms: u64) -> Option<u64> {
+    split_at_pauses(times_ms).next().filter(|run| is_steady_load_run(run, start_ms))?.last().copied()
 }
 
-fn runs(times_ms: &[u64]) -> impl Iterator<Item = &[u64]> {
-    times_ms.chunk_by(|one, next| next - one <= PAUSE_MS)
+fn split_at_pauses(times_ms: &[u64]) -> impl Iterator<Item = &[u64]> {
+    times_ms.chunk_by(|one, next| next - one <= DELETION_GAP_MS_MAX)
 }
 
-fn is_steady(run: &[u64], start_ms: u64) -> bool {
+fn is_steady_load_run(run: &[u64], start_ms: u64) -> bool {
     let length_ms = run[run.len() - 1] - run[0];
     let long_gap_ms = SECOND_MS.max(10 * length_ms / run.len() as u64);
-    length_ms >= STEADY_MS && run[0] <= start_ms.saturating_add(long_gap_ms)
+    length_ms >= STEADY_LOAD_MS_MIN && run[0] <= start_ms.saturating_add(long_gap_ms)
 }
 
 /// The baseline rate of a run: the median number of deletions per second.
 fn baseline_rate(run: &[u64]) -> u64 {
     let length_ms = run[run.len() - 1] - run[0];
-    if length_ms < RUN_MS_MIN {
+    if length_ms < BASELINE_RUN_MS_MIN {
         return 0;
     }
     let mut counts = vec![0; (length_ms / SECOND_MS + 1) as usize];
@@ -62,7 +62,7 @@ fn baseline_rate(run: &[u64]) -> u64 {
 /// Finds peaks by CUSUM: each deletion adds to a sum, which drains at a multiple of `baseline_rate`. A peak lasts from a sum of 0 to the maximum.
 fn cusum_peaks(run: &[u64], baseline_rate: u64, count_min: usize) -> Vec<Range<usize>> {
     // The sum counts thousandths, so a rate per second is also its drain per millisecond.
-    let drain = (RATE_FACTOR * baseline_rate).max(RATE_MIN);
+    let drain = (PEAK_TO_BASELINE_RATIO_MIN * baseline_rate).max(PEAK_DELETIONS_PER_SECOND_MIN);
     // Raise the threshold with the baseline rate: an application may issue a whole second's deletions in one batch.
     let height_min = (count_min as u64 + 3 * baseline_rate) * SECOND_MS / 2;
     let (mut found, mut first) = (Vec::new(), 0);
@@ -70,7 +70,7 @@ fn cusum_peaks(run: &[u64], baseline_rate: u64, count_min: usize) -> Vec<Range<u
         let (mut sum, mut height, mut top) = (SECOND_MS, SECOND_MS, first);
         for at in first + 1..run.len() {
             sum = sum.saturating_sub(drain * (run[at] - run[at - 1]));
-            if sum == 0 || run[at] - run[top] > PAUSE_MS {
+            if sum == 0 || run[at] - run[top] > DELETION_GAP_MS_MAX {
                 break;
             }
             sum += SECOND_MS;

@@ -24,20 +24,20 @@ fn tenant(prefix: &str, from_ms: u64, (batch, pause_ms): (u64, u64)) -> Deletion
     (0..3000).map(|at| (from_ms + at / batch * pause_ms, name(at))).collect()
 }
 
-fn find_in(window_max: usize, parts: &[Deletions]) -> Vec<Burst> {
+fn find_in(window_max: usize, parts: &[Deletions]) -> Vec<DeletionBurst> {
     let (mut all, mut found) = (parts.concat(), Vec::new());
     let mut bursts = BurstDetector { window_max, ..BurstDetector::new(100, 0) };
     all.sort();
     for (ms, name) in all {
-        found.extend(bursts.add(Stamp::from_ms(ms), 0, name.as_bytes()));
+        found.extend(bursts.add_deletion(Stamp::from_ms(ms), 0, name.as_bytes()));
         assert!(bursts.window.len() < window_max);
     }
     [found, bursts.finish()].concat()
 }
 
 fn find(parts: &[Deletions]) -> Vec<String> {
-    let line = |burst: &Burst| format!("{} at {}", burst.prefix.escape_ascii(), burst.stamp.ms());
-    find_in(WINDOW_DELETIONS, parts).iter().map(line).collect()
+    let line = |burst: &DeletionBurst| format!("{} at {}", burst.prefix.escape_ascii(), burst.stamp.ms());
+    find_in(DELETIONS_PER_WINDOW, parts).iter().map(line).collect()
 }
 
 #[test]
@@ -88,6 +88,6 @@ fn a_burst_is_reported_once_wherever_windows_end() {
 fn a_burst_beyond_its_window_says_so_and_long_names_are_cut() {
     let found = find_in(1000, &[tenant(&"x".repeat(500), 5000, (1, 1))]);
     assert!(
-        matches!(&found[..], [Burst { keys: 1000, may_go_on: true, prefix, .. }] if prefix.len() == NAME_BYTES_MAX)
+        matches!(&found[..], [DeletionBurst { keys: 1000, may_go_on: true, prefix, .. }] if prefix.len() == KEY_NAME_BYTES_MAX)
     );
 }

@@ -3,28 +3,28 @@
 use bytes::Bytes;
 use dstore_rdb::{Element, Kind};
 
-use super::Transfer;
+use super::TransferOps;
 use crate::command::{Command, Key};
 use crate::digest::Digest;
 use crate::pages::PageReader;
-use crate::reply::{array, integer};
+use crate::reply::{parse_array, parse_integer};
 
-pub(super) const TRANSFER: Transfer = Transfer {
+pub(super) const TRANSFER_OPS: TransferOps = TransferOps {
     module: None,
     has_pages: true,
     digest_pages,
     digest_old: |value, digest| value.digest_elements(digest),
     small_bytes_max: None,
-    payload: |value| value.ask("DUMP", &[]),
-    pieces: |value, to, directory, sink| value.element_pieces(Kind::Hash, to, directory, sink),
+    payload: |value| value.run_read_command("DUMP", &[]),
+    pieces: |value, to, directory, sink| value.emit_collection_commands(Kind::Hash, to, directory, sink),
 };
 
 fn digest_pages(pages: &mut PageReader<'_>, key: &Key, digest: &mut Digest) -> anyhow::Result<()> {
-    while let Some(pairs) = pages.scan("HSCAN")? {
+    while let Some(pairs) = pages.next_scan_page("HSCAN")? {
         let deadlines = pages.call(&field_expiry_command(key, &pairs))?;
-        for (pair, deadline) in pairs.chunks_exact(2).zip(array(&deadlines)?) {
+        for (pair, deadline) in pairs.chunks_exact(2).zip(parse_array(&deadlines)?) {
             // -1 is no deadline, and -2 a field that has expired meanwhile.
-            let deadline_ms = Some(integer(deadline)?).filter(|ms| *ms != -1).map(|ms| ms.max(1).cast_unsigned());
+            let deadline_ms = Some(parse_integer(deadline)?).filter(|ms| *ms != -1).map(|ms| ms.max(1).cast_unsigned());
             digest.add(Element::Field { name: pair[0][..].into(), value: pair[1][..].into(), deadline_ms });
         }
     }
@@ -33,7 +33,7 @@ fn digest_pages(pages: &mut PageReader<'_>, key: &Key, digest: &mut Digest) -> a
 
 /// The HPEXPIRETIME for the fields in a page of HSCAN.
 pub fn field_expiry_command(key: &Key, pairs: &[Bytes]) -> Command {
-    let mut command = key.command("HPEXPIRETIME", &[b"FIELDS", (pairs.len() / 2).to_string().as_bytes()]);
+    let mut command = key.build_command("HPEXPIRETIME", &[b"FIELDS", (pairs.len() / 2).to_string().as_bytes()]);
     command.args.extend(pairs.iter().step_by(2).cloned());
     command
 }

@@ -3,22 +3,22 @@
 use dstore_json::{Unlimited, text_of_cbor};
 use dstore_rdb::{json_cbor, json_text, may_be_json};
 
-use super::Transfer;
+use super::TransferOps;
 use crate::command::Key;
 use crate::digest::Digest;
-use crate::module_value::{Decoded, ModuleDecoder, ModuleValue};
+use crate::module_value::{ModuleDecodeResult, ModuleDecoder, ModuleValue};
 use crate::pages::PageReader;
-use crate::pieces::Sink;
-use crate::reply::string;
+use crate::pieces::CommandSink;
+use crate::reply::parse_string;
 
-pub(super) const TRANSFER: Transfer = Transfer {
-    module: Some(ModuleDecoder { matches_prefix: may_be_json, read }),
+pub(super) const TRANSFER_OPS: TransferOps = TransferOps {
+    module: Some(ModuleDecoder { matches_prefix: may_be_json, read: decode_document }),
     has_pages: true,
     digest_pages,
     digest_old: |value, digest| value.digest_module(digest),
     small_bytes_max: None,
-    payload: |value| value.ask("DUMP", &[]),
-    pieces: |value, to, _, sink| value.module_pieces(to, sink),
+    payload: |value| value.run_read_command("DUMP", &[]),
+    pieces: |value, to, _, sink| value.emit_module_commands(to, sink),
 };
 
 /// The text of a JSON document.
@@ -29,12 +29,12 @@ impl ModuleValue for Document {
         digest.add_module_part(&self.0);
     }
 
-    fn pieces(&self, to: &Key, sink: &mut Sink<'_>) -> anyhow::Result<()> {
-        sink(to.command("JSON.SET", &[b"$", &self.0]))
+    fn pieces(&self, to: &Key, sink: &mut CommandSink<'_>) -> anyhow::Result<()> {
+        sink(to.build_command("JSON.SET", &[b"$", &self.0]))
     }
 }
 
-fn read(value: &[u8], string_bytes_max: usize) -> Decoded {
+fn decode_document(value: &[u8], string_bytes_max: usize) -> ModuleDecodeResult {
     let text = match json_cbor(value, string_bytes_max)? {
         Some(cbor) => text_of_cbor(&cbor, &Unlimited).ok(),
         None => json_text(value, string_bytes_max)?,
@@ -43,7 +43,7 @@ fn read(value: &[u8], string_bytes_max: usize) -> Decoded {
 }
 
 fn digest_pages(pages: &mut PageReader<'_>, key: &Key, digest: &mut Digest) -> anyhow::Result<()> {
-    let text = string(&pages.call(&key.command("JSON.GET", &[]))?)?;
+    let text = parse_string(&pages.call(&key.build_command("JSON.GET", &[]))?)?;
     Document(text.into()).digest(digest);
     Ok(())
 }

@@ -2,25 +2,27 @@
 
 use dstore_rdb::{Element, Kind};
 
-use super::Transfer;
+use super::TransferOps;
 use crate::command::Key;
 use crate::digest::Digest;
-use crate::pages::{PageReader, index_range};
-use crate::reply::strings;
+use crate::pages::{PageReader, index_range_command};
+use crate::reply::parse_strings;
 
-pub(super) const TRANSFER: Transfer = Transfer {
+pub(super) const TRANSFER_OPS: TransferOps = TransferOps {
     module: None,
     has_pages: true,
     digest_pages,
     digest_old: |value, digest| value.digest_elements(digest),
     small_bytes_max: None,
-    payload: |value| value.ask("DUMP", &[]),
-    pieces: |value, to, directory, sink| value.element_pieces(Kind::List, to, directory, sink),
+    payload: |value| value.run_read_command("DUMP", &[]),
+    pieces: |value, to, directory, sink| value.emit_collection_commands(Kind::List, to, directory, sink),
 };
 
 fn digest_pages(pages: &mut PageReader<'_>, key: &Key, digest: &mut Digest) -> anyhow::Result<()> {
     let mut from = 0;
-    while let items @ [_, ..] = &strings(&pages.read(|count| index_range(key, "LRANGE", from, count))?)?[..] {
+    while let items @ [_, ..] =
+        &parse_strings(&pages.read_page(|count| index_range_command(key, "LRANGE", from, count))?)?[..]
+    {
         items.iter().for_each(|item| digest.add(Element::Item(item[..].into())));
         from += items.len();
     }

@@ -1,4 +1,4 @@
-//! `Transfer`: how the tools handle one type, and the table of all types. A type without a row does not compile.
+//! `TransferOps`: how the tools handle one type, and the table of all types. A type without a row does not compile.
 
 pub mod hash;
 mod json;
@@ -20,12 +20,12 @@ use crate::digest::Digest;
 use crate::module_value::ModuleDecoder;
 use crate::old_value::OldValue;
 use crate::pages::PageReader;
-use crate::pieces::Sink;
+use crate::pieces::CommandSink;
 
-type WritePieces = fn(&OldValue<'_>, &Key, &Path, &mut Sink<'_>) -> anyhow::Result<()>;
+type EmitCreateCommands = fn(&OldValue<'_>, &Key, &Path, &mut CommandSink<'_>) -> anyhow::Result<()>;
 
 /// The operations of the tools on one type. All ways to digest a value must give the same digest.
-pub(crate) struct Transfer {
+pub(crate) struct TransferOps {
     /// The decoder of a module's value that is read as a whole. None for the types that are decoded as their bytes arrive.
     pub(crate) module: Option<ModuleDecoder>,
     /// Whether commands other than DUMP can read the whole value.
@@ -39,20 +39,20 @@ pub(crate) struct Transfer {
     /// Reads a small backed-up value as a RESTORE payload.
     pub(crate) payload: fn(&OldValue<'_>) -> anyhow::Result<Option<Bytes>>,
     /// Generates the commands that create a large backed-up value under a new key. The path is a directory for temporary files.
-    pub(crate) pieces: WritePieces,
+    pub(crate) pieces: EmitCreateCommands,
 }
 
 /// Looks up the functions that read, write and digest values of this type.
-pub(crate) fn transfer_of(kind: head::Kind) -> &'static Transfer {
+pub(crate) fn transfer_ops_for(kind: head::Kind) -> &'static TransferOps {
     match kind {
-        head::Kind::String => &string::TRANSFER,
-        head::Kind::Hash => &hash::TRANSFER,
-        head::Kind::List => &list::TRANSFER,
-        head::Kind::Set => &set::TRANSFER,
-        head::Kind::SortedSet => &zset::TRANSFER,
-        head::Kind::Stream => &stream::TRANSFER,
-        head::Kind::Json => &json::TRANSFER,
-        head::Kind::Suggestions => &suggestions::TRANSFER,
-        head::Kind::VectorSet => &vector_set::TRANSFER,
+        head::Kind::String => &string::TRANSFER_OPS,
+        head::Kind::Hash => &hash::TRANSFER_OPS,
+        head::Kind::List => &list::TRANSFER_OPS,
+        head::Kind::Set => &set::TRANSFER_OPS,
+        head::Kind::SortedSet => &zset::TRANSFER_OPS,
+        head::Kind::Stream => &stream::TRANSFER_OPS,
+        head::Kind::Json => &json::TRANSFER_OPS,
+        head::Kind::Suggestions => &suggestions::TRANSFER_OPS,
+        head::Kind::VectorSet => &vector_set::TRANSFER_OPS,
     }
 }

@@ -4,45 +4,47 @@ use std::path::Path;
 
 use dstore_rdb::Element;
 
-use super::Transfer;
+use super::TransferOps;
 use crate::command::Key;
 use crate::digest::Digest;
 use crate::old_value::OldValue;
-use crate::pages::{PAGE_BYTES, PageReader, index_range};
-use crate::pieces::Sink;
-use crate::reply::string;
+use crate::pages::{PAGE_BYTES, PageReader, index_range_command};
+use crate::pieces::CommandSink;
+use crate::reply::parse_string;
 
 /// The size of the pieces of a long string.
-const PIECE_BYTES: usize = 256 << 10;
+const CHUNK_BYTES: usize = 256 << 10;
 
-pub(super) const TRANSFER: Transfer = Transfer {
+pub(super) const TRANSFER_OPS: TransferOps = TransferOps {
     module: None,
     has_pages: true,
     digest_pages,
-    digest_old,
+    digest_old: digest_old_value,
     small_bytes_max: None,
-    payload: |value| value.ask("DUMP", &[]),
-    pieces,
+    payload: |value| value.run_read_command("DUMP", &[]),
+    pieces: emit_create_commands,
 };
 
 fn digest_pages(pages: &mut PageReader<'_>, key: &Key, digest: &mut Digest) -> anyhow::Result<()> {
     let mut text = Vec::new();
-    while let piece @ [_, ..] = &string(&pages.call(&index_range(key, "GETRANGE", text.len(), PAGE_BYTES))?)?[..] {
+    while let piece @ [_, ..] =
+        &parse_string(&pages.call(&index_range_command(key, "GETRANGE", text.len(), PAGE_BYTES))?)?[..]
+    {
         text.extend_from_slice(piece);
     }
     digest.add(Element::String(text[..].into()));
     Ok(())
 }
 
-fn digest_old(value: &OldValue<'_>, digest: &mut Digest) -> anyhow::Result<()> {
-    if let Some(text) = value.ask("GET", &[])? {
+fn digest_old_value(value: &OldValue<'_>, digest: &mut Digest) -> anyhow::Result<()> {
+    if let Some(text) = value.run_read_command("GET", &[])? {
         digest.add(Element::String(text[..].into()));
     }
     Ok(())
 }
 
-fn pieces(value: &OldValue<'_>, to: &Key, _: &Path, sink: &mut Sink<'_>) -> anyhow::Result<()> {
-    let text = value.ask("GET", &[])?.unwrap_or_default();
-    sink(to.command("APPEND", &[b""]))?;
-    text.chunks(PIECE_BYTES).try_for_each(|piece| sink(to.command("APPEND", &[piece])))
+fn emit_create_commands(value: &OldValue<'_>, to: &Key, _: &Path, sink: &mut CommandSink<'_>) -> anyhow::Result<()> {
+    let text = value.run_read_command("GET", &[])?.unwrap_or_default();
+    sink(to.build_command("APPEND", &[b""]))?;
+    text.chunks(CHUNK_BYTES).try_for_each(|piece| sink(to.build_command("APPEND", &[piece])))
 }

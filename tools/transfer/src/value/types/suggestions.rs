@@ -2,16 +2,19 @@
 
 use dstore_rdb::{ModuleName, ModuleParts, RdbError};
 
-use super::Transfer;
+use super::TransferOps;
 use crate::command::{Command, Key};
 use crate::digest::Digest;
-use crate::module_value::{Decoded, ModuleDecoder, ModuleValue};
-use crate::pieces::Sink;
+use crate::module_value::{ModuleDecodeResult, ModuleDecoder, ModuleValue};
+use crate::pieces::CommandSink;
 
-const MODULE_TYPE: u8 = 7;
+const RDB_TYPE_MODULE: u8 = 7;
 
-pub(super) const TRANSFER: Transfer = Transfer {
-    module: Some(ModuleDecoder { matches_prefix: |start| suggestion_parts(start, 0).is_some(), read }),
+pub(super) const TRANSFER_OPS: TransferOps = TransferOps {
+    module: Some(ModuleDecoder {
+        matches_prefix: |start| suggestion_parts(start, 0).is_some(),
+        read: decode_suggestions_value,
+    }),
     has_pages: false,
     // Only DUMP reads all suggestions. Without it, the dictionary must compare as different, and never as a missing key.
     digest_pages: |_, _, digest| {
@@ -20,8 +23,8 @@ pub(super) const TRANSFER: Transfer = Transfer {
     },
     digest_old: |value, digest| value.digest_module(digest),
     small_bytes_max: None,
-    payload: |value| value.ask("DUMP", &[]),
-    pieces: |value, to, _, sink| value.module_pieces(to, sink),
+    payload: |value| value.run_read_command("DUMP", &[]),
+    pieces: |value, to, _, sink| value.emit_module_commands(to, sink),
 };
 
 #[derive(Hash)]
@@ -36,7 +39,7 @@ impl Suggestion {
     fn commands(&self, key: &Key) -> Vec<Command> {
         let text = self.text.strip_suffix(b"\0").unwrap_or(&self.text);
         let add = |score: f32| {
-            key.command(
+            key.build_command(
                 "FT.SUGADD",
                 &[text, format!("{:e}", f64::from(score)).as_bytes(), b"INCR", b"PAYLOAD", &self.payload],
             )
@@ -54,22 +57,22 @@ impl ModuleValue for Vec<Suggestion> {
         }
     }
 
-    fn pieces(&self, to: &Key, sink: &mut Sink<'_>) -> anyhow::Result<()> {
+    fn pieces(&self, to: &Key, sink: &mut CommandSink<'_>) -> anyhow::Result<()> {
         self.iter().flat_map(|suggestion| suggestion.commands(to)).try_for_each(sink)
     }
 }
 
-fn read(value: &[u8], string_bytes_max: usize) -> Decoded {
-    let all = suggestion_parts(value, string_bytes_max).and_then(|parts| suggestions(parts).ok());
+fn decode_suggestions_value(value: &[u8], string_bytes_max: usize) -> ModuleDecodeResult {
+    let all = suggestion_parts(value, string_bytes_max).and_then(|parts| parse_suggestions(parts).ok());
     Ok(all.map(|all| Box::new(all) as _))
 }
 
 fn suggestion_parts(value: &[u8], string_bytes_max: usize) -> Option<ModuleParts<'_>> {
-    let parts = ModuleParts::new(value.strip_prefix(&[MODULE_TYPE])?, string_bytes_max).ok()?;
+    let parts = ModuleParts::new(value.strip_prefix(&[RDB_TYPE_MODULE])?, string_bytes_max).ok()?;
     (parts.name() == ModuleName::SUGGESTIONS && parts.version() == 1).then_some(parts)
 }
 
-fn suggestions(mut parts: ModuleParts<'_>) -> Result<Vec<Suggestion>, RdbError> {
+fn parse_suggestions(mut parts: ModuleParts<'_>) -> Result<Vec<Suggestion>, RdbError> {
     let mut all = Vec::new();
     for _ in 0..parts.integer()? {
         let mut suggestion = Suggestion {
@@ -96,7 +99,7 @@ mod tests {
 
     impl PageSource for Dictionaries {
         fn call(&mut self, command: &Command) -> anyhow::Result<Reply> {
-            assert!(command.is(&["TYPE"]), "{command}");
+            assert!(command.has_name_in(&["TYPE"]), "{command}");
             Ok(Reply::Status("trietype0".into()))
         }
 

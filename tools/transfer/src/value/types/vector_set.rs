@@ -6,12 +6,12 @@ use anyhow::bail;
 use dstore_rdb::{RdbError, VectorSetElement, VectorSetHeader, VectorSetReader, VectorSetWriter};
 use dstore_resp::Reply;
 
-use super::Transfer;
+use super::TransferOps;
 use crate::command::Key;
 use crate::digest::Digest;
-use crate::old_value::{OldValue, STRING_BYTES_MAX, VALUE_BYTES_MIN};
+use crate::old_value::{OldValue, STRING_BYTES_MAX, VALUE_LIMIT_BYTES_MIN};
 use crate::pages::PageReader;
-use crate::pieces::Sink;
+use crate::pieces::CommandSink;
 
 /// Limits of one payload. The cluster adds all its elements in one log entry.
 const BATCH_ELEMENTS_MAX: usize = 256;
@@ -19,21 +19,23 @@ const BATCH_BYTES_MAX: usize = 512 << 10;
 /// An upper bound on an element's size in a payload, without its strings and graph links.
 const ELEMENT_OVERHEAD_BYTES: usize = 64;
 /// A vector set with records of this size fits into one payload.
-const SMALL_VECTORS_BYTES: u64 = 16 << 10;
+const SINGLE_PAYLOAD_SET_BYTES_MAX: u64 = 16 << 10;
 
-pub(super) const TRANSFER: Transfer = Transfer {
+pub(super) const TRANSFER_OPS: TransferOps = TransferOps {
     module: None,
     has_pages: true,
     digest_pages,
-    digest_old,
-    small_bytes_max: Some(SMALL_VECTORS_BYTES),
+    digest_old: digest_old_value,
+    small_bytes_max: Some(SINGLE_PAYLOAD_SET_BYTES_MAX),
     // DUMP of a vector set would build an HNSW graph.
-    payload: |value| value.ask("KV.VDUMP", &[b"0"]),
-    pieces,
+    payload: |value| value.run_read_command("KV.VDUMP", &[b"0"]),
+    pieces: emit_create_commands,
 };
 
 fn digest_pages(pages: &mut PageReader<'_>, key: &Key, digest: &mut Digest) -> anyhow::Result<()> {
-    while let Reply::Bulk(payload) = pages.call(&key.command("KV.VDUMP", &[digest.vectors().to_string().as_bytes()]))? {
+    while let Reply::Bulk(payload) =
+        pages.call(&key.build_command("KV.VDUMP", &[digest.vector_count().to_string().as_bytes()]))?
+    {
         let mut elements = VectorSetDecoder::new(usize::MAX);
         elements.feed(&mut payload.into());
         digest.add_vectors(&mut elements)?;
@@ -41,38 +43,42 @@ fn digest_pages(pages: &mut PageReader<'_>, key: &Key, digest: &mut Digest) -> a
     Ok(())
 }
 
-fn digest_old(value: &OldValue<'_>, digest: &mut Digest) -> anyhow::Result<()> {
-    while let Some(mut elements) = vectors_from(value, digest.vectors())? {
+fn digest_old_value(value: &OldValue<'_>, digest: &mut Digest) -> anyhow::Result<()> {
+    while let Some(mut elements) = dump_vectors_from(value, digest.vector_count())? {
         digest.add_vectors(&mut elements)?;
     }
     Ok(())
 }
 
-fn vectors_from(value: &OldValue<'_>, first: u64) -> anyhow::Result<Option<VectorSetDecoder>> {
-    Ok(value.ask("KV.VDUMP", &[first.to_string().as_bytes()])?.map(|payload| {
+fn dump_vectors_from(value: &OldValue<'_>, first: u64) -> anyhow::Result<Option<VectorSetDecoder>> {
+    Ok(value.run_read_command("KV.VDUMP", &[first.to_string().as_bytes()])?.map(|payload| {
         let mut elements = VectorSetDecoder::new(STRING_BYTES_MAX);
         elements.feed(&mut payload.into());
         elements
     }))
 }
 
-fn pieces(value: &OldValue<'_>, to: &Key, _: &Path, sink: &mut Sink<'_>) -> anyhow::Result<()> {
+fn emit_create_commands(value: &OldValue<'_>, to: &Key, _: &Path, sink: &mut CommandSink<'_>) -> anyhow::Result<()> {
     let (mut batch, mut count, mut is_created) = (None, 0, false);
     let mut send = |payload: Vec<u8>| {
         let is_first = !std::mem::replace(&mut is_created, true);
-        sink(if is_first { to.command("RESTORE", &[b"0", &payload]) } else { to.command("KV.VRESTORE", &[&payload]) })
+        sink(if is_first {
+            to.build_command("RESTORE", &[b"0", &payload])
+        } else {
+            to.build_command("KV.VRESTORE", &[&payload])
+        })
     };
     let mut add = |header: &VectorSetHeader, element: VectorSetElement| {
-        batch.get_or_insert_with(|| Batch::new(header, VALUE_BYTES_MIN)).add(element)
+        batch.get_or_insert_with(|| Batch::new(header, VALUE_LIMIT_BYTES_MIN)).add(element)
     };
-    while let Some(mut elements) = vectors_from(value, count)? {
+    while let Some(mut elements) = dump_vectors_from(value, count)? {
         while let Some((header, element)) = elements.next_element()? {
             count += 1;
             add(header, element).map_or(Ok(()), &mut send)?;
         }
     }
     let Some(mut batch) = batch else { bail!("a vector set has no elements") };
-    send(batch.take())
+    send(batch.take_payload())
 }
 
 /// An incremental decoder of the elements of one vector set.
@@ -139,14 +145,14 @@ impl Batch {
     pub fn add(&mut self, element: VectorSetElement) -> Option<Vec<u8>> {
         let bytes = element.name.len() + element.attributes.len() + element.vector.len() + ELEMENT_OVERHEAD_BYTES;
         let is_full = self.bytes + bytes > self.bytes_max || self.elements.len() == BATCH_ELEMENTS_MAX;
-        let payload = (is_full && !self.elements.is_empty()).then(|| self.take());
+        let payload = (is_full && !self.elements.is_empty()).then(|| self.take_payload());
         self.bytes += bytes;
         self.elements.push(element);
         payload
     }
 
     /// Encodes the collected elements as a payload, and empties the batch.
-    pub fn take(&mut self) -> Vec<u8> {
+    pub fn take_payload(&mut self) -> Vec<u8> {
         let payload = VectorSetWriter::unlinked(&self.header, &std::mem::take(&mut self.elements));
         self.header.projection = None;
         self.bytes = 0;

@@ -3,25 +3,25 @@
 use anyhow::Context;
 use dstore_rdb::{Element, Kind};
 
-use super::Transfer;
-use crate::command::{Key, number};
+use super::TransferOps;
+use crate::command::{Key, parse_number};
 use crate::digest::Digest;
 use crate::pages::PageReader;
 
-pub(super) const TRANSFER: Transfer = Transfer {
+pub(super) const TRANSFER_OPS: TransferOps = TransferOps {
     module: None,
     has_pages: true,
     digest_pages,
     digest_old: |value, digest| value.digest_elements(digest),
     small_bytes_max: None,
-    payload: |value| value.ask("DUMP", &[]),
-    pieces: |value, to, directory, sink| value.element_pieces(Kind::SortedSet, to, directory, sink),
+    payload: |value| value.run_read_command("DUMP", &[]),
+    pieces: |value, to, directory, sink| value.emit_collection_commands(Kind::SortedSet, to, directory, sink),
 };
 
 fn digest_pages(pages: &mut PageReader<'_>, _: &Key, digest: &mut Digest) -> anyhow::Result<()> {
-    while let Some(pairs) = pages.scan("ZSCAN")? {
+    while let Some(pairs) = pages.next_scan_page("ZSCAN")? {
         for pair in pairs.chunks_exact(2) {
-            let score = number(&pair[1]).context("a score is no number")?;
+            let score = parse_number(&pair[1]).context("a score is no number")?;
             digest.add(Element::Scored { member: pair[0][..].into(), score });
         }
     }

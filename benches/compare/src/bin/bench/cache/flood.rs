@@ -128,7 +128,7 @@ fn flood(nodes: &[SocketAddr], queue: &mut Queue, has_limit: bool) -> anyhow::Re
         is_over.store(true, Ordering::Relaxed);
         worker.join().map_err(|_| anyhow!("the queue's client has panicked"))??;
         let sizes = watcher.join().map_err(|_| anyhow!("the reader of the size has panicked"))??;
-        Ok((latencies?.total() as f64 / seconds, sizes))
+        Ok((latencies?.sample_count() as f64 / seconds, sizes))
     })
 }
 

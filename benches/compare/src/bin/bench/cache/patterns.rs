@@ -62,13 +62,13 @@ impl Pattern {
                 scanned += 1;
                 Request { key: format!("cache:order:{}:v{version}", 1_000_000 + scanned), lifetime_s: HOUR }
             }
-            Pattern::Zipf | Pattern::Scan => names.entry(popular.draw(random.next_u64())),
+            Pattern::Zipf | Pattern::Scan => names.entry(popular.sample_key_index(random.next_u64())),
             Pattern::Shift if random.choose(10) == 0 => names.entry(random.choose(10 * keys)),
             Pattern::Shift => names.entry(at / (3 * keys) * keys + random.choose(keys / 2)),
             Pattern::Sessions if random.choose(5) < 2 => names.session(random.choose(keys / 3)),
-            Pattern::Sessions => names.entry(many.draw(random.next_u64())),
+            Pattern::Sessions => names.entry(many.sample_key_index(random.next_u64())),
             Pattern::Deadlines => {
-                let number = popular.draw(random.next_u64());
+                let number = popular.sample_key_index(random.next_u64());
                 let lifetime_s = MIXED_LIFETIMES[Seeded::new(number as u64).choose(MIXED_LIFETIMES.len())];
                 Request { lifetime_s, ..names.entry(number) }
             }

@@ -45,7 +45,11 @@ fn measure(cluster: &Cluster, shape: &Shape, keys: usize, during: Duration) -> a
     let before = cpu();
     let (latencies, took) = play(1, during)?;
     let busy = cpu().into_iter().zip(before).map(|(after, before)| (after - before) * f64::from(NODES_PER_CORE) / took);
-    Ok(Figures { rate: latencies.total() as f64 / took, p99_ms: latencies.at(0.99), busy: busy.collect() })
+    Ok(Figures {
+        rate: latencies.sample_count() as f64 / took,
+        p99_ms: latencies.quantile_ms(0.99),
+        busy: busy.collect(),
+    })
 }
 
 pub(crate) fn run() -> anyhow::Result<()> {

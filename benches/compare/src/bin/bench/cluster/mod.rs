@@ -111,7 +111,11 @@ fn beside_etcd(loads: &[Load], rounds: usize) -> anyhow::Result<()> {
         "three nodes on one machine; 100-byte values, {} keys; median of {rounds} rounds in alternation",
         load::KEYS
     );
-    println!("fdatasync of a block in the same minutes: p50 {:.3} ms, p99 {:.3} ms\n", syncs.at(0.5), syncs.at(0.99));
+    println!(
+        "fdatasync of a block in the same minutes: p50 {:.3} ms, p99 {:.3} ms\n",
+        syncs.quantile_ms(0.5),
+        syncs.quantile_ms(0.99)
+    );
     report.print("dstore", &format!("etcd {}", etcd::version()));
     let (our_memory, their_memory) = (middle(&our_memory), middle(&their_memory));
     println!("{:<28}{our_memory:>38.0} MiB{their_memory:>38.0} MiB", "resident memory of a node");

@@ -160,8 +160,8 @@ pub(crate) fn run() -> anyhow::Result<()> {
     }
     println!(
         "\nmedians of {rounds} rounds; fdatasync of a block: p50 {:.3} ms, p99 {:.3} ms",
-        syncs.at(0.5),
-        syncs.at(0.99)
+        syncs.quantile_ms(0.5),
+        syncs.quantile_ms(0.99)
     );
     report.print("dstore", "the peer in the row's name");
     println!();

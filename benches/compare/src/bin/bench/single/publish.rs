@@ -75,7 +75,7 @@ fn take(poll: &mut Poll, subscribers: &mut [Subscriber], wanted: usize) -> anyho
                     Ok(length) => {
                         let before = subscriber.got;
                         let mut refused = |reply: &str| bail!("the server answered: {reply}");
-                        subscriber.got += subscriber.replies.take(&input[..length], &mut refused)?;
+                        subscriber.got += subscriber.replies.feed(&input[..length], &mut refused)?;
                         left -= usize::from(before < wanted && subscriber.got >= wanted);
                     }
                     Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,

@@ -95,7 +95,7 @@ impl Sum {
     }
 
     fn each(&self, count: f64) -> f64 {
-        count / self.latencies.total() as f64
+        count / self.latencies.sample_count() as f64
     }
 
     fn cpu_us(&self) -> f64 {
@@ -104,12 +104,13 @@ impl Sum {
 
     fn print(&self, name: &str, (nodes, cuts): (usize, &str), one_range: &Sum) {
         let ranges = 1 + cuts.split_terminator(',').count();
-        let (rate, cpu_us) = (self.latencies.total() as f64 / self.took.as_secs_f64(), self.cpu_us());
+        let (rate, cpu_us) = (self.latencies.sample_count() as f64 / self.took.as_secs_f64(), self.cpu_us());
         let times = cpu_us / one_range.cpu_us();
         let Counts { entries, conflicts, messages, .. } = self.counts;
         let [entries, conflicts, messages] = [entries, conflicts, messages].map(|count| self.each(count as f64));
-        let [alone, hot] = [(&self.alone_latencies, 0.5), (&self.hot_latencies, 0.99)]
-            .map(|(it, part)| if it.total() == 0 { String::new() } else { format!("{:.2}", it.at(part)) });
+        let [alone, hot] = [(&self.alone_latencies, 0.5), (&self.hot_latencies, 0.99)].map(|(it, part)| {
+            if it.sample_count() == 0 { String::new() } else { format!("{:.2}", it.quantile_ms(part)) }
+        });
         println!(
             "{name:<16}{nodes:>6}{ranges:>7}{rate:>9.0}{cpu_us:>9.1}{times:>7.1}\
              {entries:>9.3}{conflicts:>10.3}{messages:>9.2}{alone:>10}{hot:>12}"

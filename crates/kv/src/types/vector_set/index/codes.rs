@@ -1,6 +1,6 @@
 //! The vectors as the index sees them: points with the Euclidean distance, and their 8-bit codes.
 
-use dstore_vectors::{Cluster, Metric, cluster, encode};
+use dstore_vectors::{Cluster, Metric, cluster_codes, encode};
 
 use crate::eval::stop::Stop;
 use crate::types::vector_set::elements::Elements;
@@ -30,13 +30,13 @@ pub(super) fn code_of(elements: &Elements<'_>, id: u32) -> Result<Vec<u8>, Stop>
 
 /// The centroid of at least one code.
 pub(super) fn mean(codes: &[&[u8]]) -> Vec<u8> {
-    cluster(codes, codes.len()).swap_remove(0).centroid
+    cluster_codes(codes, codes.len()).swap_remove(0).centroid
 }
 
 /// Divides codes into two or more parts, each with at least `len_min` of them.
 pub(super) fn halve(codes: &[&[u8]], len_min: usize) -> Vec<Cluster> {
     let half = codes.len().div_ceil(2);
-    let mut parts = cluster(codes, half);
+    let mut parts = cluster_codes(codes, half);
     let strays =
         Vec::from_iter(parts.extract_if(.., |part| part.members.len() < len_min).flat_map(|part| part.members));
     if let [first, _, ..] = &mut parts[..] {

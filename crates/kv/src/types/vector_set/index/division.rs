@@ -4,7 +4,7 @@
 //! would fall with each division. See Xu et al., "SPFresh", SOSP 2023.
 
 use bytes::Bytes;
-use dstore_vectors::{Goal, Scan, decode, nearest_centroid};
+use dstore_vectors::{IvfScan, SearchGoal, decode, nearest_centroid};
 
 use super::codes::{METRIC, code_of, halve, mean};
 use super::list::{LEN_MAX, LEN_MIN, List};
@@ -39,7 +39,7 @@ pub(super) fn divide(tree: &mut Tree, elements: &mut Elements<'_>, members: &[u3
     let codes = members.iter().map(|&id| code_of(elements, id)).collect::<Result<Vec<_>, _>>();
     let codes = codes.inspect_err(|_| elements.look_ahead(members.iter().copied()))?;
     let codes = Vec::from_iter(codes.iter().map(Vec::as_slice));
-    elements.spend(2 * NEIGHBOURS * Scan::work(codes.len() * elements.settings.dim))?;
+    elements.spend(2 * NEIGHBOURS * IvfScan::cost_of_scanning(codes.len() * elements.settings.dim))?;
     let mut cells = neighbours(tree, elements, &mean(&codes))?;
     let first_new = cells.len();
     let mut homes = Vec::new();
@@ -98,12 +98,13 @@ fn prefers(code: &[u8], other_centroid: &[u8], own_centroid: &[u8]) -> bool {
 
 /// Moves elements from the neighbours to a new list. Their 1-bit codes tell which are worth reading.
 fn attract(elements: &mut Elements<'_>, new: &mut Cell, neighbours: &mut [Cell]) -> Result<(), Stop> {
-    let mut scan = Scan::new(&decode(&new.centroid), METRIC, Goal::Nearest { count: TESTED, effort: NEIGHBOURS });
+    let mut scan =
+        IvfScan::new(&decode(&new.centroid), METRIC, SearchGoal::Nearest { count: TESTED, effort: NEIGHBOURS });
     for (source, neighbour) in (0..).zip(neighbours.iter()) {
         scan.add_centroids(source, &neighbour.centroid);
     }
     while let Some(next) = scan.next_list() {
-        scan.read(neighbours[next.source as usize].list.blocks(), &mut |_| true);
+        scan.read_list(neighbours[next.source as usize].list.blocks(), &mut |_| true);
     }
     let mut candidates = scan.into_candidates().into_iter().take(TESTED);
     while let Some(candidate) = candidates.next() {

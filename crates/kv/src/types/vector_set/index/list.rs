@@ -6,7 +6,7 @@
 //! ```
 
 use bytes::Bytes;
-use dstore_vectors::{ListWriter, Scan, block_bytes, list_ids, remove_from_list};
+use dstore_vectors::{IvfScan, ListWriter, block_bytes, list_ids, remove_from_list};
 
 use super::codes::METRIC;
 use crate::eval::stop::Stop;
@@ -38,7 +38,7 @@ pub(super) fn pages(elements: &Elements<'_>, list: u32) -> Result<Vec<Bytes>, St
     {
         pages.push(page);
     }
-    elements.spend(Scan::work(pages.iter().map(Bytes::len).sum()))?;
+    elements.spend(IvfScan::cost_of_scanning(pages.iter().map(Bytes::len).sum()))?;
     Ok(pages)
 }
 

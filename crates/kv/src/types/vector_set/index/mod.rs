@@ -10,7 +10,7 @@ mod tree;
 
 use std::ops::ControlFlow;
 
-use dstore_vectors::{Candidate, Goal, Scan, decode, nearest_centroid};
+use dstore_vectors::{Candidate, IvfScan, SearchGoal, decode, nearest_centroid};
 
 use self::codes::{METRIC, code_of, point};
 use self::division::divide;
@@ -103,12 +103,12 @@ impl Index {
         &self,
         elements: &Elements<'_>,
         origin: &Embedding<'_>,
-        goal: Goal,
+        goal: SearchGoal,
         admits: &mut Admission<'_>,
     ) -> Result<Vec<Candidate>, Stop> {
         let point = point(origin, elements.settings);
-        let (mut scan, mut walk) = (Scan::new(&point, METRIC, goal), self.tree.walk(&point));
-        scan.widen(EXTRA_DEVIATIONS);
+        let (mut scan, mut walk) = (IvfScan::new(&point, METRIC, goal), self.tree.walk(&point));
+        scan.widen_confidence_margin(EXTRA_DEVIATIONS);
         // The source of a leaf's centroids is the place of its first list here.
         let (mut lists, mut wanted, mut absent) = (Vec::new(), 2 * COMPARED_LISTS, 0);
         let mut verdict = Ok(ControlFlow::Continue(true));
@@ -129,7 +129,7 @@ impl Index {
                     matches!(verdict, Ok(ControlFlow::Continue(true)))
                 });
             }
-            elements.records.hold(scan.bytes_len())?;
+            elements.records.hold(scan.heap_bytes())?;
         }
         if absent > 0 {
             return Err(elements.corrupt());

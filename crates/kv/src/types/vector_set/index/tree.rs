@@ -12,7 +12,7 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
 use bytes::{Buf, BufMut, Bytes};
-use dstore_vectors::{Estimator, Scan, code_bytes, decode};
+use dstore_vectors::{DistanceEstimator, IvfScan, code_bytes, decode};
 
 use super::codes::{METRIC, halve, mean};
 use crate::eval::stop::Stop;
@@ -53,7 +53,7 @@ impl Node {
         if record.is_empty() || !record.len().is_multiple_of(child_bytes) {
             return Err(elements.corrupt());
         }
-        elements.spend(Scan::work(record.len()))?;
+        elements.spend(IvfScan::cost_of_scanning(record.len()))?;
         Ok(Node { id, ids: record.split_to(record.len() / child_bytes * ID_BYTES), centroids: record })
     }
 
@@ -210,13 +210,13 @@ impl Tree {
         if let Some(top) = levels.last_mut() {
             top.waiting.push(Reverse((0, self.root)));
         }
-        Walk { estimator: Estimator::new(point, METRIC), levels }
+        Walk { estimator: DistanceEstimator::new(point, METRIC), levels }
     }
 }
 
 /// Gives every leaf once, roughly the nearest first.
 pub(super) struct Walk {
-    estimator: Estimator,
+    estimator: DistanceEstimator,
     /// From the leaves to the root.
     levels: Vec<Level>,
 }
@@ -232,7 +232,9 @@ impl Walk {
     /// A number that grows with the distance of a centroid.
     pub(super) fn rank(&self, centroid: &[u8]) -> u64 {
         // Floats without a sign sort as their bits do.
-        self.estimator.bounds(centroid).map_or(u64::MAX, |bounds| (bounds.low + bounds.high).abs().to_bits())
+        self.estimator
+            .nearest_distance_bounds(centroid)
+            .map_or(u64::MAX, |bounds| (bounds.low + bounds.high).abs().to_bits())
     }
 
     fn next_leaf(&mut self, elements: &Elements<'_>) -> Result<Option<Node>, Stop> {

@@ -6,7 +6,7 @@ use prost::Message as _;
 
 use super::*;
 use crate::connection::has_code;
-use crate::log_source::DIVERGED;
+use crate::log_source::LOG_DIVERGED_ERROR_CODE;
 use crate::transactions::OpenTransaction;
 
 /// The logs of the ranges 1 to 3.
@@ -88,19 +88,22 @@ impl Cluster {
     fn partial(&mut self, logs: &mut MultiRangeArchiver) -> u64 {
         self.now_ms += 1;
         let lag = logs.archive_all_committed(self).unwrap().unwrap();
-        logs.add_partial_point(self.now_ms, &lag).unwrap();
+        logs.add_partial_restore_point(self.now_ms, &lag).unwrap();
         self.now_ms
     }
 
     fn complete(&mut self, logs: &mut MultiRangeArchiver) -> anyhow::Result<u64> {
         self.now_ms += 1;
-        logs.archive_to(&self.backup().point(), true, self)?;
-        logs.add_point(self.now_ms).map(|()| self.now_ms)
+        logs.archive_to_restore_point(&self.backup().restore_point(), true, self)?;
+        logs.add_complete_restore_point(self.now_ms).map(|()| self.now_ms)
     }
 
     fn log_with(&self, end: LogEnd) -> anyhow::Result<&[(u64, Bytes)]> {
         let log = &self.logs[&end.range];
-        anyhow::ensure!(log.get(end.index as usize - 1).is_some_and(|(term, _)| *term == end.term), DIVERGED);
+        anyhow::ensure!(
+            log.get(end.index as usize - 1).is_some_and(|(term, _)| *term == end.term),
+            LOG_DIVERGED_ERROR_CODE
+        );
         Ok(log)
     }
 }
@@ -151,7 +154,7 @@ fn healthy_ranges_go_on_and_the_other_one_catches_up() {
     assert_eq!((settlement.complete_ms, settlement.behind), (complete_ms, [(3, complete_ms)].into()));
     assert_eq!(kept.resolve_transactions(&later, u64::MAX).unwrap().behind, [(3, later.began_ms)].into());
     assert_eq!(kept.written(&later, u64::MAX), [3]);
-    assert_eq!(kept.store.archived_until(std::slice::from_ref(&backup)).unwrap(), [complete_ms]);
+    assert_eq!(kept.store.archived_until_ms(std::slice::from_ref(&backup)).unwrap(), [complete_ms]);
     assert_eq!(logs.sequence.archive.upload_status().covered_ms, complete_ms);
 
     cluster.down = None;
@@ -212,10 +215,10 @@ fn a_shortened_log_is_noticed_whatever_its_new_length_and_is_never_mixed_with_th
         cluster.recover();
         (0..new_writes).for_each(|_| cluster.write(3, 7));
         let new = cluster.backup();
-        assert!(has_code(&cluster.complete(&mut logs).unwrap_err(), DIVERGED));
+        assert!(has_code(&cluster.complete(&mut logs).unwrap_err(), LOG_DIVERGED_ERROR_CODE));
         cluster.write(1, 4);
         let partial_ms = cluster.partial(&mut logs);
-        assert_eq!(Vec::from_iter(logs.behind().unwrap().keys()), [&3]);
+        assert_eq!(Vec::from_iter(logs.lagging_range_times_ms().unwrap().keys()), [&3]);
         assert!(kept.written(&new, u64::MAX).iter().all(|key| *key == 4), "{new_writes}");
 
         (0..5).for_each(|_| cluster.write(3, 8));
@@ -232,7 +235,7 @@ fn a_range_that_is_given_up_at_its_first_entry_is_noticed_too() {
     let kept = TestStore::new();
     let (mut cluster, _, mut logs) = Cluster::start(&kept);
     cluster.recover();
-    assert!(has_code(&cluster.complete(&mut logs).unwrap_err(), DIVERGED));
+    assert!(has_code(&cluster.complete(&mut logs).unwrap_err(), LOG_DIVERGED_ERROR_CODE));
 }
 
 #[test]
@@ -281,7 +284,7 @@ fn a_time_between_points_has_a_transaction_only_if_all_its_prepares_are_earlier(
     cluster.record(&[2], early, false);
     cluster.record(&[1, 2], early, true);
     cluster.complete(&mut logs).unwrap();
-    let prefixes = kept.store.prefixes((&backup, &ReplayPlan::default()), at_ms).unwrap().unwrap();
+    let prefixes = kept.store.consistent_log_prefixes((&backup, &ReplayPlan::default()), at_ms).unwrap().unwrap();
     assert_eq!(prefixes.end.indexes, LogIndexes::from([(1, 4), (2, 2), (3, 1)]));
     assert_eq!(unfinished(&prefixes.settlement), [(1, early.0), (2, early.0)]);
 }
