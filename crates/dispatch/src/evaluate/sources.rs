@@ -80,11 +80,7 @@ impl EvaluationInputs {
         request: &EvaluationRequest,
         passed: u64,
     ) -> Option<(EvaluationInputs, &'a Cached<E>)> {
-        let is_of_users = |span: &Range<Bytes>| key::is_users(&span.start) && !span.is_empty();
-        let remote = cache
-            .read_states()
-            .filter(|(range, state)| state.applied.is_none() && *range != METADATA_RANGE && is_of_users(&state.span));
-        let mut all = Vec::from_iter(remote.map(|(range, state)| RangeSource::remote(range, state.span.clone())));
+        let mut all = remote_user_ranges(cache);
         let (remote_count, mut metadata, mut latest) = (all.len(), None, passed);
         let (members, mut waiters) = (request.members.clone(), BTreeMap::new());
         for local in ranges {

@@ -153,7 +153,7 @@ impl Leader {
         &mut self.proposals
     }
 
-    pub(crate) fn absent_key_versions(&self) -> &AbsentKeyVersions {
+    pub(crate) fn absent_keys(&self) -> &AbsentKeyVersions {
         self.concurrency.absent_keys()
     }
 

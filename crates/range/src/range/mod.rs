@@ -158,7 +158,7 @@ impl<E: Engine> Range<E> {
         let pumped = self.replica.raft().last_index();
         let Range { replica, leader, executor, scheduler, long_reads, .. } = self;
         executor.refresh_settings(replica)?;
-        long_reads.start_queued(now, leader.as_deref().map(Leader::absent_key_versions), replica, executor, scheduler);
+        long_reads.start_queued(now, leader.as_deref().map(Leader::absent_keys), replica, executor, scheduler);
         unsplit::update_full_databases(leader.as_deref(), replica, executor);
         if let Some(leader) = leader {
             has_more |= leader.end_turn(&mut Context { now, replica, executor, scheduler })?;

@@ -195,13 +195,7 @@ impl<E: Engine> Range<E> {
                 Some(leader) if watches_ahead || planted!(replica, ReadUncommitted) => {
                     leader.try_run_work(work, &task, task.io_mode(), &mut Context { now, replica, executor, scheduler })
                 }
-                _ => executor.read(
-                    now,
-                    work,
-                    task.io_mode(),
-                    leader.as_deref().map(Leader::absent_key_versions),
-                    replica,
-                ),
+                _ => executor.read(now, work, task.io_mode(), leader.as_deref().map(Leader::absent_keys), replica),
             };
             let tried = match (tried?, &leader) {
                 (Attempt::Locked, Some(leader)) => read_with_txn_outcomes(now, work, &task, leader, replica, executor)?,

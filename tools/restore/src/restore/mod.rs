@@ -76,7 +76,7 @@ pub(crate) struct BackupSelection {
     at: Option<String>,
 
     /// Restore what was written until this time, in UTC unless it has an offset. It must be archived: see `dstore backup --follow`
-    #[arg(long, value_name = "YYYY-MM-DD HH:MM:SS", value_parser = moment::)]
+    #[arg(long, value_name = "YYYY-MM-DD HH:MM:SS", value_parser = moment::parse_cutoff_floor_ms)]
     to: Option<u64>,
 
     /// Go on even if some ranges end earlier in the archive, and lack their parts of transactions

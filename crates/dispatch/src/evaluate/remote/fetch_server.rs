@@ -219,11 +219,8 @@ impl FetchServer {
         if (is_cold || fetch.pins) && !only_pins && !self.has_thread_for(fetch) {
             return Ok(Err(FetchWait::Thread));
         } else if let Some(pinned) = self.pins.get(&pin).filter(|_| fetch.pins).map(|pin| pin.pinned.clone()) {
-            return if self.is_valid_fetch(fetch, &pinned.ownership) {
-                Ok(Ok(self.background_read_job(fetch, pinned)))
-            } else {
-                refused()
-            };
+            let is_valid = self.is_valid_fetch(fetch, &pinned.ownership);
+            return if is_valid { Ok(Ok(self.background_read_job(fetch, pinned))) } else { refused() };
         }
         let Some(asked) = led.clone().find(|led| led.id() == range && fetch.pinned_by.is_none()) else {
             return refused();
@@ -247,23 +244,15 @@ impl FetchServer {
         };
         if !fetch.pins {
             let view = OverlayView::of_all_ranges(engine, IoMode::NonBlocking);
-            match read_fetch_response(
-                fetch,
-                &view,
-                (state, ownership, &decided),
-                None,
-                fetch_response_bytes_max(&self.limits),
-            ) {
+            let bytes_max = fetch_response_bytes_max(&self.limits);
+            match read_fetch_response(fetch, &view, (state, ownership, &decided), None, bytes_max) {
                 Err(ViewError::NotInMemory) if self.jobs >= FETCH_JOBS_MAX => return Ok(Err(FetchWait::Thread)),
                 Err(ViewError::NotInMemory) => {}
                 page => {
                     let (page, is_point) = (page?, fetch.purpose == Some(Purpose::Point(())));
                     self.pool.turn.spend(page.cost.into());
-                    return Ok(Ok(if is_point {
-                        FetchServerOutput::Point(page)
-                    } else {
-                        FetchServerOutput::Page(page)
-                    }));
+                    let output = if is_point { FetchServerOutput::Point } else { FetchServerOutput::Page };
+                    return Ok(Ok(output(page)));
                 }
             }
         }
