@@ -28,15 +28,15 @@ use crate::transactions::TransactionResolution;
 /// The search for a complete restore point first looks this far past the target time, and then widens.
 const RESTORE_POINT_LOOK_AHEAD_MS: u64 = 1000;
 
-/// One log entry's writes to user data and to the feature level, divided at the replay's target timestamp.
+/// One log entry's writes to user data and to the feature level (the data format version), divided at the replay's target timestamp.
 #[derive(Debug, Default)]
 pub struct WritesAroundCutoff {
     /// The last timestamp of the entry.
     pub stamp: Stamp,
     /// The writes that belong to the state before the target timestamp.
     pub earlier: Vec<WriteOp>,
-    /// The writes of an entry at or after the target timestamp. They include the records that an earlier transaction
-    /// stages.
+    /// The entry's writes, if its timestamp is at or after the target. They include records that a transaction from before the target
+    /// writes ahead of its commit.
     pub later: Vec<WriteOp>,
 }
 

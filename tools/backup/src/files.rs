@@ -61,7 +61,7 @@ pub(crate) struct DirEntry {
     pub(crate) is_directory: bool,
     /// Whether the object is in an archival storage class, such as Glacier, and cannot be read directly.
     pub(crate) is_cold: bool,
-    /// When the file was last written, in milliseconds since the Unix epoch. The current time if that is unknown: somebody may still write to it.
+    /// When the file was last written, in Unix milliseconds. If unknown, the current time, since a process may still be writing the file.
     pub(crate) changed_ms: u64,
 }
 
@@ -90,7 +90,7 @@ pub(crate) trait StorageBackend: fmt::Debug + Send + Sync {
     /// to `directories`.
     fn sync(&self, directories: &BTreeSet<String>) -> Result<(), StoreError>;
 
-    /// Adds to the end of a file, durably, or creates it. `warn` is told why an attempt is repeated.
+    /// Appends to a file durably, and creates the file if needed. `warn` receives the reason for each retry.
     fn append(&self, name: &str, bytes: &[u8], warn: &dyn Fn(String)) -> Result<(), StoreError>;
 
     /// Whether files can grow. If not, [`StorageBackend::append`] writes the whole file.
@@ -105,7 +105,7 @@ pub(crate) trait StorageBackend: fmt::Debug + Send + Sync {
     /// Removes the temporary files that killed processes have left.
     fn remove_temp_files(&self) -> Result<(), StoreError>;
 
-    /// Removes a file. As for [`StorageBackend::write`], failures may be reported later.
+    /// Removes a file. Failures may be reported by a later call, at the latest by [`StorageBackend::sync`].
     fn remove(&self, name: &str) -> Result<(), StoreError>;
 
     /// Takes a lock or lease, so that no process removes files while others use them.

@@ -7,7 +7,7 @@
 //! With several ranges, the archiver requests a [`RestorePoint`](crate::RestorePoint) instead of a timestamp. It
 //! [archives](MultiRangeArchiver) each range's log up to that point, and then the point itself.
 //!
-//! While a bucket fails, entries are queued in memory. When that backlog is full, reading pauses, and they stay in the cluster's log.
+//! While uploads fail, entries queue in memory. When that backlog is full, reading pauses, and further entries wait in the cluster's log.
 
 mod points;
 mod resumption;
@@ -39,7 +39,7 @@ use crate::take::{BackupSession, Progress, SHARDED_ERROR_CODE, SourceCluster};
 const LOG_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// After a stop request, failed attempts are still retried for this time, which is enough for an election.
 const SHUTDOWN_RETRY_TIMEOUT: Duration = Duration::from_secs(5);
-/// While the cluster is idle, a frame without entries advances the archive's covered time at this interval.
+/// While the cluster is idle, an empty batch of entries is archived at this interval, to record that the archive is still up to date.
 const IDLE_FRAME_INTERVAL_MS: u64 = 10_000;
 /// Reading the log pauses while the upload backlog exceeds this size.
 const UPLOAD_BACKLOG_BYTES_MAX: usize = 256 << 20;
@@ -115,7 +115,7 @@ fn run_archiver_from_state(
     // `lacking` holds the nodes that have answered `GONE`, each with the end of the archive at that time.
     let (mut stopped_at, mut lacking) = (None, BTreeSet::new());
     let followed = session.retry(Duration::MAX, |session| {
-        // Upload the buffered frames before a retry: the failure may mean that the cluster is lost.
+        // Upload the buffered entries before a retry: the failure may mean that the cluster is lost.
         tail.archive_writer().flush();
         if control.should_stop.load(Ordering::Relaxed)
             && stopped_at.get_or_insert_with(Instant::now).elapsed() >= SHUTDOWN_RETRY_TIMEOUT

@@ -66,8 +66,8 @@ impl LaggingRanges {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum LogReadLimit {
     All,
-    /// Stop once no committed transaction lacks its record in this range. Reading on could reveal further commits, and
-    /// so never end.
+    /// Stop once this range's log has shown a record of every transaction that it shares and that is known to be committed.
+    /// Reading on could reveal further commits, and so never end.
     Awaited,
 }
 
@@ -84,9 +84,9 @@ impl MultiRangeArchiver {
         }
     }
 
-    /// Resumes at the end of a backup's archive. A restore changes writers only at complete restore points, so the new
-    /// writer begins at the last complete point. It copies the later entries from the archive, since the cluster may no
-    /// longer have them.
+    /// Resumes at the end of a backup's archive. A restore can switch from one archiver's files to another's only at a complete
+    /// restore point, so the new files begin at the last such point. Later entries are copied from the old files, since the cluster
+    /// may no longer have them.
     pub(crate) fn resume(
         store: &Store,
         backup: &Manifest,

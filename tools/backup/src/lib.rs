@@ -1,8 +1,8 @@
 //! Incremental backups and continuous log archiving for a cluster, in a directory or an S3 bucket.
 //!
 //! ```text
-//!  node ──KV.BACKUP──> take ──records─> Chunker ──new chunks──> Store          dstore backup
-//!                                                               Store ──records──> a new data directory          dstore restore
+//!  node ──KV.BACKUP──> take_backup ──records─> Chunker ──new chunks──> Store          dstore backup
+//!                                                                      Store ──records──> a new data directory          dstore restore
 //! ```
 //!
 //! | module | contents |
@@ -19,10 +19,10 @@
 //! | `point` | [`RestorePoint`]: consistent log positions of all ranges |
 //! | `chunker` | cuts records into chunks, so that equal data makes equal chunks |
 //! | `connection` | connects to a node, and interprets its replies |
-//! | `take` | [`take()`]: takes a backup of a running cluster |
+//! | `take` | [`take_backup`]: takes a backup of a running cluster |
 //! | `download` | reads the snapshot of a range, and stores its chunks |
 //! | `parallel` | works on several ranges at the same time |
-//! | `follow` | [`follow()`]: archives the log of a running cluster |
+//! | `follow` | [`run_log_archiver`]: archives the log of a running cluster |
 //! | `follow_ranges` | archives the logs of several ranges, through splits and merges |
 //! | `log_source` | asks a node for the logs of several ranges |
 //! | `spool` | [`Spool`]: keeps the logs while a backup is taken |
@@ -32,8 +32,8 @@
 //! | `gaps` | [`Gaps`]: the times between backups that are not archived |
 //! | `read` | reads the records of a backup, and checks them |
 //! | `spans` | reads only the chunks of some keys |
-//! | `exact` | replays the archive up to a stamp between two points |
-//! | `prefixes` | [`LogPrefixes`]: where a restore ends each log, for a time between two points |
+//! | `exact` | replays the archive up to an exact timestamp between two restore points |
+//! | `prefixes` | [`LogPrefixes`]: where a restore ends each log, for a time between two restore points |
 //! | `remove` | removes backups, and the files that only they need |
 //! | `reporter` | [`BackupStatusReporter`]: tells the cluster what is stored |
 //! | `timeline` | finds flushes, bursts of deletions and the changes of a key in the archive |

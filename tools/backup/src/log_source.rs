@@ -1,7 +1,7 @@
 //! [`LogSource`] fetches committed Raft entries from a node for the archiver.
 //!
 //! Disaster recovery or a disk rollback can replace entries that are already archived. The checks here report that as
-//! [`DIVERGED`], so that an archive does not mix two histories.
+//! [`LOG_DIVERGED_ERROR_CODE`], so that an archive does not mix two histories.
 
 use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
@@ -45,7 +45,7 @@ pub(crate) struct CommitPosition {
     pub(crate) has_leader: bool,
 }
 
-/// A source of committed log entries: a node, or the model of a test. Both methods may fail with [`DIVERGED`].
+/// A source of committed log entries: a node, or a test double. Both methods may fail with [`LOG_DIVERGED_ERROR_CODE`].
 pub(crate) trait LogSource {
     /// Fetches the entries after `end`. Returns their term, or 0 if it is unknown, and the encoded entries.
     fn entries(&mut self, archive: &ArchiveWriter, end: LogEnd) -> anyhow::Result<(u64, Bytes)>;
@@ -97,7 +97,7 @@ pub(crate) fn call_backup_subcommand(client: &mut Client, subcommand: &str, numb
     client.call(&Vec::from_iter(words.into_iter().chain(numbers.iter().map(u64::to_string))))
 }
 
-/// Fetches the entries after a log position, and waits up to `timeout` for them. Returns their term too; 0 if the reply has none.
+/// Fetches the entries after a log position, waiting up to `timeout`. Also returns their term, or 0 if the reply omits the term.
 pub(crate) fn fetch_log_entries(
     client: &mut Client,
     subcommand: &str,
@@ -123,7 +123,7 @@ pub(crate) fn fetch_log_entries(
     }
 }
 
-/// Fails with [`DIVERGED`] if the node's last non-empty entry up to `end` has a timestamp outside `written_ms`. This
+/// Fails with [`LOG_DIVERGED_ERROR_CODE`] if the node's last non-empty entry up to `end` has a timestamp outside `written_ms`. This
 /// detects that all disks were rolled back to older copies, which terms do not show. Fails with [`NotYetApplied`] if the log
 /// is shorter.
 pub(crate) fn check_log_not_rewritten(
@@ -152,8 +152,8 @@ pub(crate) fn check_log_not_rewritten(
     Ok(())
 }
 
-/// Fails with [`DIVERGED`] if an unsplit cluster's range was recovered since `term`. A cluster with a node of an older
-/// release cannot have been recovered.
+/// Fails with [`LOG_DIVERGED_ERROR_CODE`] if an unsplit cluster's range went through disaster recovery since `term`. A cluster with
+/// a node of an older release cannot have been recovered.
 pub(crate) fn check_no_recovery_since_term(client: &mut Client, range: u64, term: u64) -> anyhow::Result<()> {
     match call_backup_subcommand(client, "LOG", &[range, u64::MAX, term]) {
         Err(error) if !has_code(&error, "ERR") => Err(error),

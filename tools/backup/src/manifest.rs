@@ -15,14 +15,14 @@ use crate::point::{LastTerm, RestorePoint};
 
 /// The format version of a single-range backup's manifest and chunks.
 pub(crate) const FORMAT_SINGLE_RANGE: u32 = 1;
-/// The format for a cluster with several ranges. The fields are the same, but the logs may only be replayed up to a
-/// restore point.
+/// The format version of a multi-range backup. The fields are those of a single-range backup, but a replay of the logs must end at a
+/// restore point: consistent log positions of all ranges.
 pub(crate) const FORMAT_MULTI_RANGE: u32 = 2;
 /// The limit for log indexes, timestamps and sizes in a manifest. Real values are far lower; the limit keeps additions
 /// from overflowing.
 const NUMERIC_FIELD_MAX: u64 = 1 << 62;
 
-/// Separates a cluster's id from its epoch, the number of its recoveries. Older programs accept only letters and digits there.
+/// Separates a cluster's id from its epoch, the number of its disaster recoveries. Older releases accept only letters and digits in an id.
 const RECOVERY_EPOCH_SEPARATOR: &str = "epoch";
 
 /// The description of a backup: its ranges, with their log positions and chunks.
@@ -32,7 +32,7 @@ pub struct Manifest {
     pub format: u32,
     /// When the backup began, in milliseconds since the Unix epoch.
     pub began_ms: u64,
-    /// The id of the cluster, to which archived logs belong. After the N-th recovery of its only range, `epochN` follows.
+    /// The cluster's id, which names its log archive. After the N-th disaster recovery of an unsplit cluster, the id ends in `epochN`.
     pub cluster: String,
     /// The snapshots of the ranges, ordered by start key.
     pub ranges: Vec<RangeBackup>,
@@ -201,7 +201,7 @@ impl Manifest {
 }
 
 impl RangeBackup {
-    /// The span of a range's data keys in a multi-range backup. It follows the spans of the range-local records.
+    /// The span of a range's data keys in a multi-range backup: the last span, after those of the range's internal records.
     ///
     /// # Errors
     ///

@@ -1,5 +1,5 @@
 //! [`LogPrefixes`] decides how much of each range's log to restore when the target time lies between two restore points.
-//! These can be far apart: an archiver that catches up after downtime writes none in between.
+//! Restore points can be far apart: an archiver that catches up after downtime writes no restore points for that period.
 //!
 //! An entry is *late*, and is not restored, if its last timestamp is after the target time, or if it depends on
 //! something late:

@@ -32,7 +32,7 @@ pub(crate) fn read_files_in_order<N: Sync, E: From<StoreError>>(
     })
 }
 
-/// Reads all `names` with `read`, some of them ahead, and passes the results to `take` in order, until it breaks.
+/// Reads all `names` with `read`, some of them ahead, and passes the results to `take` in order, until `take` returns `Break`.
 fn read_in_order<N: Sync, T: Send, R: Send, E: From<R>>(
     names: &[N],
     read: impl Fn(&N) -> Result<T, R> + Sync,

@@ -47,7 +47,7 @@ impl<'a> BackupStatusReporter<'a> {
     ///
     /// # Errors
     ///
-    /// The cluster has not confirmed the report. A cluster of an older release needs none.
+    /// The cluster has not confirmed the report. It is no error if the cluster's release is too old to accept reports.
     pub fn report_backup(&self) -> anyhow::Result<()> {
         self.spawn_report(None).recv_timeout(2 * REPORT_TIMEOUT).unwrap_or_else(|_| Err(anyhow!("no node answers")))
     }
@@ -100,7 +100,7 @@ fn send_report_to_node(target: &Target, address: &str, cluster_id: &str, numbers
     for _ in 0..3 {
         match call_backup_subcommand(&mut client, "STORED", numbers) {
             Ok(Reply::Array(_)) => std::thread::sleep(RETRY_INTERVAL / 5),
-            // An older release takes only the two times, or does not know `STORED`.
+            // An older release accepts only the backup's and the archive's time, without gaps, or does not know `STORED`.
             Err(error) if has_code(&error, "ERR") && numbers.len() > 2 => {
                 return send_report_to_node(target, address, cluster_id, &numbers[..2]);
             }

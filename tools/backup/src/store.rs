@@ -208,7 +208,7 @@ impl Store {
         self.get_chunk_with_limit(id, FILE_BYTES_MAX)
     }
 
-    /// As [`Store::get_chunk`], if neither the file nor the records exceed `bytes_max`.
+    /// Reads, decompresses and verifies a chunk. Fails if the file or the decompressed records exceed `bytes_max`.
     pub(crate) fn get_chunk_with_limit(&self, id: &ChunkId, bytes_max: u64) -> Result<Vec<u8>, StoreError> {
         let name = id.file_path();
         match decompress(&self.read_file(&name, bytes_max)?, bytes_max) {

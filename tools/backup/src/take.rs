@@ -50,7 +50,7 @@ pub struct SourceCluster<'a> {
     pub bytes_per_second: u64,
     /// The node addresses that the cluster has last reported. All seed nodes in `target` may be gone by now.
     pub seen: RefCell<Vec<String>>,
-    /// Buffers the cluster's logs during the backup, for [`follow`](crate::follow()).
+    /// Buffers the cluster's logs during the backup, for [`run_log_archiver`](crate::run_log_archiver).
     pub spool: Spool,
 }
 
@@ -90,7 +90,7 @@ pub enum Progress<'a> {
     Resumed,
     /// A node or the bucket has failed, and another attempt follows.
     Failed(&'a str),
-    /// The logs cannot be spooled while the backup is taken. Holds the reason.
+    /// The logs cannot be buffered in a temporary file while the backup is taken. Holds the reason.
     NoSpool(&'a str),
 }
 
@@ -275,7 +275,7 @@ impl<'a> BackupSession<'a> {
         Err(last.unwrap_or_else(|| anyhow::anyhow!("no address of a node is given")))
     }
 
-    /// Stores the range of a cluster that was never split. Other clusters answer [`SHARDED`].
+    /// Backs up the only range of a cluster that was never split. Other clusters answer [`SHARDED_ERROR_CODE`].
     fn back_up_single_range(
         &mut self,
         (node, client): (&str, &mut Client),

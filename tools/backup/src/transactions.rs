@@ -16,8 +16,8 @@ use dstore_storage::{RangeId, WriteOp};
 use dstore_transaction::messages::{Id, Part, Record};
 use prost::Message as _;
 
-/// The resolution of the transactions that are open at a partial [restore point](crate::RestorePoint), and the data that a restore to
-/// that restore point lacks.
+/// How a restore resolves the transactions that are open at a partial [restore point](crate::RestorePoint), one taken during an outage,
+/// and which data the restore lacks.
 #[derive(Debug, Default)]
 pub struct TransactionResolution {
     /// The time of the last complete restore point before the partial point, in milliseconds since the Unix epoch.

@@ -66,7 +66,7 @@ impl ConnectArgs {
         Ok(Target { addresses: or_local_node(addresses), login: Login::default(), dial: credentials.dialer() })
     }
 
-    /// As [`Self::target`], but keeps a connection whose AUTH fails with LOADING, because the node lacks a quorum to
+    /// Returns the configured cluster, or the local node. A connection is kept even if AUTH fails with LOADING: the node lacks a quorum to
     /// confirm its ACL users. `dstore cluster` retries its request then.
     pub fn target_tolerating_loading(&self) -> anyhow::Result<Target> {
         let (addresses, credentials) = self.addresses_and_credentials()?;
@@ -180,7 +180,7 @@ impl Credentials {
         self.dialer_with(Err)
     }
 
-    /// As [`Self::dialer`], but a login error goes to `on_login_error`, which may ignore it.
+    /// Returns a function that opens and authenticates connections. A login error goes to `on_login_error`, which may ignore the error.
     fn dialer_with(self, on_login_error: fn(anyhow::Error) -> anyhow::Result<()>) -> Dial {
         Arc::new(move |address, timeout| {
             let mut client = self.connect(address, timeout)?;

@@ -34,9 +34,9 @@ pub struct CrossRangeTraffic {
 pub struct RangePairTraffic {
     /// The ids of the ranges that hold the commands' lowest and highest keys.
     pub ranges: [u64; 2],
-    /// The start of the lowest key, with all but printable ASCII escaped.
+    /// A prefix of the commands' lowest key, with all but printable ASCII escaped.
     pub first: String,
-    /// The start of the highest key, escaped like `first`.
+    /// A prefix of the commands' highest key, with all but printable ASCII escaped.
     pub last: String,
     /// The rate of commands that span this pair of ranges.
     pub commands_per_second: u64,

@@ -118,7 +118,7 @@ impl ClusterConnection {
         }
     }
 
-    /// Whether the link is connected. False after a request has got no reply.
+    /// Whether a connection is open. False after a request has got no reply.
     pub fn is_open(&self) -> bool {
         self.client.is_some()
     }

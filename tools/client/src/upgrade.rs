@@ -1,4 +1,4 @@
-//! [`Upgrade`] summarizes a rolling upgrade, for the status, the web console and `dstore cluster upgrade`.
+//! [`UpgradeProgress`] summarizes a rolling upgrade, for the status, the web console and `dstore cluster upgrade`.
 //!
 //! The *feature level* is the cluster-wide version of data formats. An upgrade is *open* while some binary supports a
 //! higher level than the cluster uses; nodes can be downgraded until it is finalized.

@@ -1,10 +1,10 @@
 //! [`Applier`]: executes each change of the source exactly once in the target cluster.
 //!
-//! When a connection is lost, the outcome of its last commands is unknown. So each transaction also writes the import's progress to a checkpoint key,
-//! the *mark* ([`CHECKPOINT_KEY`]), and WATCHes that key. After any failure, the key tells which transactions were executed. If a retry races with its delayed
-//! original, only one commits, because that changes the watched key.
+//! When a connection is lost, the outcome of its last commands is unknown. So each transaction also writes the import's progress to
+//! [`CHECKPOINT_KEY`], and WATCHes that key. After any failure, the key tells which transactions were executed. If a retry races with its
+//! delayed original, only one commits, because a commit changes the watched key.
 //!
-//! Each run numbers its transactions from a random start, so it never takes another import's mark for its own.
+//! Each run numbers its transactions from a random start, so it never takes another import's checkpoint for its own. The key's value is:
 //!
 //! ```text
 //! state #number of the transaction
@@ -29,7 +29,7 @@ use crate::target::{
     FIRST_CONNECT_TIMEOUT, KnownDatabases, RETRY_INTERVAL, RETRY_TIMEOUT, Target, is_permanent_error_reply,
 };
 
-/// The checkpoint key (the *mark*) in database 0, which stores the import's progress. It is deleted at the end.
+/// The key in database 0 that stores the import's progress. The key is deleted when the import ends.
 pub const CHECKPOINT_KEY: &str = "dstore:import";
 
 const CHECKPOINT_CONFLICT_ERROR: &str = "another import writes to the same cluster, or somebody has deleted the key dstore:import. Keys of either \
@@ -58,7 +58,7 @@ pub(crate) struct Applier {
     databases: KnownDatabases,
     value_bytes_max: usize,
     keeps_keys: bool,
-    /// Whether this import or an earlier one may have left a part of a value. The checkpoint key is then kept after a failure.
+    /// Whether this import or an earlier one may have left a value half written. The checkpoint key is then kept after a failure.
     has_partial_key: bool,
     /// Whether this import was the last to write the checkpoint key.
     owns_checkpoint_key: bool,
@@ -232,7 +232,7 @@ impl Applier {
         self.apply_tolerating_errors(commands, state, &|_| false)
     }
 
-    /// Like [`Applier::apply`], but does not report a command that is executed with an error if `may_fail` says so.
+    /// Executes `commands` in one or more transactions; the last stores `state`. Execution errors that `may_fail` allows are not reported.
     pub(crate) fn apply_tolerating_errors(
         &mut self,
         mut commands: Vec<Command>,
@@ -330,7 +330,7 @@ impl Applier {
         }
     }
 
-    /// Runs `copy`, which may write a key piece by piece. If that fails, deletes the pieces. No command may be queued before.
+    /// Runs `copy`, which may write a key piece by piece. If `copy` fails, deletes the pieces. The command queue must be empty on entry.
     pub(crate) fn write_key_or_clean_up<T>(
         &mut self,
         key: &Key,

@@ -23,12 +23,12 @@ use crate::point::RestorePoint;
 use crate::standby::SpareConnections;
 use crate::take::{BackupSession, CATCH_UP_TIMEOUT, Progress, request_restore_point};
 
-/// Taking a restore point may block writers. So the pause after a point is this multiple of its duration, up to
+/// Taking a restore point may block writers. So the pause after each is this multiple of the time spent taking it, up to
 /// `RESTORE_POINT_PAUSE_MAX`.
 const RESTORE_POINT_PAUSE_FACTOR: u32 = 10;
 const RESTORE_POINT_PAUSE_MAX: Duration = Duration::from_secs(2);
-/// Partial restore points begin when complete points have failed for this time. That is enough for an election, or for
-/// a change to another node.
+/// When complete restore points have failed for this long, the archiver writes partial ones, in which some ranges may lag.
+/// The delay is enough for an election, or for failover to another node.
 const PARTIAL_POINT_DELAY: Duration = Duration::from_secs(2);
 /// While a range has no leader, a complete restore point is tried at this interval. After a failure the archiver
 /// changes to another node, which may reach more ranges.
@@ -51,7 +51,7 @@ pub(super) struct MultiRangeState {
     retry_at: Instant,
     /// The last restore point of the resumed archive, with the ranges whose logs are not yet checked against it.
     unconfirmed: Option<RestorePoint>,
-    /// Whether the archive can go on from a later backup instead. Cleared at the first complete restore point.
+    /// Whether a later backup is left to resume from if this resumption fails. Cleared at the first complete restore point.
     has_fallback: bool,
 }
 
@@ -156,7 +156,7 @@ impl BackupSession<'_> {
             let after_pause = confirmed_at.replace(asked).is_none_or(|at| at.elapsed() >= RANGE_RECOVERY_TIME_MIN);
             points.verify_resume_position(client)?;
             self.archive_restore_point(client, (&point, after_pause || ends), points, control)?;
-            // The ranges that are still unconfirmed were merged away.
+            // Any range whose log is still not checked against the resumed archive was merged away.
             points.unconfirmed = None;
             points.has_fallback = false;
             control.finish_polling_round(&mut points.logs.sequence.archive);

@@ -57,8 +57,8 @@ impl ArchiveResumePosition {
         Ok(names)
     }
 
-    /// Finds where the archive of the backup `name` ends. `is_last` says that no later backup is left to try: only then
-    /// does archiving continue during an outage although a range's log is lost.
+    /// Finds where the archive of the backup `name` ends. `is_last` says that no later backup is left to try. Only then does the
+    /// archiver, during an outage, carry on with the other ranges if one range's log is lost.
     ///
     /// # Errors
     ///
@@ -86,7 +86,7 @@ impl ArchiveResumePosition {
         Ok(ArchiveResumePosition { backup, tail, gaps })
     }
 
-    /// As [`follow`](crate::follow()). It shows [`Progress::Resumed`] when it has caught up.
+    /// Archives the log from this position until `should_stop` is set. Passes [`Progress::Resumed`] to `show` once it has caught up.
     ///
     /// # Errors
     ///

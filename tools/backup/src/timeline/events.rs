@@ -67,7 +67,7 @@ pub struct Events {
 struct EventSearch {
     effects: EffectReader,
     key_counts: KeyCounts,
-    /// Removed keys of each flush, by timestamp and database. The parts of a flush have the same timestamp in all
+    /// The number of keys that each flush has removed, by timestamp and database. A flush has the same timestamp in all
     /// ranges.
     flushes: BTreeMap<(Stamp, Option<u8>), u64>,
     bursts: Vec<DeletionBurst>,

@@ -1,4 +1,4 @@
-//! [`KeyCounts`]: follows how many keys each range has, because the entry of a flush does not say how many it removes.
+//! [`KeyCounts`] tracks how many keys each range has, because the log entry of a FLUSHDB or FLUSHALL omits the number of removed keys.
 
 use std::collections::BTreeMap;
 

@@ -31,7 +31,7 @@ impl Period {
     }
 }
 
-/// An item that `walk` passes to its callback.
+/// An item that `walk_archive` passes to its callback.
 pub(super) enum ArchiveItem<'a> {
     /// The next entries continue this backup.
     Backup(&'a Manifest),

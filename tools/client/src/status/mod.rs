@@ -86,7 +86,7 @@ pub struct NodeStatus {
     pub peer_address: String,
     /// The node's Raft membership in the ranges that every node replicates: `voter`, `learner` or `none`.
     pub part: String,
-    /// The membership shown to operators: as `part`, but `voter` if the node votes in any range.
+    /// The Raft membership shown to operators: `voter` if the node votes in any range, and otherwise the value of the field `part`.
     pub overall_part: String,
     /// `ok`, or a description of the node's problem.
     pub state: String,
@@ -208,7 +208,7 @@ impl ClusterStatus {
         }
     }
 
-    /// As [`Self::query_nodes`], but starts only from the first address that replies. Meant for the default addresses, which
+    /// Evaluates the health of the cluster at the first address that replies, ignoring the others. Meant for the default addresses, which
     /// may belong to different clusters.
     ///
     /// # Errors

@@ -139,7 +139,7 @@ impl AdminClient {
         }))))
     }
 
-    /// Creates a client that sends its requests over RESP, with the permissions of the link's ACL user.
+    /// Creates a client that sends its requests over RESP, with the permissions of the connection's ACL user.
     pub(crate) fn over_resp(link: ClusterConnection) -> AdminClient {
         AdminClient(Transport::User(Box::new(link)))
     }
@@ -316,7 +316,7 @@ impl AdminClient {
     ///
     /// # Errors
     ///
-    /// No node answers, or no upgrade is open.
+    /// No node answers, or no upgrade is waiting to be finalized.
     pub(crate) fn set_upgrade_finalize_delay(&mut self, delay_ms: Option<u64>) -> anyhow::Result<()> {
         let finalize = Some(Finalize { is_immediate: false, delay_ms, id: random::nonzero_u64()? });
         outcome_text(&self.poll_until_done(Administer { finalize, ..Administer::default() }, |_, _| Ok(()))?).map(drop)

@@ -1,7 +1,7 @@
 //! `dstore cluster`: shows and manages a cluster from outside.
 //!
 //! [`command`] is the command line. [`administer`] changes members and placement, and [`ranges`] splits and merges ranges; both
-//! over a user's [`dstore_client::link`].
+//! over an ACL user's RESP connection ([`dstore_client::link`]).
 
 pub(crate) mod administer;
 pub(crate) mod churn;

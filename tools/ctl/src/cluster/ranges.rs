@@ -257,11 +257,11 @@ impl ShardingClient {
         self.try_merge_once(split_key, existed)
     }
 
-    /// As [`ShardingClient::merge`], but retries a declined merge: one slow fsync is enough for the cluster to abort it.
+    /// Merges the two ranges that meet at a key, and retries if the cluster declines: one slow fsync is enough to abort a merge.
     ///
     /// # Errors
     ///
-    /// As for [`ShardingClient::merge`]. The message also lists the unreachable nodes.
+    /// No node answers, or the cluster keeps refusing. The message also lists the unreachable nodes.
     pub(crate) fn merge_with_retries(&mut self, split_key: &SplitKey) -> anyhow::Result<String> {
         let mut result = self.merge(split_key);
         for _ in 0..MERGE_RETRIES {

@@ -183,7 +183,7 @@ impl<'a> PrefixBurstSearch<'a> {
                 Some(span) if span.0 <= first_ms + SECOND_MS && last_ms <= span.1 + SECOND_MS => {
                     *span = (span.0.min(first_ms), span.1.max(last_ms));
                 }
-                // The child's burst extends well beyond the parent's peak. The next pass finds the remainder.
+                // The child's burst extends well beyond the parent's peak. The next search of this window finds the remainder.
                 Some(_) => {}
             }
         }
@@ -283,7 +283,7 @@ fn is_separator(byte: &u8) -> bool {
     byte.is_ascii_punctuation() || *byte == b' '
 }
 
-/// The part of a name between a prefix and the end of the next separator; empty if there is none.
+/// The segment of a key's name after `prefix`, up to and including the next separator; empty if no separator follows.
 fn key_segment_after_prefix<'a>(deletion: &'a Deletion, prefix: &[u8]) -> &'a [u8] {
     let rest = &deletion.name[prefix.len()..];
     &rest[..rest.iter().position(is_separator).map_or(0, |at| at + 1)]

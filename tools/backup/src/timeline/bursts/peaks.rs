@@ -8,9 +8,9 @@ pub(super) const DELETION_GAP_MS_MAX: u64 = 10_000;
 /// A peak's rate exceeds both `PEAK_TO_BASELINE_RATIO_MIN` times the baseline rate and `PEAK_DELETIONS_PER_SECOND_MIN` deletions a second.
 const PEAK_TO_BASELINE_RATIO_MIN: u64 = 4;
 const PEAK_DELETIONS_PER_SECOND_MIN: u64 = 2;
-/// A run shorter than this has a baseline rate of 0.
+/// A run (deletions without a long pause) that is shorter than this has a baseline rate of 0.
 const BASELINE_RUN_MS_MIN: u64 = 3000;
-/// A run of at least this length is the application's steady load, if it was under way when the observation began.
+/// Deletions that go on for this long without a long pause are steady load, if they were under way when the observation began.
 const STEADY_LOAD_MS_MIN: u64 = 60_000;
 
 /// Finds the peaks in the ascending `times_ms`, observed from `start_ms` on. Returns index ranges of at least `count_min` elements.
@@ -28,7 +28,7 @@ pub(super) fn find_rate_peaks(times_ms: &[u64], count_min: usize, start_ms: u64)
     all
 }
 
-/// The end of the first run, if that run is the application's steady load.
+/// When the first run (deletions without a long pause) ends, if that run is the application's steady load.
 pub(super) fn steady_load_end_ms(times_ms: &[u64], start_ms: u64) -> Option<u64> {
     split_at_pauses(times_ms).next().filter(|run| is_steady_load_run(run, start_ms))?.last().copied()
 }
@@ -43,7 +43,7 @@ fn is_steady_load_run(run: &[u64], start_ms: u64) -> bool {
     length_ms >= STEADY_LOAD_MS_MIN && run[0] <= start_ms.saturating_add(long_gap_ms)
 }
 
-/// The baseline rate of a run: the median number of deletions per second.
+/// The baseline rate of a run (deletions without a long pause): the median number of deletions per second.
 fn baseline_rate(run: &[u64]) -> u64 {
     let length_ms = run[run.len() - 1] - run[0];
     if length_ms < BASELINE_RUN_MS_MIN {
