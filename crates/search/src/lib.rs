@@ -28,7 +28,7 @@
 //! let index = IndexDefinition::create(b"books", &["SCHEMA", "title", "TEXT"].map(Bytes::from))?;
 //! let mut documents = MemoryDocuments::default();
 //! documents.set_hash(b"book:1", vec![("title".into(), "Running dogs".into())]);
-//! let reply = search(&index, &["dog", "NOCONTENT"].map(Bytes::from), ProtocolVersion::Resp2, &documents.of(&index))?;
+//! let reply = search(&index, &["dog", "NOCONTENT"].map(Bytes::from), ProtocolVersion::Resp2, &documents.index_view(&index))?;
 //! assert_eq!(reply, Reply::Array(vec![Reply::Integer(1), Reply::bulk_static("book:1")]));
 //! # Ok::<(), dstore_search::Error>(())
 //! ```

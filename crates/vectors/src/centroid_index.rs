@@ -32,7 +32,7 @@ pub fn build_centroid_index(centroids: &[u8], dimensions: usize, metric: Metric)
     [all.centroid, list].concat()
 }
 
-/// Feeds centroids to a [`IvfScan`] on demand, roughly in the order of their 1-bit distance estimates.
+/// Feeds centroids to an [`IvfScan`] on demand, roughly in the order of their 1-bit distance estimates.
 ///
 /// Sorting all estimates would take longer than computing them. So each batch is the centroids below a threshold taken from a sample.
 #[derive(Debug, Default)]
@@ -57,7 +57,7 @@ struct CentroidBlockEstimates {
 }
 
 impl<'a> CoarseQuantizer<'a> {
-    /// Adds the centroids of one IVF index, with their 1-bit index from [`centroid_index`]. Each call takes the next
+    /// Adds the centroids of one IVF index, with their 1-bit index from [`build_centroid_index`]. Each call takes the next
     /// `ListId::source`, from 0. All calls must precede the first `next_list`.
     pub fn add_centroids(&mut self, scan: &mut IvfScan, centroids: &'a [u8], centroid_index: &[u8]) {
         let (dimensions, source) = (scan.dimensions(), self.sources.len() as u32);
@@ -81,7 +81,7 @@ impl<'a> CoarseQuantizer<'a> {
         scan.add_to_list_count(count);
     }
 
-    /// Like [`IvfScan::next_list`], but first gives the scan more centroids if it needs them.
+    /// Gives the scan more centroids if needed, and returns the next IVF list to read. `None` once the scan is finished.
     pub fn next_list(&mut self, scan: &mut IvfScan) -> Option<ListId> {
         while self.waiting > 0
             && self.given < self.used + LOOKAHEAD_CENTROIDS_MIN + self.used / 3
@@ -105,7 +105,7 @@ impl<'a> CoarseQuantizer<'a> {
         threshold
     }
 
-    /// Takes the waiting centroids whose estimates do not exceed the threshold `threshold`. `bytes` is the size of a centroid's code.
+    /// Takes the waiting centroids whose estimates do not exceed `threshold`. `bytes` is the size of a centroid's code.
     #[inline(always)]
     fn take_centroids_below<S: Simd>(&mut self, simd: S, threshold: f32, bytes: usize) -> Vec<(ListId, &'a [u8])> {
         let mut batch = Vec::with_capacity(2 * BATCH_CENTROIDS_MIN);

@@ -1,4 +1,4 @@
-//! [`cluster`]: deterministic hierarchical k-means over codes (8-bit quantized vectors), with the Euclidean distance.
+//! [`cluster_codes`]: deterministic hierarchical k-means over codes (8-bit quantized vectors), with the Euclidean distance.
 //!
 //! Plain k-means compares each code with each centroid. Here the codes are split recursively into a few clusters. That leaves some on the wrong side
 //! of the early boundaries, so they are then reassigned among neighbouring clusters. A code costs about 280 comparisons in all.
@@ -15,7 +15,7 @@ const TRAINING_ROUNDS: usize = 4;
 const TRAINING_CODES_PER_CENTROID: usize = 32;
 /// The maximum recursion depth. Codes that still share a cluster there are nearly equal, and are cut into chunks of equal size.
 const SPLIT_DEPTH_MAX: usize = 6;
-/// The number of reassignment rounds. In each, a code may move to one of the `NEIGHBOURS` clusters nearest to its own.
+/// The number of reassignment rounds. In each, a code may move to one of the `REASSIGNMENT_NEIGHBOURS` clusters nearest to its own.
 const REASSIGNMENT_ROUNDS: usize = 4;
 const REASSIGNMENT_NEIGHBOURS: usize = 48;
 /// Squared distances that differ by less than this fraction of the squared norm count as equal: the difference is rounding noise.
@@ -24,7 +24,8 @@ const TIE_TOLERANCE: f64 = 1e-6;
 /// A k-means cluster: its centroid and its members.
 #[derive(Clone, Debug)]
 pub struct Cluster {
-    /// The centroid, as a code. [`error_of`](crate::error_of) returns the members' RMS distance from it.
+    /// The centroid, quantized to 8 bits. Its [`quantization_error`](crate::quantization_error) is the members' RMS distance from the
+    /// centroid.
     pub centroid: Vec<u8>,
     /// The members' indices in the input, ascending. Never empty.
     pub members: Vec<u32>,

@@ -5,15 +5,15 @@
 //! per element.
 //!
 //! ```text
-//!  vector ──encode──> code, 8 bits an element ──cluster──> centroids ──ListWriter──> lists, 1 bit an element
+//!  vector ──encode──> code, 8 bits an element ──cluster_codes──> centroids ──ListWriter──> lists, 1 bit an element
 //!
-//!  query ──Scan──> the nearest lists ──> near entries ──refinements, a second bit──> candidates ──true vectors──> neighbours
+//!  query ──IvfScan──> the nearest lists ──> near entries ──refinements, a second bit──> candidates ──true vectors──> neighbours
 //! ```
 //!
 //! The vector instructions are chosen at run time. All processors compute the same bits, since each sum of floats has a fixed order.
 //!
 //! ```
-//! use dstore_vectors::{Goal, ListWriter, Metric, Scan, cluster, code_bytes, encode};
+//! use dstore_vectors::{IvfScan, ListWriter, Metric, SearchGoal, cluster_codes, code_bytes, encode};
 //!
 //! let mut codes = Vec::new();
 //! for number in 0..100 {
@@ -21,7 +21,7 @@
 //! }
 //! let codes = Vec::from_iter(codes.chunks(code_bytes(2)));
 //! let (mut centroids, mut lists) = (Vec::new(), Vec::new());
-//! for part in cluster(&codes, 10) {
+//! for part in cluster_codes(&codes, 10) {
 //!     let (mut writer, mut list) = (ListWriter::new(&part.centroid, Metric::L2), Vec::new());
 //!     for member in part.members {
 //!         writer.push(member, codes[member as usize], &mut list);
@@ -30,10 +30,10 @@
 //!     lists.push(list);
 //! }
 //!
-//! let mut scan = Scan::new(&[42.1, 1.0], Metric::L2, Goal::Nearest { count: 1, effort: 10 });
+//! let mut scan = IvfScan::new(&[42.1, 1.0], Metric::L2, SearchGoal::Nearest { count: 1, effort: 10 });
 //! scan.add_centroids(0, &centroids);
 //! while let Some(list) = scan.next_list() {
-//!     scan.read(&lists[list.number as usize], &mut |_| true);
+//!     scan.read_list(&lists[list.number as usize], &mut |_| true);
 //! }
 //! assert!(scan.into_candidates().iter().any(|candidate| candidate.id == 42));
 //! ```

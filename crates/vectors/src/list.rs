@@ -108,7 +108,7 @@ impl ListWriter {
         dispatch!(Level::new(), simd => self.write_entry(simd, id, Code::new(code), &mut list[start..], free.unwrap_or(0)));
     }
 
-    /// Like `push`, but also appends the entry's second bit per element to `refinements`.
+    /// Appends a vector's 1-bit entry to `list`, and a second quantization bit per element to `refinements`.
     pub fn push_with_refinement(&mut self, id: u32, code: &[u8], list: &mut Vec<u8>, refinements: &mut Vec<u8>) {
         self.push(id, code, list);
         let ListWriter { metric, rotated_centroid, residual, scratch, .. } = self;
@@ -195,7 +195,7 @@ impl LookupTables {
     }
 
     /// An entry's 2-bit distance estimate minus the centroid's distance, and its standard deviation. `product` is the entry's 1-bit dot product.
-    /// `squares` is as in [`LookupTables::estimate_error_std_dev`].
+    /// `squares` is the query's squared distance from the centroid; for IP, the query's squared norm.
     pub(crate) fn two_bit_offset_and_std_dev(
         &self,
         refinement: &Refinement<'_>,

@@ -63,7 +63,7 @@ impl Refinement<'_> {
         out[start..][..HEADER_BYTES].copy_from_slice(head.map(f32::to_le_bytes).as_flattened());
     }
 
-    /// Decodes record number `entry` from the second quantization bits of an IVF list. `None` if it is out of range.
+    /// Decodes record number `entry` from the second quantization bits of an IVF list. `None` if `entry` is out of range.
     pub(crate) fn decode_entry(refinements: &[u8], dimensions: usize, entry: usize) -> Option<Refinement<'_>> {
         let (head, signs) = refinements.chunks_exact(refinement_bytes(dimensions)).nth(entry)?.split_at(HEADER_BYTES);
         let [base, factor] = [0, 1].map(|at| f32::from_le_bytes(head.as_chunks().0[at]));
@@ -75,7 +75,8 @@ impl Refinement<'_> {
         self.base - self.factor * (first + SECOND_BIT_WEIGHT * second)
     }
 
-    /// The standard deviation of `offset`. `squares` is as in `LookupTables::estimate_error_std_dev`; `rounding` is the variance that lookup tables add to a product.
+    /// The standard deviation of `distance_offset`. `squares` is the query's squared distance from the centroid; for IP, the query's
+    /// squared norm. `rounding` is the variance that lookup tables add to a product.
     pub(crate) fn distance_std_dev(&self, squares: f32, rounding: f32) -> f32 {
         self.factor
             * (TWO_BIT_ERROR_VARIANCE * squares + (1.0 + SECOND_BIT_WEIGHT * SECOND_BIT_WEIGHT) * rounding).sqrt()

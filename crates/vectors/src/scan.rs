@@ -20,7 +20,7 @@ use crate::top_k::{SortableF32, TopK};
 
 /// The minimum k of the top-k that a scan tracks. A smaller top-k changes too rarely to show progress.
 const TOP_K_MIN: usize = 10;
-/// A scan reads at least `effort * sqrt(max(lists, LISTS_MIN))` blocks without improvement before it stops early.
+/// A scan reads at least `effort * sqrt(max(lists, EARLY_STOP_LIST_COUNT_MIN))` blocks without improvement before it stops early.
 const EARLY_STOP_LIST_COUNT_MIN: usize = 64;
 /// Makes long scans more patient: each block read up to the last top-k improvement adds `EARLY_STOP_PATIENCE_GROWTH * sqrt(effort)`
 /// blocks to the early-stopping window.
@@ -266,13 +266,13 @@ impl IvfScan {
         self.unread.peek().map(|rank| self.centroids[rank.0 as u32 as usize].list)
     }
 
-    /// Reads the list that [`IvfScan::next_list`] has returned, or a piece of it. `admits` is the filter on ids. It is called for each entry within the
-    /// pruning threshold, and for a sample of one entry in 64.
+    /// Reads the list that [`IvfScan::next_list`] has returned, or a piece of it. `admits` is the filter on ids, and is called for each
+    /// entry within the pruning threshold, and for a sample of one entry in 64.
     pub fn read_list(&mut self, list: &[u8], admits: &mut dyn FnMut(u32) -> bool) {
         self.read_and_prefetch(list, &[], admits);
     }
 
-    /// Like `read`, but also prefetches the start of `following`, the list expected next.
+    /// Scans the entries of `list` with the id filter `admits`, and prefetches the start of `following`, the list expected next.
     pub fn read_and_prefetch(&mut self, list: &[u8], following: &[u8], admits: &mut dyn FnMut(u32) -> bool) {
         dispatch!(Level::new(), simd => self.read_blocks(simd, list, following, admits));
     }
@@ -356,9 +356,9 @@ impl IvfScan {
         )
     }
 
-    /// Like `into_candidates`, but tightens the bounds with 2-bit estimates, so that the caller checks fewer candidates. Only for [`SearchGoal::Nearest`],
-    /// with lists that were read in one piece. [`IvfScan::widen_confidence_margin`] decides which entries are refined, and does not loosen their new bounds. An entry
-    /// without a refinement keeps its bound.
+    /// The candidates by ascending `low`, with their bounds tightened by 2-bit estimates, so that the caller checks fewer candidates. Only
+    /// for [`SearchGoal::Nearest`], with lists that were read in one piece. [`IvfScan::widen_confidence_margin`] decides which entries are
+    /// refined, and does not loosen their new bounds. An entry without a refinement keeps its bound.
     ///
     /// # Errors
     ///

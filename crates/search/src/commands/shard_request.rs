@@ -1,5 +1,5 @@
-//! A *shard request* runs a command over one range's part of an index. The coordinator merges the partial results; see
-//! [`Documents::exchange`].
+//! A *shard request* runs a command over the documents of an index that lie in one key range. The coordinator merges the partial results;
+//! see [`Documents::exchange`].
 
 use bytes::Bytes;
 use dstore_resp::CommandId;

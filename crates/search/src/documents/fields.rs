@@ -9,7 +9,7 @@ use dstore_json::Path;
 /// The set of hash fields or JSON paths to load from a document.
 #[derive(Clone, Debug, Default)]
 pub struct FieldsToLoad {
-    /// The fields by identifier, each with its JSON path; `None` for a hash field.
+    /// The fields by identifier, each with its JSON path. The path is `None` for a hash field.
     named: BTreeMap<Bytes, Option<FieldPath>>,
     is_whole_hash: bool,
 }

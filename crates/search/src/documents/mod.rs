@@ -74,7 +74,8 @@ pub trait Documents: PageSource {
     fn visit(&self, each: &mut Visitor<'_>) -> Result<(), Error>;
     /// Calls `each` with the document at `key`, if there is one, with the fields that the index uses.
     fn load(&self, key: &[u8], each: &mut Visitor<'_>) -> Result<(), Error>;
-    /// Like `load`, but reads `fields`. Fails if they exceed the limits of the command.
+    /// Calls `each` with the document at `key`, if there is one, with `fields` loaded. Fails if these fields exceed the limits of the
+    /// command.
     fn load_fields(&self, key: &[u8], fields: &FieldsToLoad, each: &mut Visitor<'_>) -> Result<(), Error>;
     /// Runs the distributed phase of a search. Takes the local scoring statistics, and returns the merged responses to
     /// the [shard requests](crate::execute_shard_request()), with the statistics of the whole index. The returned keys

@@ -95,7 +95,7 @@ pub(super) struct CandidateFinder<'a> {
     pub(super) query: &'a Query,
     pub(super) segment: &'a Segment,
     pub(super) pages: &'a dyn Documents,
-    /// For each entry of `Query::probes`, the segment's terms that it matches.
+    /// For each entry of `Query::probes`, the terms of this segment that match that query leaf.
     pub(super) probes: Vec<Vec<&'a StoredTerm>>,
 }
 
@@ -306,7 +306,7 @@ impl CandidateFinder<'_> {
     }
 }
 
-/// The rows for which `test` returns true. It is called in ascending row order.
+/// The rows for which `test` returns true. `test` is called in ascending row order.
 pub(super) fn filter_rows(
     rows: &RoaringBitmap,
     mut test: impl FnMut(u32) -> Result<bool, Error>,

@@ -110,7 +110,7 @@ impl<'a> DocumentMatcher<'a> {
         Scoring { options: &self.query.options, terms: &self.matcher.terms, totals: self.totals }
     }
 
-    /// Matches a document against the query. If `is_new`, also adds it to the scoring statistics.
+    /// Matches a document against the query. If `is_new`, also adds the document to the scoring statistics.
     pub(super) fn match_document(
         &mut self,
         document: Document<'_>,

@@ -1,8 +1,7 @@
 //! The approximate part of KNN and VECTOR_RANGE: the choice of the plan, and the scan of the IVF lists.
 //!
-//! Both plans start with the filter as a bitmap of rows. `BruteForce` is an exact brute-force search over the 8-bit
-//! codes of these rows. `IvfScan` probes the IVF lists of the nearest centroids, and checks their closest entries
-//! against the bitmap.
+//! Both plans start with the filter as a bitmap of rows. `BruteForce` is an exact brute-force search over the *codes* (8-bit quantized
+//! vectors) of these rows. `IvfScan` probes the IVF lists of the nearest centroids, and checks their closest entries against the bitmap.
 
 use dstore_vectors::{
     Candidate, CoarseQuantizer, DistanceEstimator, IvfScan, ListId, SearchGoal, block_bytes, code_bytes,

@@ -6,7 +6,7 @@
 //! ```
 //!
 //! Most scores depend on corpus statistics, which are complete only after a pass over the unindexed documents. Until then the matches of
-//! that pass are buffered, without their documents. If the buffer overflows, it is dropped, and a second pass finds them again.
+//! that pass are buffered, without their documents. If the buffer overflows, it is dropped, and a second pass finds the matches again.
 //!
 //! Remote shards (key ranges) return their corpus statistics and the keys of their best matches. These documents are
 //! loaded and matched again here.
@@ -129,7 +129,8 @@ pub(crate) struct CollectOptions {
 
 type MatchCallback<'r> = dyn FnMut(MatchedKey<'_>) -> Result<(), Error> + 'r;
 
-/// Like [`for_each_match`], but leaves loading the documents to the caller. Returns the number of matches that were not passed to `each`.
+/// Calls `each` with the keys of the matches, and leaves loading the documents to the caller. Returns the number of further matches, which
+/// were only counted.
 pub(crate) fn for_each_matched_key(
     index: &IndexDefinition,
     query: &Query,
@@ -335,7 +336,7 @@ fn for_each_unindexed_match<'a>(
     }
 }
 
-/// Runs the first pass over the unindexed documents, and buffers its matches. `None` if they exceed `MATCH_BUFFER_BYTES_MAX`.
+/// Scans the unindexed documents for the first time, and buffers the matches. `None` if the matches exceed `MATCH_BUFFER_BYTES_MAX`.
 fn buffer_unindexed_matches(
     document_matcher: &mut DocumentMatcher<'_>,
     budget: &dyn Budget,

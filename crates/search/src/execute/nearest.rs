@@ -1,5 +1,6 @@
-//! KNN. Each match in a segment gets a lower bound on its distance: a guaranteed one from its 8-bit code, or a probabilistic one from an IVF list.
-//! Documents are then read in the order of these bounds, until no other can be nearer.
+//! KNN. Each match in a segment gets a lower bound on its distance: a guaranteed one from its *code* (its vector, quantized to 8 bits), or
+//! a probabilistic one from an IVF list. Documents are then read in the order of these bounds, until no unread document can enter the
+//! top-k.
 
 use dstore_vectors::{DistanceBounds, DistanceEstimator, SearchGoal};
 

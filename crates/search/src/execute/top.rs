@@ -49,7 +49,8 @@ struct ScoreBound {
     sum: f64,
 }
 
-/// Removes the matches outside the segment's top `count`, if pruning applies. Returns how many. The scoring statistics must be complete.
+/// Removes the matches outside the segment's top `count`, if pruning applies. Returns how many were removed. The scoring statistics must be
+/// complete.
 pub(super) fn prune_to_top_k(
     selection: &mut SegmentCandidates<'_>,
     count: usize,

@@ -15,7 +15,7 @@ impl Filter {
         Expression::parse(text).map(Filter)
     }
 
-    /// Adds the fields that [`Filter::accepts`] reads.
+    /// Adds the document fields that [`Filter::accepts`] reads to `fields`.
     pub(crate) fn add_required_fields(&self, schema: &Schema, fields: &mut FieldsToLoad) {
         for name in self.0.properties.iter().filter(|name| *name != KEY_PROPERTY) {
             match schema.field(name) {

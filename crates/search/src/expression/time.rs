@@ -10,7 +10,7 @@ use super::functions::Call;
 use crate::error::{Error, refuse};
 
 const DEFAULT_FORMAT: &str = "%FT%TZ";
-/// The maximum length of a time format. It also bounds the output, although a specifier may ask for padding.
+/// The maximum length of a time format. The limit also bounds the output, although a specifier may ask for padding.
 pub(super) const FORMAT_BYTES_MAX: usize = 1024;
 const DAY_S: i64 = 86_400;
 

@@ -22,8 +22,8 @@ pub(crate) enum Value {
     Text(Bytes),
     List(Vec<Value>),
     Map(Vec<(Bytes, Value)>),
-    /// A JSON value from dialect 3 on: expressions use the first value at the path, while replies show the text, an
-    /// array of all values.
+    /// A JSON value from dialect 3 on: expressions use the first value at the path, while replies show the `Bytes`: a serialized array of
+    /// all values at the path.
     Printed(Box<Value>, Bytes),
 }
 

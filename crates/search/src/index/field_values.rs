@@ -66,7 +66,7 @@ pub fn fields_for_indexing(index: &IndexDefinition) -> FieldsToLoad {
     fields_to_read(index, |_| true)
 }
 
-/// Like [`fields_for_indexing`], but includes only the schema fields whose positions `wanted` accepts.
+/// The fields to load: the schema fields whose positions `wanted` accepts, those of the FILTER, and the language, score and payload fields.
 pub(crate) fn fields_to_read(index: &IndexDefinition, wanted: impl Fn(usize) -> bool) -> FieldsToLoad {
     let (IndexDefinition { schema, options, .. }, mut fields) = (index, FieldsToLoad::default());
     let own = schema.fields.iter().enumerate().filter(|(at, _)| wanted(*at)).map(|(_, field)| &field.locator);
@@ -81,8 +81,8 @@ pub(crate) fn fields_to_read(index: &IndexDefinition, wanted: impl Fn(usize) -> 
 }
 
 impl<'a> FieldValues<'a> {
-    /// Decides whether a document belongs in the index, and extracts its field values. Their memory is charged to `budget`, which should be a `Scope`
-    /// that is dropped with the result.
+    /// Decides whether a document belongs in the index, and extracts its field values. Their memory is charged to `budget`, which should be
+    /// a `ScopedBudget` that is dropped with the result.
     pub(crate) fn extract_within_limits(
         index: &IndexDefinition,
         document: Document<'a>,

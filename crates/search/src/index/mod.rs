@@ -47,7 +47,8 @@ pub struct IndexDefinition {
     /// The synonym groups of each word.
     pub(crate) synonyms: BTreeMap<Bytes, BTreeSet<Bytes>>,
     pub(crate) skips: InitialScanSkips,
-    /// The parts of the definition that the last command added, if it had SKIPINITIALSCAN. `set_initial_scan_cutoff` moves them to `skips`.
+    /// The index, fields or synonyms that the last command added, if that command had SKIPINITIALSCAN. `set_initial_scan_cutoff` moves them
+    /// to `skips`.
     pending_skips: Option<Vec<DefinitionPart>>,
 }
 
@@ -195,7 +196,7 @@ impl IndexDefinition {
     ///
     /// # Errors
     ///
-    /// As [`IndexDefinition::create`]. The index is then unchanged.
+    /// If the new definition is invalid, or beyond a limit. The index is then unchanged.
     pub fn alter(&mut self, args: &[Bytes]) -> Result<(), Error> {
         self.apply_change(IndexDefinition::add_fields, args)
     }
@@ -204,7 +205,7 @@ impl IndexDefinition {
     ///
     /// # Errors
     ///
-    /// As [`IndexDefinition::alter`].
+    /// If the arguments are invalid, or a limit is exceeded. The index is then unchanged.
     pub fn update_synonyms(&mut self, args: &[Bytes]) -> Result<(), Error> {
         self.apply_change(IndexDefinition::add_synonyms, args)
     }

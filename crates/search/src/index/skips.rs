@@ -10,10 +10,10 @@ pub(crate) type DefinitionPart = Vec<Bytes>;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct InitialScanSkips {
-    /// For each part of the definition that was added with SKIPINITIALSCAN: the lowest document version that it applies
+    /// For each index, field or synonym that was added with SKIPINITIALSCAN: the lowest document version that it applies
     /// to.
     since: BTreeMap<DefinitionPart, u64>,
-    /// The distinct versions in `since`, sorted for the lookup in `epoch`.
+    /// The distinct versions in `since`, sorted for the lookup in `latest_cutoff_at`.
     versions: BTreeSet<u64>,
 }
 

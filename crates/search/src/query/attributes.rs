@@ -174,7 +174,7 @@ impl<'a> Parser<'a> {
     }
 }
 
-/// Assigns `value` to `place` if it is `Some`. Returns whether it was.
+/// If `value` is `Some`, assigns its content to `place` and returns true.
 fn set_if_some<T>(place: &mut T, value: Option<T>) -> bool {
     value.map(|value| *place = value).is_some()
 }

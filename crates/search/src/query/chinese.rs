@@ -36,7 +36,7 @@ impl Parser<'_> {
         leaves
     }
 
-    /// Builds the query for unquoted Chinese text. Word boundaries are unknown, so it only requires that each character
+    /// Builds the query for unquoted Chinese text. Word boundaries are unknown, so the query only requires that each character
     /// occurs in one of its two bigrams. The query's words can thus match in different places of a document.
     pub(super) fn unquoted_chinese_node(&mut self, text: &[u8]) -> ParseResult {
         let mut parts = Vec::new();

@@ -30,7 +30,7 @@ pub(crate) struct Query {
     pub(crate) root: Node,
     /// The KNN clause, which selects among the documents that match `root`.
     pub(crate) nearest: Option<KnnClause>,
-    /// The term sets of the tree's TEXT and TAG leaves, indexed by `Condition::TermSetQuery`.
+    /// The term sets of the tree's TEXT and TAG leaves, indexed by `Condition::TermSet`.
     pub(crate) probes: Vec<TermSetQuery>,
     pub(crate) options: QueryOptions,
     distance_names: Vec<Bytes>,

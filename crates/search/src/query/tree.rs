@@ -52,7 +52,7 @@ pub(crate) enum Condition {
     And(Vec<Node>, Proximity),
     Or(Vec<Node>),
     Not(Box<Node>),
-    /// `~child`: matches every document. The child adds to the score if it matches.
+    /// `~child`: matches every document. A document that also matches the child gets the child's score added.
     Optional(Box<Node>),
 }
 
@@ -145,7 +145,7 @@ pub(crate) struct VectorClause {
     pub(crate) origin: QueryVector,
     /// The name of the parameter with the vector.
     pub(crate) parameter: Bytes,
-    /// The index of the clause's distance in `Query::distance_names`, if it has a name.
+    /// The index of the clause's distance in `Query::distance_names`, if the query names that distance.
     pub(crate) yields: Option<usize>,
     /// EF_RUNTIME or SEARCH_WINDOW_SIZE: a higher value makes KNN probe more IVF lists.
     pub(crate) effort: usize,

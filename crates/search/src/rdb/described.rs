@@ -6,7 +6,7 @@ use dstore_resp::Reply;
 use super::definition::{Definition, counted_arguments, field_options};
 use super::numbers::field;
 
-/// The commands that create an index, from Redis's replies to FT.INFO and FT.SYNDUMP in RESP2. None if these have an unknown form.
+/// The commands that create an index, from Redis's replies to FT.INFO and FT.SYNDUMP in RESP2. `None` if the replies have an unknown form.
 ///
 /// FT.INFO omits aliases, PHONETIC and TEMPORARY, so the commands lack them too.
 pub fn commands_from_ft_info(info: &Reply, synonyms: &Reply) -> Option<Vec<Vec<Bytes>>> {

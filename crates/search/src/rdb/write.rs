@@ -34,7 +34,7 @@ pub fn check_savable(index: &IndexDefinition, aliases: &[Bytes]) -> Result<(), E
 ///
 /// # Errors
 ///
-/// As [`check_savable`].
+/// If an index uses a feature that Redis Stack 7.4 lacks.
 pub fn save_indexes(indexes: &[(IndexDefinition, Vec<Bytes>)]) -> Result<ModuleWriter, Error> {
     let mut writer = Writer(ModuleWriter::new(ModuleName::INDEXES, numbers::INDEXES_VERSION));
     writer.write_integers([numbers::AUX_BEFORE_KEYS, indexes.len() as u64]);

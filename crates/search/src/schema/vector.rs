@@ -45,7 +45,7 @@ impl Algorithm {
         }
     }
 
-    /// Reads the value of an option, if the algorithm has that option.
+    /// Reads the value of an option. `None` if the algorithm has no such option.
     fn parse_tuning_option(self, option: &str, args: &mut Arguments<'_>) -> Option<Result<Reply, OptionError>> {
         let integer = |number| Reply::Integer(number as i64);
         Some(match (self, option) {

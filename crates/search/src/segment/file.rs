@@ -1,5 +1,5 @@
-//! A [`FileMeta`] is an immutable sequence of byte strings (*chunks*). They are packed into *pages*, and the caller stores
-//! each page as one key-value record.
+//! A segment file, described by a [`FileMeta`], is an immutable sequence of byte strings (*chunks*). They are packed into *pages*, and the
+//! caller stores each page as one key-value record.
 //!
 //! A chunk spans several pages only if it would take its page beyond `PAGE_BYTES_MAX`. The last chunk is the footer,
 //! which locates the others.
@@ -14,7 +14,7 @@ use super::cache::{CacheKey, Digest, SegmentCache};
 use crate::budget::Budget;
 use crate::error::{Error, damaged_segment_error};
 
-/// The target page size: a page is closed once it reaches it. A full table chunk is larger, so different tables rarely
+/// The target page size: a page is closed once it reaches this size. A full table chunk is larger, so different tables rarely
 /// share a page.
 const PAGE_TARGET_BYTES: usize = 6 << 10;
 const PAGE_BYTES_MAX: usize = 128 << 10;
@@ -23,9 +23,9 @@ const CACHE_LOOKUP_COST: usize = 150;
 
 /// The storage from which the pages of segment files are read.
 pub trait PageSource: Budget {
-    /// The cache in front of [`Pages::page`].
+    /// The cache in front of [`PageSource::page`].
     fn cache(&self) -> &SegmentCache;
-    /// Reads page `number` of a file; `None` if it is missing. `section` is the opaque value that the caller passed to
+    /// Reads page `number` of a file; `None` if the page is missing. `section` is the opaque value that the caller passed to
     /// `Segment::open`.
     fn page(&self, section: usize, file: u64, number: u32) -> Result<Option<Bytes>, Error>;
 }
@@ -102,7 +102,7 @@ impl FileWriter {
         self.append_with_page_size(chunk, PAGE_TARGET_BYTES)
     }
 
-    /// Like `append`, but closes the page once it reaches `page_bytes`.
+    /// Appends a chunk, and returns its location. Closes the current page once that page holds at least `page_bytes`.
     pub(super) fn append_with_page_size(&mut self, mut chunk: &[u8], page_bytes: usize) -> Extent {
         let extent = Extent { page: self.file.pages, start: self.open.len() as u32, len: chunk.len() as u32 };
         while !chunk.is_empty() {

@@ -96,7 +96,7 @@ pub(crate) enum TermKind {
     Failed = 1,
     /// Marks documents that are too large for a segment, so that each search must load them.
     Oversized = 2,
-    /// An expiry time. Its postings are the documents whose key or first field expires then.
+    /// An expiry time. Its postings are the documents whose earliest expiry, of the key or of a field, is at that time.
     Deadline = 3,
     Number = 4,
     /// A geo point. The value is the latitude, so that a circle lies within one range of terms, followed by the point as in the value column.

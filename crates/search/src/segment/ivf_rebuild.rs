@@ -10,8 +10,8 @@ use super::lists::{IvfField, IvfGroupWriter};
 use super::table::Column;
 use crate::error::Error;
 
-/// A merge aims to divide the vector space into at most this many regions, which it clusters separately. It trains them
-/// on up to `TRAINING_SAMPLE_ROWS_MAX` vectors each.
+/// A merge aims to divide the vector space into at most this many regions, which it clusters separately. Their centroids are trained on up
+/// to `TRAINING_SAMPLE_ROWS_MAX` vectors per region.
 const CLUSTERING_REGIONS_MAX: usize = 16;
 const TRAINING_SAMPLE_ROWS_MAX: usize = 1_000;
 
@@ -33,8 +33,8 @@ pub(super) struct IvfRebuild {
     /// The centroids of the coarse regions that are clustered separately. `None` until computed; empty if all vectors
     /// fit in memory at once.
     regions: Option<Vec<Vec<u8>>>,
-    /// Where `next_codes_to_cluster` resumes: the current region of the vector space, and the number of live rows already scanned
-    /// for it.
+    /// Where `next_codes_to_cluster` resumes: the current region of the vector space, and the number of live rows already scanned for that
+    /// region.
     region: usize,
     rows_read: usize,
 }

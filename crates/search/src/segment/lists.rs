@@ -1,6 +1,7 @@
 //! The IVF lists of a vector field with an approximate index. They are stored in the segment, and are immutable like it.
 //!
-//! Clustering needs the 8-bit codes in memory. So the vectors of a large segment are divided into *groups*, each with its own centroids.
+//! Clustering needs the *codes* (8-bit quantized vectors) in memory. So the vectors of a large segment are divided into *groups*, each with
+//! its own centroids.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -26,7 +27,7 @@ const LISTS_MIN: usize = 4;
 /// of the indexing batch size, `step_bytes`.
 const GROUP_VECTORS_MAX: usize = 1 << 17;
 const GROUP_INDEXING_BATCHES_MAX: usize = 8;
-/// A segment has no IVF lists for a field whose 8-bit codes take at most `1 / IVF_THRESHOLD_DIVISOR` of an indexing batch. It is
+/// A segment has no IVF lists for a field whose 8-bit codes take at most `1 / IVF_THRESHOLD_DIVISOR` of an indexing batch. Such a field is
 /// searched by brute force.
 const IVF_THRESHOLD_DIVISOR: usize = 32;
 
@@ -85,7 +86,7 @@ pub(super) struct StoredIvfGroup {
 pub(crate) struct IvfGroupWriter {
     pub(crate) ivf_field: IvfField,
     codes: Vec<u8>,
-    /// The row of each code.
+    /// The row (doc id) of each buffered vector.
     rows: Vec<u32>,
 }
 
@@ -152,7 +153,7 @@ impl IvfGroupWriter {
     }
 }
 
-/// A group of IVF lists in an open segment.
+/// One IVF index (*group*) in an open segment: a set of centroids with their inverted lists.
 #[derive(Clone, Copy)]
 pub(crate) struct IvfGroup<'a> {
     pub(super) file: FileReader<'a>,

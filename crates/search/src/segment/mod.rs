@@ -2,8 +2,8 @@
 //! assigned in key order.
 //!
 //! ```text
-//!  documents ──Builder──> segment ──┐
-//!  documents ──Builder──> segment ──┴──Merge──> segment
+//!  documents ──SegmentBuilder──> segment ──┐
+//!  documents ──SegmentBuilder──> segment ──┴──SegmentMerger──> segment
 //! ```
 //!
 //! When a document changes, its row is *hidden* (marked deleted): in memory for one search, or durably by a second file with a bitmap of the

@@ -165,7 +165,7 @@ pub(crate) struct PostingsCursor<'a> {
 }
 
 impl<'a> PostingsCursor<'a> {
-    /// Creates an empty cursor for the postings table `entries`. `open` positions it on a term.
+    /// Creates an empty cursor for the postings table `entries`. `open_term` positions the cursor on a term.
     pub(crate) fn new(entries: &Column<'a>) -> PostingsCursor<'a> {
         let (skips, block) = Default::default();
         PostingsCursor {

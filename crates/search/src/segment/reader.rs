@@ -1,4 +1,5 @@
-//! [`Segment`]: a segment reader, with its bitmap of live (*visible*) rows. Hiding rows changes only that bitmap, never the tables.
+//! [`Segment`]: a segment reader, with its bitmap of live (*visible*) rows. Deleting (*hiding*) rows changes only that bitmap, never the
+//! tables.
 
 use std::borrow::Cow;
 use std::hash::BuildHasher;
@@ -42,7 +43,8 @@ fn bitmap_from_range(span: Range<u32>) -> RoaringBitmap {
 }
 
 impl Segment {
-    /// Opens a segment. `section` is passed back to [`PageSource::page`].
+    /// Opens a segment. `section` is an opaque value that tells the caller where the pages are stored; it is passed back to
+    /// [`PageSource::page`].
     pub fn open(stored: StoredSegment, section: usize, pages: &dyn PageSource) -> Result<Segment, Error> {
         let file = FileReader { pages, section, file: &stored.tables };
         let footer = file.get_or_load(CacheKey::Footer, || {
@@ -141,8 +143,8 @@ impl Segment {
         Ok(found)
     }
 
-    /// Calls `each` with the value and the live rows of every term of this kind and field, in order, until it returns false. Skips terms without live
-    /// rows.
+    /// Calls `each` with the value and the live rows of every term of this kind and field, in order, until `each` returns false. Skips
+    /// terms without live rows.
     pub(crate) fn visit_terms(
         &self,
         kind: TermKind,

@@ -1,5 +1,5 @@
-//! A [`TableDirectory`] is an array of byte strings, stored in chunks like the blocks of an SSTable. It supports access by row
-//! number and, if sorted, binary search.
+//! A *table* is an array of byte strings, stored in chunks like the blocks of an SSTable. Its [`TableDirectory`] locates the chunks. A
+//! table supports access by row number and, if sorted, binary search.
 //!
 //! ```text
 //!  chunk = width:u16 | string ...                    if all its strings have that length

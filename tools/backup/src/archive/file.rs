@@ -19,7 +19,7 @@ pub(super) fn restore_points_directory(cluster: &str) -> String {
 /// The log index and the time at which an archive file ends.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct LogFileEnd {
-    /// The index of the file's last entry. In a file without entries, it equals `LogFile::after`.
+    /// The index of the file's last entry. In a file without entries, this index equals `LogFile::after`.
     pub(super) last: u64,
     /// The entries up to `last` contain every write that was acknowledged until this time.
     pub(super) covered_ms: u64,

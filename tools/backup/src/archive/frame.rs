@@ -25,7 +25,8 @@ pub(super) fn encode(covered_ms: u64, entries: &[u8]) -> io::Result<Vec<u8>> {
     Ok([&length.to_le_bytes()[..], &crc.to_le_bytes(), &covered, &packed].concat())
 }
 
-/// Consumes the next frame of `file`, and returns its covered time and its entries. None at the end of the file, or at a torn last frame.
+/// Consumes the next frame of `file`, and returns the time up to which acknowledged writes are archived, and the frame's entries. None at
+/// the end of the file, or at a torn last frame.
 pub(super) fn decode_next(file: &mut &[u8]) -> Result<Option<(u64, Vec<u8>)>, String> {
     let Some((header, body)) = file.split_first_chunk::<HEADER_BYTES>() else { return Ok(None) };
     let [bytes, crc] = [0, 4].map(|at| u32::from_le_bytes(header[at..at + 4].try_into().expect("four bytes")));

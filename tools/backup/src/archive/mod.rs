@@ -1,7 +1,7 @@
 //! The archived log: the Raft entries written after a backup, kept for point-in-time recovery.
 //!
 //! ```text
-//! DIR/log/CLUSTER/RANGE/INDEX-WRITER             the entries behind INDEX, in frames
+//! DIR/log/CLUSTER/RANGE/INDEX-WRITER             the entries after INDEX, in frames
 //! DIR/log/CLUSTER/RANGE/INDEX-WRITER-LAST-TIME   the same up to LAST: everything that was acknowledged until TIME, in ms
 //! DIR/points/CLUSTER/...                         with several ranges, in place of these: all logs in one sequence (`points.rs`)
 //! ```

@@ -2,15 +2,15 @@
 //! [restore points](RestorePoint).
 //!
 //! Each range's entries are in log order. A new range's entries follow the split that creates it, and an absorbed
-//! range's entries precede the merge. So each key's changes are in order, and the entries up to a complete restore
-//! point form a consistent snapshot.
+//! range's entries precede the merge. So each key's changes are in order, and the entries up to a *complete* restore point form a
+//! consistent snapshot. A *partial* restore point may include a transaction in only some of its ranges.
 //!
 //! Files are named and framed as in the archive of a single range. A frame has these records:
 //!
 //! ```text
 //! range (u64, big endian) | index (u64, big endian)     the payload of that entry; empty if it has no effects
-//! 16 bytes 0xff                                         the details of a point. Unless "point" follows, the point is partial
-//! "point"                                               last, if at all: a complete point. Its time is that of the frame
+//! 16 bytes 0xff                                         a restore point's details. The point is partial unless "point" follows
+//! "point"                                               last, if at all: a complete restore point, with the time of the frame
 //! ```
 //!
 //! Older releases parse a restore point's details record as an entry of an unknown range, and skip it. So they can
@@ -121,7 +121,7 @@ struct Frame {
 pub struct ReplayPlan {
     /// The segments to replay, in order. Only the last segment may end at a partial restore point.
     segments: Vec<ReplaySegment>,
-    /// The name of a file after a gap in the archive: it has later restore points up to the requested time, but does
+    /// The name of a file after a gap in the archive. The file has later restore points up to the requested time, but does
     /// not continue the last segment.
     gap: Option<String>,
 }
@@ -145,13 +145,13 @@ enum PlanExtension {
 }
 
 impl ReplayPlan {
-    /// The time of the replay plan's last restore point, in milliseconds since the Unix epoch; none if there is only
-    /// the backup.
+    /// The time of the replay plan's last restore point, in milliseconds since the Unix epoch. `None` if the plan replays nothing after the
+    /// backup.
     pub fn end_ms(&self) -> Option<u64> {
         self.last_restore_point().map(|end| end.at_ms)
     }
 
-    /// The time of the replay plan's last complete restore point; none if no complete point follows the backup.
+    /// The time of the replay plan's last complete (transactionally consistent) restore point. `None` if no such point follows the backup.
     pub fn last_complete_point_ms(&self) -> Option<u64> {
         self.last_complete_point().map(|point| point.at_ms)
     }
@@ -190,7 +190,8 @@ fn contiguous_file_runs(files: &[LogFile]) -> Vec<Vec<LogFile>> {
 }
 
 impl Store {
-    /// Plans the replay from a backup to the last restore point at or before `until_ms`, which may be a partial point.
+    /// Plans the replay from a backup to the last restore point at or before `until_ms`. That restore point may be partial: not a
+    /// consistent snapshot of all ranges.
     ///
     /// # Errors
     ///
@@ -208,7 +209,8 @@ impl Store {
         Err(StoreError::Interrupted { end_ms, path: self.backend().display_path(next) })
     }
 
-    /// As [`Store::plan_replay`], but a gap in the archive ends the plan instead of causing an error.
+    /// Plans the replay from a backup to the last restore point at or before `until_ms`. A gap in the archive ends the plan instead of
+    /// causing an error.
     ///
     /// # Errors
     ///
@@ -248,8 +250,8 @@ impl Store {
         Ok(route)
     }
 
-    /// Finds the segment of `run` that leads from `state`, which is current at `now_ms`, to the last complete restore
-    /// point up to `until_ms`. If a partial restore point follows, its segment is pushed to `partial_ends`.
+    /// Finds the segment of `run` (one writer's consecutive files) that leads from `state`, the log positions reached at `now_ms`, to the
+    /// last complete restore point up to `until_ms`. If a partial restore point follows, its segment is pushed to `partial_ends`.
     fn find_replay_segment(
         &self,
         run: &[LogFile],
@@ -301,8 +303,8 @@ impl Store {
         })
     }
 
-    /// Finds where a replay from `state` starts: the last complete restore point up to `now_ms` that `state` contains.
-    /// Returns its file and frame number.
+    /// Finds where a replay from `state` starts: the last complete restore point up to `now_ms` whose log positions do not exceed those of
+    /// `state`. Returns the position of that point's file in `run`, and its frame number.
     fn find_replay_start(
         &self,
         run: &[LogFile],
@@ -351,7 +353,7 @@ impl Store {
         self.replay_with_log_positions((backup, route), |(range, _), entry| take(RangeId(range), entry))
     }
 
-    /// As [`Store::replay`], with the range and the index of each entry.
+    /// Passes each non-empty entry between a backup and the end of its replay plan to `take`, with the entry's range and log index.
     pub(crate) fn replay_with_log_positions<E: From<StoreError>>(
         &self,
         (backup, route): (&Manifest, &ReplayPlan),
@@ -525,7 +527,7 @@ impl Store {
         Ok(self.find_replay_start(run, (state, *at_ms))?.map_or(0, |(first, _)| first))
     }
 
-    /// Checks the frames of a file, and passes them to `take` until it breaks.
+    /// Checks the frames of a file, and passes them to `take` until `take` returns `Break`.
     fn for_each_multi_range_frame<E: From<StoreError>>(
         &self,
         file: &LogFile,

@@ -60,7 +60,7 @@ fn backup_log_indexes_by_dir(backups: &[Manifest]) -> BTreeMap<String, Vec<u64>>
 
 impl Store {
     /// Passes the archived entries after a backup to `take`, in order, until `take` breaks or all writes acknowledged until `until_ms` are passed.
-    /// Returns the time that the frames read cover, in milliseconds; 0 if there are none.
+    /// Returns the time, in milliseconds, up to which the frames that were read hold all acknowledged writes; 0 if no frame was read.
     ///
     /// # Errors
     ///
@@ -95,8 +95,8 @@ impl Store {
         Ok(end.covered_ms)
     }
 
-    /// For each backup, the time until which all logs after it are archived, in milliseconds; 0 if none is. It trusts the names of files, and reads
-    /// at most the last file of each writer.
+    /// For each backup, the time until which the logs of all its ranges are archived, in milliseconds; 0 if nothing is archived after the
+    /// backup. Trusts the names of files, and reads at most the last file of each writer.
     ///
     /// # Errors
     ///
@@ -120,7 +120,7 @@ impl Store {
         backups.iter().map(of).collect()
     }
 
-    /// The last state of all ranges that the archive after a backup reaches without a gap; none if nothing is archived.
+    /// The last log positions, one per range, that the archive after a backup reaches without a gap. `None` if nothing is archived.
     pub(crate) fn archive_end(&self, backup: &Manifest) -> Result<Option<RestorePoint>, StoreError> {
         let Some(range) = backup.ranges.first().filter(|_| !backup.uses_restore_points()) else {
             return Ok(self.plan_replay_until_gap(backup, u64::MAX)?.last_complete_point().cloned());
@@ -171,7 +171,7 @@ impl Store {
         Ok(files)
     }
 
-    /// The end of each file. A file is read only if the file names do not give its end.
+    /// The log index and the time at which each file ends. A file is read only if the file names do not give its end.
     fn log_file_ends(&self, files: &[LogFile]) -> Result<Vec<LogFileEnd>, StoreError> {
         let end = |file: &LogFile| match file.end.or(file.next_after.map(|last| LogFileEnd { last, covered_ms: 0 })) {
             Some(end) => Ok(end),
@@ -180,7 +180,7 @@ impl Store {
         files.iter().map(end).collect()
     }
 
-    /// Reads all files of the archived logs, and checks that none is missing after these backups. Returns the number of files.
+    /// Reads all files of the archived logs, and checks that no file is missing after these backups. Returns the number of files.
     pub(crate) fn verify_logs(&self, backups: &[Manifest]) -> Result<usize, StoreError> {
         let (mut indexes, mut count) = (backup_log_indexes_by_dir(backups), 0);
         for directory in self.log_directories()? {

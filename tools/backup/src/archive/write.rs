@@ -74,7 +74,7 @@ impl ArchiveWriter {
         self.complete_ms.unwrap_or(u64::MAX).min(self.end.covered_ms)
     }
 
-    /// Notes that the next frame has a complete restore point of the time `at_ms`.
+    /// Notes that the next frame has a complete restore point (a consistent snapshot of all ranges) at the time `at_ms`.
     pub(super) fn set_next_complete_point_ms(&mut self, at_ms: u64) {
         self.complete_ms = Some(at_ms);
     }

@@ -1,4 +1,4 @@
-//! [`Bucket`]: the files of a store in Amazon S3, or in a service that speaks its protocol.
+//! [`Bucket`]: the files of a backup store in Amazon S3, or in a service that speaks its protocol.
 //!
 //! | module | contents |
 //! |---|---|
@@ -200,7 +200,7 @@ impl StoreLock for NoLease {}
 #[derive(Debug)]
 struct BucketLease {
     running: Arc<InFlightRequests>,
-    /// When the lease was last renewed. [`u64::MAX`] once it has expired.
+    /// When the lease was last renewed. [`u64::MAX`] once the lease has expired.
     renewed_ms: Arc<AtomicU64>,
     /// Dropping this sender stops the thread that renews the lease.
     stop_sender: Option<Sender<()>>,

@@ -111,7 +111,7 @@ impl ListObjectsPage {
 pub(super) struct Listing {
     files: Vec<DirEntry>,
     bytes: usize,
-    /// Hashes of the tokens, and of the first file of each page. A repeated hash shows a loop.
+    /// Hashes of the continuation tokens, and of the first file of each page. A repeated hash shows a loop.
     tokens: HashSet<[u8; 32]>,
     firsts: HashSet<[u8; 32]>,
 }

@@ -135,7 +135,7 @@ struct PageHit {
     distances: Distances,
 }
 
-/// The sort key of a row: by value, and then by key. A row without a value is last in both directions.
+/// The sort order of a hit: by its value, and then by its Redis key. A hit without a value is last in both directions.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Rank<T> {
     Ascending { is_missing: bool, value: Option<SortKey<T>>, key: T },
@@ -226,7 +226,7 @@ fn collect_result_page(
     Ok((unlisted.saturating_add(total) as i64, page.collect()))
 }
 
-/// One element of a hit's reply (id, score, payload, sort key or fields), with its RESP3 map key. None if the request does not ask for it.
+/// One element of a hit's reply (id, score, payload, sort key or fields), with its RESP3 map key. `None` if the element was not requested.
 type HitReplyPart = Option<(&'static str, Reply)>;
 
 fn hit_reply_parts(

@@ -21,7 +21,7 @@ use crate::tokenizer::{Language, PatternKind};
 /// A document's vector distances, in the order of `Query::distance_names`.
 pub(crate) type Distances = SmallVec<[Option<f64>; 1]>;
 
-/// The tree of subqueries and terms that a document matched. The score is computed from it later, without the document.
+/// The tree of subqueries and terms that a document matched. The score is computed from this tree later, without the document.
 #[derive(Debug)]
 pub(crate) enum HitTree {
     Term {
@@ -146,7 +146,7 @@ impl<'a> Matcher<'a> {
         Ok(test.match_vector_clause(&nearest.clause, None)?.then_some((hit, test.distances)))
     }
 
-    /// Like `test`, but ignores the KNN clause.
+    /// Evaluates the query on the current document, ignoring the KNN clause.
     pub(crate) fn match_without_knn(
         &self,
         field_values: &FieldValues<'_>,
@@ -263,7 +263,7 @@ impl Evaluation<'_, '_> {
         Ok(items.iter().any(test).then_some(HitTree::Value))
     }
 
-    /// Whether the field has a vector within the radius. Records the nearest one's distance if the clause names it.
+    /// Whether the field has a vector within the radius. Records the nearest vector's distance if the clause gives that distance a name.
     fn match_vector_clause(&mut self, clause: &VectorClause, radius: Option<f64>) -> Result<bool, Error> {
         let items = self.field_values.values(clause.field);
         self.budget.spend(clause.origin.distance_cost() * items.len())?;

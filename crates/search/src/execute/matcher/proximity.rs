@@ -11,7 +11,7 @@ pub(crate) struct SlopConstraint {
     in_order: bool,
 }
 
-/// An intersection's slop and order constraint, from its own attributes or else the query's options. `None` if it has no constraint.
+/// An intersection's slop and order constraint, from its own attributes or else the query's options. `None` if neither sets a constraint.
 pub(super) fn effective_slop_constraint(own: Proximity, default: Proximity) -> Option<SlopConstraint> {
     if own.is_phrase {
         return Some(SlopConstraint { slop: 0, in_order: true });
@@ -33,7 +33,7 @@ impl SlopConstraint {
         self.matches_positions(&positions_per_hit(hits, terms, &scope)?, budget)
     }
 
-    /// Like `admits`, given the ascending positions of each operand. No list may be empty.
+    /// Whether the operands satisfy the slop and order constraint, given the ascending positions of each operand. No list may be empty.
     pub(crate) fn matches_positions(self, lists: &[Vec<i64>], budget: &dyn Budget) -> Result<bool, Error> {
         if lists.len() < 2 {
             return Ok(true);

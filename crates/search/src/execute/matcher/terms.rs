@@ -214,7 +214,7 @@ impl<'a> TermTable<'a> {
         Ok(())
     }
 
-    /// Sets a term's posting for the current document to one read from a segment.
+    /// Uses `payload`, which was read from a segment, as the term's posting in the current document.
     pub(crate) fn set_stored_posting(&mut self, id: TermId, payload: PostingPayload<'_>) -> Result<(), Error> {
         let needs_positions = self.detail >= TermDetail::Positions;
         let posting = self.posting_or_insert(id)?;

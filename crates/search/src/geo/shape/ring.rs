@@ -30,7 +30,7 @@ pub(super) struct Ring {
     coordinates: CoordinateSystem,
     /// At least three vertices, with the interior on their left. Consecutive vertices differ, including the last and the first.
     vertices: Vec<Vertex>,
-    /// The bounding box of the edges. On the sphere, the interior may bulge out of it.
+    /// The bounding box of the edges. On the sphere, the interior may bulge out of this box.
     bounds: BoundingBox,
     hemisphere_pole: Vertex,
 }
@@ -92,7 +92,8 @@ impl Ring {
         Ok(if is_inside { PointLocation::Inside } else { PointLocation::Outside })
     }
 
-    /// Classifies this ring's boundary against `other`. It can change sides only where the rings meet, so only these points are examined.
+    /// Classifies this ring's boundary against `other`. The boundary can change sides only where the rings meet, so only these points are
+    /// examined.
     pub(super) fn relate(&self, other: &Ring, budget: &dyn Budget) -> Result<RingRelation, Error> {
         let (space, mut relation) = (self.coordinates, RingRelation::default());
         let has_both_sides = self.any_candidate_edge_pair(other, budget, |own, at| {

@@ -6,7 +6,8 @@ use std::ops::Sub;
 
 /// The largest magnitude of a FLAT coordinate. Products of larger ones could overflow.
 const COORDINATE_MAX: f64 = 1e100;
-/// On the sphere, a point this near to an edge lies on it. It covers the rounding of sines, and is about 25 nanometres on Earth.
+/// On the sphere, a point this near to an edge lies on the edge. The tolerance covers the rounding of sines, and is about 25 nanometres on
+/// Earth.
 const ON_EDGE_TOLERANCE: f64 = 4e-15;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
