@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!  handle_request ──> evaluated ──> open entry ──seal──> Raft ──> Output::Write, Output::Send
-//!  handle_durable, handle_message ──> Raft ──> committed ──> applied ──> Output::Outcome
+//!  handle_log_durable, handle_message ──> Raft ──> committed ──> applied ──> Output::Outcome
 //! ```
 //!
 //! The owner of a [`Range`] passes in requests, messages from other replicas, completed writes and the time, and
@@ -15,7 +15,7 @@
 //! | `range` | [`Range`]: the work of each event loop iteration (*turn*), and the request path |
 //! | `leader` | the state of one term: open entry, overlay, steps of transactions, long writes, sweeps, eviction, splits and merges |
 //! | `concurrency` | the concurrency manager: prepared and unreplicated locks, the history of changes, blocked clients |
-//! | `context` | the parts below, as one argument |
+//! | `context` | the executor, the replica and the scheduler, as one argument |
 //! | `executor` | work on the loop within its budgets; reads, prefetches and long reads, on followers too |
 //! | `replica` | what every member does: Raft, log writes, applying, snapshots, retention |
 //! | `scheduler` | the table of waiting batches |

@@ -17,7 +17,7 @@ pub enum Output {
     Outcome(Outcome),
     /// Append to the log; when the write is durable, call [`Range::handle_log_durable`](crate::Range::handle_log_durable).
     Write {
-        /// Identifies the write; increasing.
+        /// The write's sequence number, to pass back once the write is durable.
         ticket: u64,
         /// The operations.
         ops: Vec<LogOp>,

@@ -17,7 +17,7 @@ use crate::eval::view::IoMode;
 use crate::job::{JobOutput, RangeJob, Token};
 use crate::output::Output;
 
-/// A gateway's incarnation and connection epoch: the count of its peer connections at its newest request.
+/// Identifies a gateway's process run (incarnation) and connection epoch: the count of its peer connections at its newest request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct GatewayEpoch {
     pub(crate) incarnation: Incarnation,
@@ -245,7 +245,7 @@ impl Scheduler {
         self.send_outcome(task, Err(why));
     }
 
-    /// Like `refuse`, but first sends a hint to the batch's gateway.
+    /// Sends `hint` to the batch's gateway, then returns the batch as refused.
     pub(crate) fn refuse_with_hint(&mut self, task: Task, why: Refused, hint: Hint) {
         self.notify_gateway(Told::Hint(task.request.reply_to, hint.into()));
         self.refuse(task, why);

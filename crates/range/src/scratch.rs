@@ -38,7 +38,7 @@ pub trait ScratchFile: Send {
 pub struct ScratchBlocks {
     file: Option<Box<dyn ScratchFile>>,
     bytes: u64,
-    /// A failed write may have left a part of its block, so no other may follow.
+    /// Set after a failed write, which may have left a partial block. No further block may be written then.
     has_failed: bool,
 }
 

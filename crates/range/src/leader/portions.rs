@@ -3,13 +3,13 @@
 //! **Stage** logs the chunks or members of large new values (new *generations*) before the Prepare. It enters each generation in the
 //! expiry index as an *orphan* that is due at once, so the sweep deletes it if the transaction fails. Invariants:
 //!
-//! 1. The sweep skips these orphans, because their key is locked without a gap: by one unreplicated lock from the first portion on,
-//!    then by the prepared part. A lock counts its portions, so Prepare fails if the lock has ended in between.
+//! 1. The sweep skips these orphans, because their key is locked without a gap: by one in-memory lock from the first portion on, then
+//!    by the prepared transaction. A lock counts its portions, so Prepare fails if the lock has ended in between.
 //! 2. Finish removes the orphans from the expiry index before the lock ends.
 //! 3. A generation is staged once. Its number is above the last change of its key, and a portion is such a change with a later stamp.
 //!
-//! **Finish** takes one entry, unless the part was prepared under a higher entry size limit. Then the part stays prepared until its
-//! last entry, and the next leader may write all its changes again.
+//! **Finish** takes one entry, unless the transaction was prepared under a higher entry size limit. Then the transaction stays prepared
+//! until its last entry, and the next leader may write all its changes again.
 
 use bytes::Bytes;
 use dstore_kv::{Change, Changes, DatabaseSet, Outcome, View, ViewError};
@@ -71,7 +71,7 @@ fn encoded_change_bytes(change: &Change) -> usize {
     change.bytes_len() + entry::encoded_len(&WriteOp::Put { key: Bytes::new(), value: Bytes::new() })
 }
 
-/// Rereads the previous head (`was`) of each changed key, because an earlier leader may already have written some of the changes.
+/// Rereads each changed key's previous main record (`was`), because an earlier leader may already have written some of the changes.
 fn reread_previous_heads(changes: &mut Changes, view: &dyn View) -> Result<(), ViewError> {
     for change in changes {
         if let Change::Key { key, was, .. } = change {
@@ -116,7 +116,7 @@ pub(super) fn commit_bytes_upper_bound(
     }
 }
 
-/// Handles Stage: logs the next chunk of a transaction's large values, under its unreplicated lock.
+/// Handles a Stage message: logs the next chunk of a transaction's large values before its Prepare, under an in-memory lock.
 pub(super) fn stage_chunk(
     lock_id: Id,
     portion: &Portion,
@@ -157,7 +157,7 @@ pub(super) fn stage_chunk(
 }
 
 /// Validates a chunk of large values, and returns its records and the names of those values. None unless the
-/// unreplicated lock covers their keys, unchanged since the evaluation.
+/// in-memory lock `lock_id` covers the values' keys, and these keys are unchanged since the transaction was evaluated.
 fn validate_chunk(
     lock_id: Id,
     portion: &Portion,
@@ -199,7 +199,7 @@ pub(super) fn log_committed_changes(
     }
     let (mut left, mut count_max, mut versions) = (&part.changes[..], usize::MAX, FeedVersions::of_transaction(part));
     while !left.is_empty() {
-        // Log database flushes first: the previous heads for the other changes can be read only after them.
+        // Log database flushes first: the records that the other changes replace can be read only after the flushes.
         let empties = |wire: &&WireChange| is_inherited && matches!(wire.to_change(), Some(Change::Emptied { .. }));
         let flushes = left.iter().take_while(empties).count();
         let (portion, rest) = left.split_at(count_max.min(if flushes > 0 { flushes } else { left.len() }));
@@ -230,7 +230,7 @@ pub(super) fn log_committed_changes(
         }
     }
     if part.assumptions.changes_metadata {
-        // The range may already have caught up with a later metadata change that skipped it.
+        // Never lower the version: the range may have missed a later metadata change, and already caught up with that change.
         let version = part.assumptions.stamp.max(proposals.expect_ownership().metadata_version());
         let (key, value) = (local::library_version_key(replica.id()), local::encode_count(version));
         proposals.append_internal_op(now, WriteOp::Put { key, value }, replica);

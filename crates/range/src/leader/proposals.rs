@@ -1,7 +1,7 @@
-//! [`Proposals`]: everything that a leader has evaluated and not applied yet. Log entries are opened, filled and *sealed* (proposed to Raft) here.
+//! [`Proposals`]: a leader's evaluated but unapplied writes. Log entries are opened, filled and *sealed* (proposed to Raft) here.
 //!
 //! ```text
-//!   append ──> open entry ──seal──> proposed ──committed──> applied ──> release: results are sent
+//!   append ──> open entry ──seal──> proposed ──committed──> applied ──> results are sent
 //!                  └────── overlay ──────┘
 //! ```
 //!
@@ -58,7 +58,7 @@ pub(crate) struct Proposals {
     effects: Vec<WriteOp>,
     /// The connection whose command is being evaluated.
     writer: Option<ChangeAuthor>,
-    /// The key prefixes that have change feeds; see [`Feeds::add`].
+    /// The key prefixes that have change feeds; see [`Feeds`].
     feeds: Feeds,
     /// The range's span and prepared locks, including unapplied entries. None in an unsplit range.
     shard: Option<Box<Ownership>>,
@@ -164,7 +164,7 @@ impl Proposals {
         Mode::Write { stamp: open.stamp, ordinal: open.next_version - open.stamp.as_u64() }
     }
 
-    /// Logs the current log entry's time even without effects: after a client has seen a key as expired, it must never reappear.
+    /// Ensures that the current entry is logged, if only for its timestamp: a key that a client has seen as expired must never reappear.
     pub(crate) fn log_timestamp(&mut self, now: Now, replica: &Replica<impl Engine>) {
         self.ensure_open_entry(now, replica).carries_time = true;
     }
@@ -186,7 +186,7 @@ impl Proposals {
         self.open = Some(OpenEntry::at(Stamp::next(used.as_u64(), replica.corrected_wall_clock_ms(now))));
     }
 
-    /// A timestamp below the next key version, which the log has reached or will reach.
+    /// A timestamp that the log has reached or will reach, and that is below the next key version.
     pub(super) fn timestamp_below_next_version(&self, replica: &Replica<impl Engine>) -> Stamp {
         let open = self.open.as_ref().filter(|open| open.must_be_logged());
         open.map_or(replica.state().last_timestamp(), |open| Stamp::from_u64(open.next_version - 1))
@@ -234,8 +234,8 @@ impl Proposals {
         self.writer = writer;
     }
 
-    /// Moves a command's changes and Pub/Sub messages into the current log entry. Returns whether there were any, or none if the entry is too full.
-    /// If they exceed the size of any entry, the reply becomes an error. Unless it returns true, nothing has changed.
+    /// Moves a command's changes and Pub/Sub messages into the current log entry. `Some(true)` if it added any; `None` if the entry is
+    /// too full. Changes too large even for an empty entry turn the reply into an error. Only `Some(true)` means that anything was added.
     #[inline]
     pub(super) fn append(
         &mut self,
@@ -255,7 +255,7 @@ impl Proposals {
         self.append_without_notifying(outcome, io, concurrency, replica)
     }
 
-    /// [`Proposals::append`] without telling WATCH and the clients that are blocked on the keys.
+    /// Adds a command's changes to the current log entry as [`Proposals::append`] does, but notifies neither WATCH nor blocked clients.
     pub(super) fn append_without_notifying(
         &mut self,
         outcome: &mut Outcome,
@@ -333,7 +333,7 @@ impl Proposals {
         Ok(has_changed)
     }
 
-    /// Tags the last outcome's Pub/Sub messages with item `at` of a task as their cause. Call it only if that outcome is the item's
+    /// Tags the last appended Pub/Sub messages as caused by command `at` of the batch. Call this only once that command has its
     /// result: a client gets its own messages after the reply, and a blocking command may have no reply for a long time.
     #[inline]
     pub(super) fn tag_messages_with_cause(&mut self, task: &Task, at: usize) {
@@ -381,7 +381,7 @@ impl Proposals {
         Ok(fits)
     }
 
-    /// Sets `delta` to the change that the effects make to key counts and sizes, if these are tracked. It is an out parameter because it is large.
+    /// Sets `delta` (an out parameter, since it is large) to the effects' change in key counts and sizes, if these are tracked.
     /// Adds the range's new size to the effects, if the range stores one.
     #[inline]
     fn compute_size_delta(
@@ -592,7 +592,7 @@ impl Proposals {
         self.results.push(result);
     }
 
-    /// Answers only the first item of a batch, and logs its deduplication record if it `has_changed` anything.
+    /// Answers only the first command of a batch. Logs the batch's deduplication record if the command `has_changed` anything.
     pub(super) fn answer_first_item(
         &mut self,
         task: Task,
@@ -615,7 +615,7 @@ impl Proposals {
         done: &[Done],
         replica: &mut Replica<impl Engine>,
     ) {
-        // A read gets here if it raised a keyspace event. Store no record for it: its gateway would never ask for the deletion.
+        // A read gets here if it raised a keyspace event. It gets no deduplication record: its gateway would never ask to delete one.
         if let Some(origin) = task.dedup_origin().filter(|_| task.batch().writes()) {
             let (key, value) = (request_record::key(replica.id(), origin), request_record::encode(task.batch(), done));
             self.append_internal_op(now, WriteOp::Put { key, value }, replica);

@@ -87,7 +87,7 @@ impl View for ExpiryCheckView<'_> {
         let found = self.below.get(data_key)?;
         let head = found.as_ref().filter(|_| key::is_head(data_key) == Ok(true)).and_then(|it| Head::decode(it).ok());
         let Some(Head { expires_at_ms, members_expire_from_ms, .. }) = head else { return Ok(found) };
-        // The head stores only the earliest expiry of its members, so any member may have expired in the interval.
+        // A key's main record stores only the earliest expiry of its members, so any member may have expired in the interval.
         if members_expire_from_ms.is_some_and(|at| at < self.lately_ms.end) {
             return Err(ViewError::Locked);
         } else if expires_at_ms.is_some_and(|at| self.lately_ms.contains(&at)) {
@@ -97,7 +97,7 @@ impl View for ExpiryCheckView<'_> {
         Ok(found)
     }
 
-    /// Needs no expiry check: a command that names its keys reads their heads with `get` first.
+    /// Needs no expiry check: a command that names its keys first reads each key's main record with `get`, which checks.
     fn scan(&self, span: Range<&[u8]>, direction: Direction, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
         self.below.scan(span, direction, visit)
     }

@@ -39,7 +39,7 @@ struct ProposedEntry {
     /// The number of results that wait for this entry.
     results: usize,
     /// Pub/Sub messages to publish once the entry is applied. They are not logged: another leader can only
-    /// [copy](dstore_wire::Request::copies) those of PUBLISH commands.
+    /// [recreate](dstore_wire::Request::copies) those of PUBLISH commands, from the retried request.
     messages: Vec<Outgoing>,
 }
 

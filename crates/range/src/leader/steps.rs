@@ -2,8 +2,8 @@
 //!
 //! Invariants:
 //!
-//! 1. A Yes, and an answer to a step that follows a Prepare, is sent only after an entry that was proposed later is committed. For a Validate,
-//!    the lease will do.
+//! 1. A Yes vote, and the answer to any step after Prepare, is sent only once an entry proposed after that step is committed.
+//!    For a Validate, a valid lease is enough.
 //! 2. Prepare never waits. The steps that follow it are never refused for load.
 
 use bytes::Bytes;
@@ -179,8 +179,8 @@ impl Leader {
                 self.concurrency.unlock(Id { number: part.lock_number, ..id });
                 self.participant.raise_vote_floor(id)
             }
-            // A Prepare under an unreplicated lock was already admitted with that lock. Recording the id as voted makes
-            // the No final.
+            // A Prepare that holds an in-memory lock was admitted when it got that lock. For a refused Prepare, recording the
+            // transaction id as voted makes the No final.
             Action::Prepare(part) => {
                 part.lock_number == 0 && !part.changes.is_empty() && self.participant.raise_vote_floor(id)
             }
@@ -221,7 +221,7 @@ impl Leader {
         let (now, Leader { proposals, concurrency, participant, forwarded_requests, reshaper, .. }) =
             (context.now, self);
         if participant.has_record(id) || !participant.raise_vote_floor(id) {
-            // Answer a repeated or late Prepare only after a Raft commit, like a Probe: an uncommitted entry may have
+            // Answer a repeated or late Prepare only after a Raft commit: an uncommitted entry may have
             // aborted the transaction.
             concurrency.unlock(Id { number: part.lock_number, ..id });
             return Ok(participant.handle_recovery_probe(id, context.replica));
@@ -266,7 +266,7 @@ impl Leader {
         else {
             return Ok(CONFLICT);
         };
-        // Refuse a pipeline on watched keys: a change feed must show each command, but the transaction has only each
+        // Refuse a pipeline on keys with a change feed: the feed must show each command, but the transaction has only each
         // key's last change.
         if part.assumptions.is_pipeline && feed_records > 0 {
             return Ok(Response::Now(RefusalReason::Observed(()).into()));

@@ -32,13 +32,13 @@ const BULK_UNCOMMITTED_ENTRIES_MAX: usize = 4;
 /// The expiry sweep interval while expired keys remain but replication lags, and while other cleanups have a backlog.
 const SWEEP_BACKLOG_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Expiry index records read per sweep. Bounds how long it blocks the event loop.
+/// Expiry index records read per sweep. Bounds how long a sweep blocks the event loop.
 const SWEEP_RECORDS_MAX: usize = 500;
 
 /// The interval between cleanups of change feed records, which are kept for an hour.
 const FEED_SWEEP_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The maximum number of outdated feed records that one sweep deletes.
+/// The maximum number of outdated change feed records that one sweep deletes.
 const FEED_RECORDS_MAX: usize = 500;
 
 /// An upper estimate of the bytes that an operation takes besides its key.
@@ -90,7 +90,7 @@ impl Sweeper {
         self.feed_prefetches.mark_finished(token);
     }
 
-    /// Removes expired keys, in a new entry. Returns whether there are more; none if it could not sweep.
+    /// Removes expired keys, in a new log entry. Returns whether expired keys remain, or `None` if the sweep could not run.
     pub(super) fn sweep_expired_keys(
         &mut self,
         proposals: &mut Proposals,
@@ -155,7 +155,7 @@ impl Sweeper {
                 return Ok(Some(sweep.more));
             }
         }
-        // The removal of one record exceeds the size of an entry: it was written under higher limits. The next leader tries again.
+        // One record was written under higher size limits, and its deletion does not fit into a log entry. The next leader tries again.
         tracing::warn!(
             "range {}: the space of a deleted or expired member is not freed, because the member is too long for a log entry; \
              raise value_bytes_max to what it was",

@@ -24,8 +24,8 @@ use crate::replica::validator::TIMESTAMP_MAX;
 /// the transaction sets; a later one makes all keys of the range expire early.
 const TOLERATED_CLOCK_OFFSET_MS: RangeInclusive<i64> = -100..=5;
 
-/// Validates a transaction's reads in this range, and releases its unreplicated lock. None if validation fails;
-/// otherwise whether it still held the lock.
+/// Validates a transaction's reads in this range, and releases its in-memory lock. None if validation fails;
+/// otherwise whether the transaction still held the lock.
 pub(super) fn validate_reads_and_unlock(
     now: Now,
     id: Id,
@@ -108,7 +108,7 @@ pub(super) fn may_have_read_expired_key(
     assumptions.expires_at_ms.is_some_and(|at_ms| at_ms <= proposals.next_command_timestamp(now, replica).ms())
 }
 
-/// Checks a transaction's WATCH keys in this range. Returns the versions that it asks for, or the refusal.
+/// Checks a transaction's WATCH keys in this range. Returns the key versions that the transaction asks for, or the refusal.
 pub(super) fn check_watched(
     now: Now,
     part: &Part,

@@ -15,7 +15,7 @@ use super::proposals::Proposals;
 use crate::format::feeds::to_range_local_op;
 use crate::replica::Replica;
 
-/// The versions under which changes appear in a range's feeds, when the key space is split.
+/// The versions under which changes appear in a range's change feeds, when the key space is split.
 #[derive(Clone, Debug, Default)]
 pub(super) struct FeedVersions {
     /// The version of the first changed key.
@@ -27,7 +27,7 @@ pub(super) struct FeedVersions {
 }
 
 impl FeedVersions {
-    /// The feed versions for a single-range write, which never flushes a database.
+    /// The change feed versions for a single-range write, which never flushes a database.
     pub(super) fn starting_at(first: u64) -> FeedVersions {
         FeedVersions { first, ..FeedVersions::default() }
     }

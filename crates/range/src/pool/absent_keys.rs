@@ -87,7 +87,7 @@ impl AbsentKeyVersions {
         }
     }
 
-    /// Records that a command has created a key with this head, or deleted it.
+    /// Records that a command has created a key with the main record `record`, or deleted the key if `record` is `None`.
     pub(crate) fn record_create_or_delete(&mut self, data_key: &[u8], record: Option<&[u8]>) {
         if let Some(creations) = &self.creations {
             // Use the entry's timestamp if it is later: a transaction or a long write gets its versions long before it is logged.

@@ -67,7 +67,7 @@ impl UnappliedMetadataChange {
 }
 
 impl NodeResources {
-    /// Creates the pool of a node. The ranges share `replies` with the gateway.
+    /// Creates a node's shared resources. The ranges share `replies` with the gateway.
     pub fn new(limits: &NodeLimits, replies: ReplyBudget) -> NodeResources {
         let turn = TurnBudget { bytes_max: READ_BUDGET_FACTOR * limits.portion_bytes_max, ..TurnBudget::default() };
         let log_cache = LogCacheBudget { bytes_max: limits.log_cache_bytes_max, shares: Arc::default() };
@@ -127,7 +127,7 @@ impl NodeResources {
 pub struct TurnBudget {
     bytes_max: u64,
     read_bytes: AtomicU64,
-    /// The part of `read_bytes` spent on waking blocked clients. Waking has its own limit, so that busy turns do not reorder these clients.
+    /// The part of `read_bytes` spent on waking blocked clients. Waking has its own limit, so that high load does not reorder them.
     waking_bytes: AtomicU64,
 }
 

@@ -80,7 +80,7 @@ impl<E: Engine> Range<E> {
         if is_idle { self.replica.raft_mut().messages_if_idle() } else { None }
     }
 
-    /// Handles the report that the log writes up to number `ticket` are durable.
+    /// Handles the report that the log writes up to sequence number `ticket` are durable.
     pub fn handle_log_durable(&mut self, now: Time, ticket: u64) {
         self.replica.handle_log_durable(now, ticket);
     }
@@ -193,7 +193,7 @@ impl<E: Engine> Range<E> {
         Ok(stored.and_then(|stored| local::decode_count(&stored)).unwrap_or(0))
     }
 
-    /// Reads a record, including logged and open effects that are not applied yet.
+    /// Reads a record, including the leader's unapplied writes, whether proposed or not.
     ///
     /// # Errors
     ///
@@ -222,7 +222,7 @@ impl<E: Engine> Range<E> {
         Ok(())
     }
 
-    /// Deletes the deduplication records of gateways' earlier incarnations, if this node leads.
+    /// Deletes the deduplication records that gateways have left from before their last restart, if this node leads.
     ///
     /// # Errors
     ///

@@ -18,7 +18,7 @@ impl<E: Engine> Range<E> {
         self.span().map(|_| &self.replica.state().stored_size().0)
     }
 
-    /// The size of each database as `maxmemory` counts it. If the key space is not split, only a leader with a limit knows it.
+    /// The size of each database as `maxmemory` counts it. If the key space is not split, only a leader with a size limit knows the sizes.
     pub(super) fn database_bytes(&self) -> Option<PerDatabase> {
         self.stored_size().copied().or_else(|| self.leader.as_ref()?.proposals().sizes().bytes())
     }

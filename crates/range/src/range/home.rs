@@ -88,7 +88,7 @@ impl<E: Engine> Range<E> {
             .unwrap_or_default()
     }
 
-    /// Renews the commit permission of a forwarded request that waits for data. False if the permission has ended.
+    /// Renews this leader's permission for the coordinator to commit a forwarded request that waits for data. False if no longer valid.
     pub fn renew_commit_ticket(&mut self, now: Now, forwarded: &Member) -> bool {
         self.leader.as_mut().is_some_and(|leader| leader.forwarded_requests_mut().renew_ticket(now.mono, forwarded))
     }

@@ -1,4 +1,4 @@
-//! [`Range`]: one replicated range on this node. It passes events between its parts.
+//! [`Range`]: one replicated range on this node. It passes events between its components.
 //!
 //! This file has the work of each event loop iteration (*turn*) and the changes of leadership. `requests.rs` has the
 //! request path, `reshape.rs` splits and merges, `eviction.rs` sizes and scores, `load.rs` the planner's input,
@@ -254,7 +254,7 @@ impl<E: Engine> Range<E> {
         self.replica.apply(None)
     }
 
-    /// Creates the leader once the first entry of this node's term is applied, and its clock is checked.
+    /// Creates the leader's state once the first entry of this node's term is applied, and the node's clock is checked for skew.
     fn maybe_start_serving(&mut self, now: Time) -> Result<(), NodeError> {
         if self.leader.is_none()
             && (!self.replica.clock_estimate().is_unchecked()

@@ -56,7 +56,7 @@ impl<E: Engine> Range<E> {
         }
     }
 
-    /// Executes a batch from another node's gateway. `term` is the term of the leader it is meant for, `epoch` the gateway's count of connections.
+    /// Executes a batch from another node's gateway. `term` is the intended leader's term, `epoch` the gateway's count of peer connections.
     ///
     /// # Errors
     ///
@@ -415,7 +415,7 @@ impl<E: Engine> Range<E> {
         Ok(())
     }
 
-    /// Sends the answer of a prefetch if it has one that is current; otherwise runs the batch again.
+    /// Sends the reply that a prefetch has computed, if the data it read is unchanged; otherwise runs the batch again.
     fn resume_prefetched(&mut self, now: Now, waiter: ParkedTask, read: JobOutput) -> Result<(), NodeError> {
         if let JobOutput::Records(misses) = &read {
             self.replica.state().engine().cache_misses(misses);

@@ -20,7 +20,7 @@ const IMBALANCE_PERMILLE_MAX: u64 = 400;
 const IMBALANCE_BUCKET_PERMILLE: u64 = 20;
 /// Minimum number of sampled requests for a split by load.
 const SAMPLES_MIN: usize = 32;
-/// A split by load helps only if at most 1 in N requests would cross it, since a cross-range request costs several times as much.
+/// A split by load helps only if at most 1 in N requests would span both halves: a cross-range request costs several times as much.
 const CROSS_RANGE_SHARE_DIVISOR: usize = 20;
 
 /// The rank of a candidate split key, compared field by field. Lower is better.

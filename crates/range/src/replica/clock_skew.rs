@@ -18,7 +18,7 @@ pub struct ClockEstimate {
     /// The clock offsets of the voters heard so far. Set only while no majority can decide: a voter has never been
     /// heard, or there are only two clocks.
     heard_ms: Vec<i64>,
-    /// Whether other clocks could correct this one, but none has been heard since the start.
+    /// Whether other voters' clocks could correct this node's, but no voter has been heard since the start.
     is_pending: bool,
 }
 

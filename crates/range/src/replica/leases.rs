@@ -1,10 +1,10 @@
 //! [`Leases`]: what I/O threads need to read the ranges that this node leads.
 //!
-//! Invariant: while the cache is pinned, a published [`Lease`] describes exactly the range's data in it, and no other node knows of a
+//! Invariant: while the cache is pinned, a published [`Lease`] describes exactly the range's cached data, and no other node knows of a
 //! later state before the lease ends. Two rules keep this:
 //!
 //! 1. A range withdraws its lease before it applies an entry.
-//! 2. It renews or withdraws the lease at the end of each of its turns. Its messages, such as a commit or a handover, leave after that.
+//! 2. A range renews or withdraws its lease at the end of each event loop iteration that polls it (*turn*), before its messages leave.
 //!    Only an idle range exchanges heartbeats without a turn. That changes no state, and its next timer renews the lease.
 
 use std::collections::BTreeMap;

@@ -69,7 +69,7 @@ impl LogWrites {
         outputs.extend(held.map(|(ticket, ops)| Output::Write { ticket, ops }));
     }
 
-    /// Removes the oldest write if it is durable, given that all writes up to `ticket` are.
+    /// Removes the oldest write if it is durable, given that all writes up to sequence number `ticket` are.
     pub(crate) fn pop_durable(&mut self, ticket: u64) -> Option<Write> {
         let write = self.waiting.pop_front_if(|write| write.ticket <= ticket)?;
         self.bytes -= write.bytes;

@@ -1,7 +1,7 @@
 //! [`Replica`]: what every member of a range does, leader or not. It connects Raft with the log and the state machine.
 //!
 //! ```text
-//!  propose ──> Raft ──persist──> Output::Write ... handle_durable ──> Raft::persisted
+//!  propose ──> Raft ──persist──> Output::Write ... handle_log_durable ──> Raft::persisted
 //!               │ └──messages──> Output::Send
 //!               └──committed───> StateMachine::commit, apply ──> Raft::applied
 //! ```
@@ -318,7 +318,7 @@ impl<E: Engine> Replica<E> {
         self.departed.is_some_and(|departed| tombstone::tombstone_ignores_message(departed, message))
     }
 
-    /// Handles the report that the log writes up to number `ticket` are durable.
+    /// Handles the report that the log writes up to sequence number `ticket` are durable.
     pub(crate) fn handle_log_durable(&mut self, now: Time, ticket: u64) {
         while let Some(Write { number, messages, since, .. }) = self.writes.pop_durable(ticket) {
             let Some(number) = number else { continue };
@@ -487,7 +487,7 @@ impl<E: Engine> Replica<E> {
         }
     }
 
-    /// Sends a finished checksum to the leader. If that is this node, returns it with the node's id.
+    /// Sends a finished checksum to the leader. If this node is the leader, returns the checksum with the node's id instead.
     pub(crate) fn report_checksum(&mut self, SpanSum { records, bytes, crc32c }: SpanSum) -> Option<(NodeId, Sum)> {
         let (check, Position { index, term }) = self.checksumming.take()?;
         self.begin_checksum();

@@ -1,9 +1,9 @@
 //! Receives a snapshot: the data itself, for a replica that needs entries no log has any more.
 //!
 //! ```text
-//!  offer_snapshot ──> Install, taken in beside the data
+//!  begin_receiving_snapshot ──> Install, staged beside the current data
 //!  handle_snapshot ──> Raft::step ──accepted──> Output::Install, log writes held back
-//!  handle_installed ──> the replica as the data has it, writes go on
+//!  handle_snapshot_installed ──> the replica's state is reloaded from the new data, log writes resume
 //! ```
 //!
 //! From the moment Raft accepts the snapshot until its data is installed, nothing is applied or logged. The log

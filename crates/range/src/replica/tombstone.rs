@@ -53,7 +53,7 @@ impl Tombstone {
     }
 }
 
-/// The entry in a range's tombstone, if the range has moved away.
+/// The log position at which the range moved off this node, read from its tombstone; none if the range has not moved away.
 ///
 /// # Errors
 ///

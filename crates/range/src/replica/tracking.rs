@@ -40,9 +40,9 @@ const REPORTED_ENTRIES_MAX: usize = 64;
 pub(crate) struct ChangeTracker {
     /// The changes applied since the last call of [`ChangeTracker::take_applied_changes`]; none while tracking is off.
     changes: Option<AppliedChanges>,
-    /// Whether this node led at the last `take`, and the last entry that it may have committed as leader but had not applied by then.
+    /// As of the last `take_applied_changes`: whether this node led, and the last unapplied entry that it may have committed as leader.
     led: (bool, Option<LogIndex>),
-    /// Who has changed a key in an entry that is not applied yet; none if there are several, or it is unknown.
+    /// Who has changed a key in an unapplied entry. The value is `None` if there are several writers, or the writer is unknown.
     writers: BTreeMap<(LogIndex, Bytes), Option<ChangeAuthor>>,
     /// The last entry whose writers `poll_writers` has returned.
     told: LogIndex,

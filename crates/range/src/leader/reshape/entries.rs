@@ -41,8 +41,8 @@ pub(super) fn split_ops(range: RangeId, child: &KeyStats, view: &dyn View) -> Re
     Ok(ops)
 }
 
-/// The operations for a merge: they add the right range's counts, sizes, suspect replicas and feeds to the left range's. `versions`
-/// are reserved for this entry: one for each feed of the right range, and one more.
+/// The operations for a merge: they add the right range's counts, sizes, diverged replicas and change feeds to the left range's.
+/// `versions` are reserved for this entry: one for each change feed of the right range, and one more.
 pub(super) fn merge_ops(
     (left, left_span): (RangeId, &Range<Bytes>),
     (right, right_span): (RangeId, &Range<Bytes>),
@@ -69,7 +69,7 @@ pub(super) fn merge_ops(
     let prefixes: BTreeSet<&Bytes> = ours.keys().chain(theirs.keys()).collect();
     let first = versions.start;
     for prefix in prefixes.into_iter().filter(|prefix| prefix_overlaps_span(prefix, right_span)) {
-        // A merged feed is complete only from the version since which every range that overlaps its prefix has kept the changes.
+        // A merged change feed is complete only from the version at which all ranges that overlap its prefix were recording changes.
         let merged = match (ours.get(prefix), theirs.get(prefix), prefix_overlaps_span(prefix, left_span)) {
             (Some(ours), Some(theirs), is_shared) => Feed {
                 from: if is_shared { ours.from.max(theirs.from) } else { theirs.from },

@@ -30,7 +30,7 @@ pub(super) enum MergeFreeze {
     Waiting { plan: u64, until: Time },
     /// The range refuses new transactions, and waits until it has no transaction record.
     Draining { plan: u64, until: Time },
-    /// The range has stopped serving at this log position, and has waited since this time for all replicas to store that entry.
+    /// The range has stopped serving, and waits for all replicas to store the entry that says so. Holds the wait's start and that entry.
     Sealed(Time, Position),
 }
 
@@ -138,8 +138,8 @@ impl SplitMergeDriver {
         self.log_plan_abort(plan, proposals, context)
     }
 
-    /// The left range's side of a merge: absorbs the frozen right range if every node of this range has stored the
-    /// entry that froze it; otherwise aborts.
+    /// The left range's side of a merge: absorbs the right range if every node of the left range has stored the
+    /// entry that froze the right range; otherwise aborts.
     pub(super) fn advance_merge_as_left(
         &mut self,
         plan: &Plan,

@@ -9,7 +9,7 @@
 //! Invariants:
 //!
 //! 1. A leader that is *paused* serves nothing, and has no waiting batch, unreplicated lock or long write. Only this module logs entries then.
-//! 2. A step begins when the entries of the step before it are applied. So the applied shape is the latest.
+//! 2. A step begins when the entries of the step before it are applied. So the applied range descriptor is the latest.
 //! 3. Progress is not logged. A new leader begins its phase again.
 
 mod entries;
@@ -73,7 +73,7 @@ struct InFlightWork<'a> {
 }
 
 impl SplitMergeDriver {
-    /// Resumes the phase of the applied state. A split whose entry is not logged yet restarts from its plan.
+    /// Resumes the split or merge phase stored in the applied state. A split whose entry is not logged yet restarts from its plan.
     pub(super) fn new(now: Time, replica: &Replica<impl Engine>) -> SplitMergeDriver {
         let Some(shape) = replica.state().descriptor() else { return SplitMergeDriver::default() };
         let job = match &shape.phase {
@@ -333,8 +333,8 @@ impl Leader {
         }
     }
 
-    /// Rebuilds the leader's state after a split or merge. The highest voted ids, the gateway table and the consistency
-    /// check are kept: they last for the term.
+    /// Rebuilds the leader's state after a split or merge. Keeps what lasts for the term: the highest transaction ids voted on,
+    /// the gateway table and the consistency checks.
     fn resume_after_split_merge(&mut self, context: &mut Context<'_, impl Engine>) -> Result<(), NodeError> {
         context.replica.state_mut().end_split_tracking();
         let before = std::mem::replace(

@@ -1,4 +1,4 @@
-//! [`RecordMover`]: copies, moves or deletes a range's expiry index, deduplication records and feeds in a split or a merge,
+//! [`RecordMover`]: copies, moves or deletes a range's expiry index, deduplication records and change feeds in a split or a merge,
 //! one chunk for each log entry.
 //!
 //! Meanwhile the range also owns these records of the other range (the child, or the absorbed range): its *annex*.
@@ -39,7 +39,7 @@ pub(super) struct RecordMover {
     left: VecDeque<Range<Vec<u8>>>,
 }
 
-/// The encoded prefix of each feed, by its id.
+/// The encoded key prefix of each change feed, by feed id.
 type FeedPrefixes = BTreeMap<u64, Bytes>;
 
 impl RecordMover {
@@ -53,8 +53,8 @@ impl RecordMover {
         RecordMover { range, purpose: MoveMode::Trim { end }, left: [local::expiry_span(range)].into() }
     }
 
-    /// A mover that takes over the records of `annex`. A feed's changes are moved before its own record, which maps
-    /// their feed id to a prefix.
+    /// A mover that takes over the records of the range `annex`. A change feed's changes are moved before the feed's definition,
+    /// which is needed to map their feed id to a key prefix.
     pub(super) fn for_inherited_records(range: RangeId, annex: RangeId) -> RecordMover {
         let stored = |span: Range<[u8; 2]>| stored_key(annex, &span.start).into()..stored_key(annex, &span.end).into();
         let own = (annex != UNSPLIT_FEEDS_RANGE).then(|| [local::request_span(annex), local::expiry_span(annex)]);
@@ -113,7 +113,7 @@ impl RecordMover {
         Ok(ops)
     }
 
-    /// The prefixes of the source range's feeds, by feed id.
+    /// The key prefixes of the source range's change feeds, by feed id.
     fn feed_prefixes(&self, view: &dyn View) -> Result<FeedPrefixes, ViewError> {
         let range = if let MoveMode::Inherit { annex } = self.purpose { annex } else { self.range };
         Ok(LocalFeeds { view, range }.all()?.into_iter().map(|(prefix, feed)| (feed.id, prefix)).collect())
@@ -136,7 +136,7 @@ impl RecordMover {
         Some(WriteOp::Put { key, value })
     }
 
-    /// The write that copies an inherited record to this range. None if the range does not need it, or has an equal or newer record.
+    /// The write that copies an inherited record to this range. None if the record is not needed, or the range has an equal or newer one.
     fn inherit_record_op(
         &self,
         key: &[u8],
@@ -152,7 +152,7 @@ impl RecordMover {
             let is_later = progress(value.clone()) > view.get(&key)?.and_then(progress);
             return Ok(is_later.then_some(WriteOp::Put { key, value }));
         }
-        // Only the changes of feeds are moved. The entry of the merge or first split has written the change feeds' own records.
+        // Of a change feed, only the recorded changes are moved. The entry of the merge or first split has written its definition.
         let Some((id, version)) = feed::change_of(local::decode_feed(key).unwrap_or(key)) else { return Ok(None) };
         let own = LocalFeeds { view, range: self.range };
         let Some(feed) = prefixes.get(&id).map(|prefix| own.feed_for_prefix(prefix)).transpose()?.flatten() else {

@@ -34,7 +34,7 @@ const SPLIT_WAIT_ELECTION_TIMEOUTS: u32 = 30;
 pub(super) struct Split {
     plan: u64,
     child: RangeId,
-    /// The user keys that are counted: those of the child, or all if that is the metadata range.
+    /// The user keys that are counted: those of the child, or all keys if the child is the metadata range.
     counted: Range<Bytes>,
     mover: Option<RecordMover>,
     /// Until this time, transactions on the child's keys are refused, so that those in progress can end.

@@ -20,7 +20,7 @@ pub(super) struct Columns<'s> {
     properties: Vec<(Bytes, Slot)>,
     /// The position in `properties` for each name.
     positions: BTreeMap<Bytes, usize>,
-    /// The properties that hold the normalized value of a SORTABLE field. A LOAD replaces it with the document's original value.
+    /// The properties that hold the normalized value of a SORTABLE field. A LOAD replaces that value with the document's original.
     sortables: BTreeMap<Bytes, &'s Field>,
     inputs: Vec<(Slot, SlotSource<'s>)>,
     /// The named scores of FT.HYBRID, which can be loaded like fields, each with its index in `RowSource::numbers`.
@@ -141,7 +141,7 @@ impl<'s> Columns<'s> {
         Some(self.define_input(name, input))
     }
 
-    /// Like `resolve`, but fails for an unknown property, with a message that ends in `error_suffix`.
+    /// The slot of a property or schema field. Fails for an unknown name, with a message that ends in `error_suffix`.
     pub(super) fn require_slot(&mut self, name: &Bytes, error_suffix: &str) -> Result<Slot, Error> {
         self.resolve(name).map_or_else(|| refuse(format!("Property `{}` {error_suffix}", excerpt(name))), Ok)
     }

@@ -58,7 +58,7 @@ impl<'p> Pipeline<'p> {
         Ok(())
     }
 
-    /// Sends a row through the stages, until one keeps or drops it. Returns whether it was the last one that a LIMIT needs.
+    /// Sends a row through the stages, until one keeps or drops it. Returns whether this was the last row that a LIMIT needs.
     fn run_stages(&mut self, mut row: Row) -> Result<bool, Error> {
         let scope = ScopedBudget::new(self.budget);
         let row_budget = RowBudget { budget: self.budget, work_left: &Cell::new(ROW_WORK_MAX) };

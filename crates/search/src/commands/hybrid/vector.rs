@@ -66,7 +66,7 @@ impl<'a> VectorSubquery<'a> {
         }
     }
 
-    /// Builds the vector query, which yields exactly one named distance. `filter` must yield none.
+    /// Builds the vector query, which yields exactly one named distance. `filter` must not yield any distance.
     pub(super) fn build_query(
         &self,
         index: &IndexDefinition,
@@ -108,7 +108,7 @@ impl<'a> VectorSubquery<'a> {
             }
             return Ok([field, format!(":[VECTOR_RANGE {radius} $vector]=>{{{attributes}}}").into()].concat());
         }
-        // The parser allows HYBRID_POLICY only with a filter, so a placeholder stands in until `query` substitutes the real filter.
+        // The parser allows HYBRID_POLICY only with a filter, so a placeholder stands in until `build_query` substitutes the real filter.
         let stand_in = if self.filter.is_some() { "'filter'" } else { "*" };
         let count = self.settings.get_result_count("K")?.unwrap_or(K_DEFAULT).min(window);
         Ok([format!("{stand_in}=>[KNN {count} ").into(), field, format!(" $vector]=>{{{attributes}}}").into()].concat())

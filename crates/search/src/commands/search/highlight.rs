@@ -140,7 +140,7 @@ impl<'a> Highlighter<'a> {
         }))
     }
 
-    /// Finds the query terms that `document` matches, for the following calls of `mark`.
+    /// Finds the query terms that `document` matches, for the following calls of `highlight_or_summarize`.
     pub(super) fn find_matched_terms(&mut self, document: Document<'_>) -> Result<(), Error> {
         self.matched.clear();
         let scope = ScopedBudget::new(self.budget);
