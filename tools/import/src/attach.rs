@@ -2,12 +2,12 @@
 //!
 //! | a primary | what happens |
 //! |---|---|
-//! | has a replication id that the import has followed, also after a failover | its link continues there |
+//! | has a replication id that the import has followed, also after a failover | replication resumes at the saved offset |
 //! | is new | its RDB is loaded, and the cluster's keys in its slots are compared |
 //! | has left | the cluster's keys in its former slots are compared |
 //!
-//! If one primary has left and another is new, the second has probably replaced the first without its data. The import does not follow that: the
-//! cluster may have the only copy.
+//! If one primary has left and another is new, the second has probably replaced the first without its data. The import then refuses to
+//! resume: the target cluster may have the only copy of that data.
 
 use std::io::Read;
 
@@ -42,10 +42,10 @@ struct FullResync {
 #[derive(Default)]
 struct ReplicationLinks {
     continued: Vec<Upstream>,
-    /// For each link in `continued`, its position in the previous list of upstreams.
+    /// For each link in `continued`, its index in the previous list of replication streams.
     numbers: Vec<usize>,
     transfers: Vec<FullResync>,
-    /// The saved replication positions that no link has resumed from, each with its index in the previous list of upstreams.
+    /// The saved replication positions that no link has resumed from, each with its index in the previous list of replication streams.
     unused: Vec<(usize, ReplicationCursor)>,
 }
 
@@ -93,7 +93,7 @@ impl ReplicationLinks {
     }
 }
 
-/// Connects to the source as a replica, and loads its keys. Returns their number; none if an earlier import is continued.
+/// Connects to the source as a replica, and loads its keys. The returned key count is `None` if an earlier import is resumed.
 pub(crate) fn start_replication<'a>(
     options: &Options,
     source: &mut Primaries,
@@ -129,7 +129,7 @@ pub(crate) fn start_replication<'a>(
     Ok((Follower::new(upstreams, unverified, false, applier, deadlines)?, Some(progress.keys)))
 }
 
-/// Loads the keys of a server without following it. Returns their number.
+/// Loads a server's RDB, without applying its later writes. Returns the number of keys.
 pub(crate) fn load_without_following(
     options: &Options,
     source: &mut Primaries,
@@ -224,7 +224,7 @@ pub(crate) fn relink_to_primaries(
     follower.apply_with_checkpoint(Vec::new())
 }
 
-/// Loads and follows new primaries.
+/// Loads the RDB of each new primary, and adds its replication stream to `follower`.
 fn attach_new_primaries(
     transfers: Vec<FullResync>,
     follower: &mut Follower<'_>,

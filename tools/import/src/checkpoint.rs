@@ -10,14 +10,14 @@ use crate::applier::CHECKPOINT_KEY;
 use crate::slots::{self, Slots};
 use crate::source::ReplicationPosition;
 
-/// The progress of an import, as stored in the checkpoint key (`MARK`).
+/// The progress of an import, as stored in the target cluster under `CHECKPOINT_KEY`.
 #[derive(Default)]
 pub(crate) struct Checkpoint {
     /// The replication cursor of each source server.
     pub(crate) cursors: Vec<ReplicationCursor>,
     /// Whether applications may have moved to the cluster. Then its keys may be newer than the source's.
     pub(crate) is_switched: bool,
-    /// Whether the cluster has kept keys of its own. None in the checkpoints of earlier releases.
+    /// Whether the cluster has kept keys from before the import. `None` in the checkpoints of earlier releases.
     pub(crate) keeps_keys: Option<bool>,
     /// Number of refused commands whose effects a resumed import cannot repair.
     pub(crate) lost: u64,
@@ -99,7 +99,7 @@ impl Checkpoint {
     }
 }
 
-/// Fails if the checkpoint says that applications may use the cluster, so that no new copy may begin.
+/// Fails if the checkpoint records a cutover: applications may use the cluster, so the import must not start over.
 pub(crate) fn check_not_cut_over(state: Option<&str>) -> anyhow::Result<()> {
     ensure!(
         !state.and_then(Checkpoint::parse).is_some_and(|earlier| earlier.is_switched),

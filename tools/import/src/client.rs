@@ -187,7 +187,7 @@ impl Client {
         }
     }
 
-    /// Like [`Client::call`], for commands that return text.
+    /// Sends a command, and returns its reply as text.
     ///
     /// # Errors
     ///
@@ -236,7 +236,7 @@ impl Client {
         self.decoder = ReplyDecoder::new(ReplyLimits { reply_bytes_max });
     }
 
-    /// Like [`Client::read_reply`], but a string of any length is passed to `take` in pieces. Returns any other reply.
+    /// Reads the next reply. Streams a bulk string of any length to `take`, and returns `None`. Returns any other reply whole.
     pub(crate) fn read_reply_in_chunks(
         &mut self,
         take: &mut dyn FnMut(&[u8]) -> anyhow::Result<()>,

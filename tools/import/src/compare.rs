@@ -27,7 +27,7 @@ use crate::primaries::{KeyReadBatch, Primaries};
 use crate::source::Server;
 use crate::target::Target;
 
-/// Deadlines that are computed from PTTL count as equal within this time.
+/// Two expiry times that are computed from PTTL count as equal if they differ by at most this much.
 const TTL_TOLERANCE_MS: u64 = 2_000;
 /// A vector set with more elements is read from the cluster in pages, because DUMP would build an HNSW graph.
 const DUMPED_VECTORS_MAX: u64 = 64;
@@ -47,7 +47,7 @@ pub(crate) struct Comparer {
 pub(crate) struct Difference {
     pub(crate) key: Key,
     pub(crate) what: &'static str,
-    /// The type at the source; none if it lacks the key.
+    /// The key's type at the source; `None` if the source lacks the key.
     pub(crate) kind: Option<Kind>,
 }
 
@@ -310,7 +310,8 @@ fn read_digests(
     Ok(seen)
 }
 
-/// Redis 8.8 does not count the attributes of `VADD ... CAS`, and dumps none while its count is 0. Such a set must not be copied or pass as equal.
+/// Marks vector sets whose DUMP lacks their attributes, so that they are neither copied nor found equal. Redis 8.8 does not count the
+/// attributes of `VADD ... CAS`, and dumps no attributes while that count is 0.
 fn find_undumped_vector_attrs(
     client: &mut Client,
     lookup: KeyReadBatch<'_>,

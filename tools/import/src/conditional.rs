@@ -24,7 +24,7 @@ pub(crate) enum Attempt {
 }
 
 impl Attempt {
-    /// Classifies the reply to a write; `reply` is none if it was lost. Fails on an OOM error.
+    /// Classifies the reply to a write; `None` stands for a lost reply. Fails on an OOM error.
     pub(crate) fn of(reply: Option<&Reply>) -> anyhow::Result<Attempt> {
         let error = match reply {
             None => return Ok(Attempt::Unknown),
@@ -53,7 +53,7 @@ fn once<T>(
     cluster.run_with_retries(database, |client| dialogue.take().map(|dialogue| dialogue(client)).transpose())
 }
 
-/// The versions of keys; 0 for a missing one.
+/// Reads each key's version, the number that conditional writes compare; 0 for a missing key.
 pub(crate) fn versions(client: &mut Client, names: &[&Bytes]) -> anyhow::Result<Vec<u64>> {
     // KV.ORDER is only an optimization, so its error from an older cluster or a missing permission is ignored.
     client.queue_command(&["KV.ORDER", "KEY"]);

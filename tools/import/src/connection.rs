@@ -101,7 +101,7 @@ impl Connection {
         })
     }
 
-    /// The names of the search indexes; none if the server refuses to tell.
+    /// The names of the server's search indexes; empty if the server refuses FT._LIST.
     pub(crate) fn search_index_names(&mut self) -> anyhow::Result<Vec<Bytes>> {
         self.call_if_supported(&["FT._LIST"])?.as_ref().map_or(Ok(Vec::new()), parse_strings)
     }
@@ -127,7 +127,7 @@ impl Connection {
         Ok(quotas.any(|(bytes, policy)| bytes != b"0" && policy != b"noeviction"))
     }
 
-    /// The databases of a source that have keys, and how many. The counts of a DSTORE node lag, so the target cluster is scanned instead.
+    /// The key count of each non-empty database of a source. Not for the target cluster, whose key counts may lag.
     pub(crate) fn key_counts_by_database(&mut self) -> anyhow::Result<Vec<(u64, u64)>> {
         let line = |line: &str| {
             let (database, about) = line.trim().strip_prefix("db")?.split_once(":keys=")?;

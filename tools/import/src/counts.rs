@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::progress::Summary;
 
-/// Number of refused changes that are remembered, so that each counts once. It exceeds the number of changes in one transaction.
+/// Number of refused source transactions that are remembered, so that each counts once. It exceeds the number in one applied batch.
 const RECENT_CHANGES_MAX: usize = 1 << 16;
 
 /// Why a key of an RDB is not loaded, although the cluster does not have it.

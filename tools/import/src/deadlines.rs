@@ -61,7 +61,7 @@ impl DeadlinePostponer {
         self.map_deadline(ms, PostponedScope::Keys)
     }
 
-    /// Like `map_key_deadline`, for a field of a hash.
+    /// The value to write for a hash field's expiry time or TTL: shifted by `POSTPONE_OFFSET_MS` while deadlines are postponed.
     pub(crate) fn map_field_deadline(&self, ms: i64) -> i64 {
         self.map_deadline(ms, PostponedScope::KeysAndFields)
     }

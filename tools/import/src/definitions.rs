@@ -21,7 +21,7 @@ const DEFINITION_COMMAND_ALIASES: [(&str, &[&str]); 8] = [
 /// Translates a search definition into idempotent commands for the cluster. None for any other command.
 pub(crate) fn translate(command: &Command) -> Option<Vec<Command>> {
     let [verb, name, args @ ..] = &command.args[..] else { return None };
-    // Between the nodes of a Redis Cluster, the names begin with an underscore.
+    // Between the nodes of a Redis Cluster, these command names begin with an underscore.
     let verb = verb.strip_prefix(b"_").unwrap_or(verb);
     let (ours, _) = DEFINITION_COMMAND_ALIASES
         .into_iter()
@@ -46,7 +46,7 @@ pub(crate) fn translate(command: &Command) -> Option<Vec<Command>> {
     })
 }
 
-/// Whether [`translate`] has made this command.
+/// Whether the command defines or drops a search index, alias, synonym or dictionary, in the form that [`translate`] returns.
 pub(crate) fn is_search_definition(command: &Command) -> bool {
     command.has_name_in(&DEFINITION_COMMAND_ALIASES.map(|(ours, _)| ours))
 }

@@ -93,7 +93,7 @@ pub(crate) fn open_input_files(path: &Path) -> anyhow::Result<Vec<InputFile>> {
         .collect()
 }
 
-/// The manifest that should list the part at `path`, if that manifest does not exist.
+/// If `path` is a file of a multi-part AOF whose manifest is missing, returns the manifest's expected path.
 pub(crate) fn missing_manifest(path: &Path) -> Option<PathBuf> {
     let (stem, ..) = parse_aof_part_name(path)?;
     Some(path.with_file_name(format!("{stem}.manifest"))).filter(|manifest| !manifest.exists())

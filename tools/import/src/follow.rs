@@ -29,7 +29,7 @@ const PRIMARY_SILENCE_MAX: Duration = Duration::from_secs(10);
 
 /// Applies the replication streams of all source servers to the cluster, and checkpoints their offsets.
 ///
-/// After an error with [`FailedSide::Source`], every change that was decoded is applied, and the follower can go on.
+/// After an error with [`FailedSide::Source`], every change that was decoded is applied, and this value remains usable.
 pub(crate) struct Follower<'a> {
     upstreams: Vec<Upstream>,
     /// The checkpoint that was last written to the cluster.
@@ -103,7 +103,7 @@ impl<'a> Follower<'a> {
         self.apply_with_checkpoint(Vec::new())
     }
 
-    /// Applies one chunk of the received data of each server. Waits up to `patience` if there is none.
+    /// Applies one chunk of the received data of each server. Waits up to `patience` if no data has arrived.
     pub(crate) fn apply_next_chunks(&mut self, patience: Duration) -> anyhow::Result<()> {
         self.apply_chunks_waiting_on(0, patience)
     }
@@ -156,7 +156,7 @@ impl<'a> Follower<'a> {
         Ok(())
     }
 
-    /// Applies everything up to the offset of each server. Returns those of `keys` that were not written on the way.
+    /// Applies each server's stream up to its entry in `offsets`. Returns those of `keys` that no applied command has written.
     pub(crate) fn catch_up(&mut self, offsets: &[u64], keys: BTreeSet<Key>) -> anyhow::Result<BTreeSet<Key>> {
         self.unwritten = keys;
         // A primary whose offset is below ours has lost writes, and its link ends soon. Until then, no repair may copy from it.
@@ -179,7 +179,7 @@ impl<'a> Follower<'a> {
         Ok(std::mem::take(&mut self.unwritten))
     }
 
-    /// Reads the received data, and at least up to the offset of each server, without applying it. Returns the first write.
+    /// Returns the first write that is not applied yet, without applying it. Searches all received data, and at least up to `offsets`.
     pub(crate) fn find_unapplied_write(&mut self, offsets: &[u64]) -> anyhow::Result<Option<Command>> {
         for (upstream, offset) in self.upstreams.iter_mut().zip(offsets) {
             while upstream.offset() < *offset || upstream.unread_bytes() > 0 {

@@ -169,7 +169,7 @@ fn is_error_with_any_text(reply: &Reply, texts: &[&str]) -> bool {
     texts.iter().any(|text| String::from_utf8_lossy(error).to_lowercase().contains(text))
 }
 
-/// The indexes that the cluster lacks, if there are any.
+/// Lists the source's search indexes that the cluster lacks. `None` if no index is missing.
 pub(crate) fn find_missing_indexes(
     source: &mut Connection,
     cluster: &mut Connection,

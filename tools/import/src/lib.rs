@@ -21,7 +21,7 @@
 //! | `applier`, `checkpoint`, `presence` | execute each transaction exactly once, despite node failures and interruptions; one import at a time |
 //! | `deadlines`, `expiry` | postpone deadlines, so that only the source expires keys; restore them |
 //! | `unverified`, `verify`, `compare` | compare both sides while the source changes, and repair what differs |
-//! | [`undo`] | the writer of `dstore undo`, which shares connections, pieces and digests with the import |
+//! | [`undo`] | the writer of `dstore undo`, which shares the import's code for connections, large values and digests |
 //! | `counts` | the keys and changes that were read, but not loaded |
 //! | `overwrites`, `missing` | the cluster's own keys: count those that are overwritten; add only what it lacks |
 //! | `conditional`, `staging` | conditional writes; build a large value under a temporary name |
@@ -130,7 +130,7 @@ pub fn import(options: &Options, operator: &mut dyn Operator, observer: Arc<dyn 
     result
 }
 
-/// Gives keys and fields their real deadlines after an import was killed.
+/// Restores the original expiry times of keys and hash fields, which a killed import has left shifted into the far future.
 ///
 /// # Errors
 ///

@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | load, compare, follow | serves | postponed |
 //! | prepare: restore deadlines, compare all keys, then those written meanwhile | serves | become real |
-//! | settle: compare the last written keys | holds back writes | real |
+//! | verify: compare the last written keys | holds back writes | real |
 //! | ready | holds back writes | real |
 //!
 //! All work that grows with the data is done while the source serves. Once deadlines are real, the cluster may expire a key whose TTL renewal is not
@@ -46,7 +46,7 @@ const FINAL_COMPARISONS_MAX: usize = 5;
 const CUTOVER_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// Interval at which the slot map of a Redis Cluster is refreshed.
 const SLOT_MAP_REFRESH_INTERVAL: Duration = Duration::from_secs(1);
-/// If a step has run this long before it fails, the failure counts as new, and the retry deadline starts again.
+/// If a step of the import has run this long before it fails, the failure counts as new, and the retry timeout starts again.
 const RETRY_RESET_AFTER: Duration = Duration::from_secs(150);
 
 struct LiveImport<'a> {
@@ -341,7 +341,7 @@ impl LiveImport<'_> {
         Ok(())
     }
 
-    /// Applies the last changes and compares their keys, while writes are held back.
+    /// Applies the last changes and compares their keys, while the source's writes are paused.
     fn apply_and_verify_last(&mut self) -> anyhow::Result<Summary> {
         for _ in 0..FINAL_COMPARISONS_MAX {
             self.catch_up()?;

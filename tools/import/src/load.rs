@@ -179,7 +179,7 @@ impl Worker {
         }
     }
 
-    /// Returns the error of each command that the cluster refuses for good.
+    /// Executes a batch. Returns, for each command, its error if the cluster has refused it permanently.
     fn execute(&mut self, batch: &[Command]) -> anyhow::Result<Vec<Option<Bytes>>> {
         let mut database = self.database;
         for command in batch {

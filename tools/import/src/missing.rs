@@ -54,7 +54,7 @@ impl LargeValueSink for SpooledValue<'_> {
     }
 }
 
-/// As [`PendingRdbValue::copy`], but replaces no key. A large value appears as a whole or not at all.
+/// Copies an RDB value unless its key exists. Returns the RESTORE for a small value; creates a large value here, atomically.
 pub(crate) fn copy_value_if_absent(
     value: &PendingRdbValue<'_>,
     reader: &mut FileReader,
@@ -80,7 +80,7 @@ pub(crate) fn copy_value_if_absent(
     Ok(None)
 }
 
-/// Creates a key with these commands, unless the cluster has it.
+/// Creates a key with these commands, unless the key exists in the cluster.
 fn create_large_key_if_absent(
     to: Destination<'_>,
     mut commands: CommandFile,

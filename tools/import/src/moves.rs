@@ -15,7 +15,7 @@ use dstore_transfer::command::{Command, equals_any_ignore_case, parse_number};
 
 use crate::slots::Slots;
 
-/// Time from a move to the comparison of its keys. It doubles while nothing else moves, so that busy keys are not read all the time.
+/// Delay from a slot migration to the comparison of its keys. The delay doubles while no slot moves, so hot keys are rarely reread.
 const COMPARE_INTERVAL_MIN: Duration = Duration::from_millis(500);
 const COMPARE_INTERVAL_MAX: Duration = Duration::from_secs(600);
 
@@ -85,7 +85,7 @@ impl SlotMigrations {
         self.mark_suspect(left);
     }
 
-    /// The slots in which a primary's command deletes all of its keys. None for other commands.
+    /// The slots that `command` empties on this primary. `None` if the command does not delete whole slots.
     pub(crate) fn slots_emptied_by(&self, primary: usize, command: &Command) -> Option<Slots> {
         let slot = |text: &[u8]| parse_number::<u16>(text).filter(|slot| *slot < HASH_SLOTS);
         match &command.args[1..] {

@@ -1,6 +1,6 @@
 //! [`OverwriteDetector`]: finds the keys of the cluster that an import with `--existing keep` overwrites, changes or deletes.
 //!
-//! Before the import writes a key for the first time, it asks whether the cluster has it. So each key counts once, also if commands are repeated.
+//! Before its first write to a key, the import checks whether the key exists. So each key counts once, even if commands are retried.
 
 use std::collections::BTreeMap;
 use std::fs::File;

@@ -13,7 +13,7 @@ use crate::report::Report;
 
 /// The channel on which Sentinels find each other, at every server that they watch.
 pub(crate) const SENTINEL_CHANNEL: &str = "__sentinel__:hello";
-/// Why Sentinel blocks the cutover: a write pause also blocks its PUBLISH and the PING after it, so the source seems down.
+/// Why Sentinel blocks the cutover: a write pause also blocks Sentinel's PUBLISH and the following PING, so the source seems down.
 pub(crate) const SENTINEL_WATCHES: &str = "Sentinel watches the source, and would promote a replica while writes are held back. \
     For the switch, stop all Sentinels, or send SENTINEL REMOVE to each";
 /// Maximum lead of the cluster's clock over the source's. Keys expire early by the lead.

@@ -22,7 +22,7 @@ const PRIMARY_RETRY_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum attempts to read a redirected key. The first two retries need no pause: they follow a MOVED and an ASK.
 const REDIRECTS_MAX: usize = 50;
 
-/// The servers that an import follows. The follower has their links in the same order.
+/// The source servers that an import replicates from. `Follower` holds their replication streams in the same order.
 pub(crate) struct Primaries {
     /// The server that the operator has named.
     named: Server,
@@ -217,7 +217,7 @@ impl Primaries {
         self.members.iter_mut().map(|member| offset(&mut member.connection)).collect()
     }
 
-    /// Reloads the slot map. Fails with [`FailedSide::Source`] if the members are no longer the primaries.
+    /// Reloads the slot map. Fails with [`FailedSide::Source`] if the set of primaries has changed.
     pub(crate) fn refresh_slot_map(&mut self) -> anyhow::Result<()> {
         if !self.is_cluster() {
             return Ok(());

@@ -10,10 +10,11 @@ pub trait Observer: Send + Sync {
     /// Prints a permanent message, as opposed to a progress update.
     fn tell(&self, line: &str);
 
-    /// Says whether the cluster may hold postponed deadlines. While it does, the process should end through [`Observer::is_interrupted`].
+    /// Reports whether expiry times in the cluster may be shifted into the far future. While they are, stop the import only through
+    /// [`Observer::is_interrupted`], so that they are restored.
     fn set_postponing(&self, is_postponing: bool);
 
-    /// Whether the import should restore deadlines and end with an error.
+    /// Whether the import should restore the original expiry times, and end with an error.
     fn is_interrupted(&self) -> bool;
 }
 
@@ -22,7 +23,7 @@ pub trait Operator {
     /// Displays the import's progress. It is called often, so an implementation may skip updates.
     fn show(&mut self, progress: &Progress);
 
-    /// Whether the operator has asked for the next step since the last call: to hold writes at the source, then to end.
+    /// Whether the operator has asked for the next step since the last call: first to pause the source's writes, then to end the import.
     fn wants_next_step(&mut self) -> bool;
 }
 
@@ -51,14 +52,14 @@ pub enum Progress {
     },
     /// The cutover is unsafe for the given reason. It continues when the reason is gone.
     Blocked(String),
-    /// The source holds back all writes, and the cluster has everything: applications can be pointed to it.
+    /// The source's writes are paused, and the cluster has all data: applications can switch to the cluster.
     Ready {
-        /// Time for which writes have been held back.
+        /// Time for which the source's writes have been paused.
         held: Duration,
         /// Whether the source may have users that the cluster lacks.
         lacks_users: bool,
     },
-    /// The source holds back all writes, but the cluster does not have the same data.
+    /// The source's writes are paused, but the cluster does not have the same data.
     Incomplete {
         /// Keys that differ.
         different: u64,
@@ -110,7 +111,7 @@ pub struct Summary {
     pub loaded_or_kept: u64,
     /// Whether every key of the source was compared.
     pub is_compared: bool,
-    /// Whether the cluster has kept keys of its own.
+    /// Whether the cluster has kept keys from before the import.
     pub keeps_keys: bool,
     /// A line about users of the source that the cluster lacks.
     pub missing_users: Option<String>,

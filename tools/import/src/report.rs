@@ -12,7 +12,7 @@ use crate::counts::{Counts, SkipReason};
 use crate::overwrites::{KeyPreexistence, OverwriteDetector};
 use crate::progress::{CappedListing, Observer, Summary};
 
-/// After this many lines of one kind, one is printed in each [`THROTTLED_LINE_INTERVAL`].
+/// After this many messages of one kind, only one message per [`THROTTLED_LINE_INTERVAL`] is printed.
 const UNTHROTTLED_LINES_MAX: u64 = 1000;
 const THROTTLED_LINE_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -35,7 +35,7 @@ struct State {
     lost_libraries: u64,
     lost_replies: u64,
     told: Vec<&'static str>,
-    /// The search indexes that the cluster has had since the start.
+    /// The search indexes that the cluster had before the import.
     earlier_indexes: Vec<Bytes>,
     has_vector_sets: bool,
     overwritten: CappedListing,
@@ -126,7 +126,7 @@ impl Report {
         self.state().counts.empty_keys
     }
 
-    /// Counts a change of the source, and tags its commands with its number, so that a refusal can subtract it again.
+    /// Counts one source transaction, and tags its commands with its number, so that it can be uncounted if a command is refused.
     pub(crate) fn assign_change_number(&self, commands: &mut [Command]) {
         let number = self.state().counts.next_change_number();
         for command in commands {
@@ -168,7 +168,7 @@ impl Report {
         state.lost.push(line.to_owned());
     }
 
-    /// The number of refused commands that neither a repair nor a continued import makes up for.
+    /// The number of refused commands whose effects neither recopying keys nor resuming the import can restore.
     pub(crate) fn unrepairable_count(&self) -> u64 {
         let state = self.state();
         state.lost.count - state.lost_libraries

@@ -27,7 +27,7 @@ const CHECKPOINT_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) struct LoadedRdb {
     /// Bytes that were read after the RDB's end.
     pub(crate) rest: Vec<u8>,
-    /// The database that a replication link continues with.
+    /// The database that is selected at the start of the replication stream after the RDB.
     pub(crate) database: u64,
     pub(crate) unread_indexes: Option<UndecodedIndexes>,
 }
@@ -99,7 +99,7 @@ pub(crate) fn load(
     Ok(LoadedRdb { rest: reader.rest().to_vec(), database: stream_database, unread_indexes })
 }
 
-/// Copies one key, and notes if the cluster does not get it. Small values go to the loader, which reports them itself.
+/// Copies one key, and reports it if it is skipped or refused. Small values go to the `Loader`, which does its own reporting.
 fn load_key(
     value @ PendingRdbValue { key, deadline_ms, deadlines, .. }: &PendingRdbValue<'_>,
     reader: &mut FileReader,

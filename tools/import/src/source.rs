@@ -158,7 +158,7 @@ pub(crate) struct ReplicationLink {
 }
 
 struct SharedLinkState {
-    /// The offset up to which the cluster has everything.
+    /// The replication offset up to which all changes are applied to the cluster.
     applied: AtomicU64,
     history: Mutex<String>,
     is_over: AtomicBool,

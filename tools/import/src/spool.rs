@@ -1,7 +1,7 @@
 //! A queue of bytes on disk: one thread writes, another reads, and what was read is deleted.
 //!
-//! A server closes the connection to a replica that reads too slowly. So everything it sends is taken at once and waits here, however
-//! long the cluster needs for it. The files have no names, so nothing is left behind, even if the process is killed.
+//! A server disconnects a replica that reads too slowly. So the replication stream is read at once, and is buffered here until the cluster
+//! can apply it. The files have no names, so nothing is left behind, even if the process is killed.
 
 use std::collections::VecDeque;
 use std::fs::File;

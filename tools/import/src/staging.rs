@@ -1,7 +1,7 @@
 //! [`StagedWrite`]: builds a large value under a temporary name, and then renames it in one step.
 //!
-//! The temporary key has a deadline, so it does not outlive a killed program for long. If it vanishes between two pieces, or the reply to a piece is
-//! lost, the attempt is given up. The next attempt uses another name, so no late command can reach it.
+//! The temporary key has a TTL, so it does not outlive a killed program for long. If the key vanishes between two writes, or a reply is
+//! lost, the attempt is given up. The next attempt uses another name, so no late command can reach the new key.
 
 use std::hash::{BuildHasher, RandomState};
 
@@ -13,7 +13,7 @@ use dstore_transfer::pieces::CommandSink;
 use crate::conditional::{Attempt, transaction};
 use crate::connection::Connection;
 
-/// A temporary key expires this many seconds after its last piece.
+/// A temporary key expires this many seconds after the last write to it.
 const TEMPORARY_KEY_TTL_S: &[u8] = b"3600";
 /// Maximum attempts at the rename while its replies are lost.
 const RENAME_ATTEMPTS_MAX: usize = 10;
@@ -25,7 +25,7 @@ const TRANSACTION_BYTES_MAX: usize = 256 << 10;
 pub(crate) struct Destination<'a> {
     pub(crate) key: &'a Key,
     pub(crate) deadline_ms: Option<i64>,
-    /// The version that the key must still have; 0 if it must be missing.
+    /// The version that the destination key must still have; 0 if the key must not exist.
     pub(crate) seen: u64,
 }
 
@@ -70,7 +70,8 @@ impl<'a> StagedWrite<'a> {
         }
     }
 
-    /// Writes the value that `pieces` creates under a given name. None if the value ends up empty, as when all its fields have expired.
+    /// Runs the commands that `pieces` emits for the temporary key, and renames that key. `None` if the value ends up empty, as when all
+    /// its fields have expired.
     pub(crate) fn write(
         mut self,
         pieces: impl FnOnce(&Key, &mut CommandSink<'_>) -> anyhow::Result<()>,

@@ -68,7 +68,7 @@ impl Target {
 pub(crate) struct KnownDatabases(BTreeSet<u64>);
 
 impl KnownDatabases {
-    /// Refuses a command for a database that the cluster does not have. Otherwise it would be executed in another one.
+    /// Refuses a command for a database that the cluster lacks. Otherwise the command would run in the wrong database.
     pub(crate) fn check_database_exists(&mut self, target: &Target, command: &Command) -> anyhow::Result<()> {
         let (database, until) = (command.database, Instant::now() + RETRY_TIMEOUT);
         // Database 0 always exists.

@@ -78,7 +78,7 @@ fn rewrite_command_args(args: &mut Vec<Bytes>, deadlines: &DeadlinePostponer) ->
         }
         b"SETEX" | b"PSETEX" => rewrite_expiry_time(args, 0, 2, of_key),
         b"SET" => {
-            // Drop the comparison: the source replicates the SET only if it has held.
+            // Drop the IFEQ-style condition: the source replicates the SET only if the condition was true.
             if let Some(at) =
                 (3..args.len() - 1).find(|at| equals_any_ignore_case(&args[*at], &["IFEQ", "IFNE", "IFDEQ", "IFDNE"]))
             {

@@ -8,7 +8,7 @@ use dstore_transfer::command::Key;
 use crate::key_set::KeySet;
 use crate::moves::SlotMigrations;
 
-/// The keys that the next round compares. Until the cutover begins, only the keys of moved slots are collected.
+/// The keys for the next comparison of source and cluster. Until the cutover begins, only the keys of migrated slots are collected.
 pub(crate) struct UnverifiedKeys {
     pub(crate) keys: KeySet,
     /// Whether all keys must be compared.
@@ -53,7 +53,7 @@ impl UnverifiedKeys {
         if self.is_switching || self.is_key_in_moved_slot(key) { self.keys.insert(key.clone()) } else { Ok(()) }
     }
 
-    /// Marks all keys as unverified, after a round has failed and lost the keys that it had taken.
+    /// Marks all keys as unverified, after a comparison has failed and lost its list of keys.
     pub(crate) fn mark_all_unverified(&mut self) {
         self.is_all = true;
         if let Some(moves) = &mut self.moves {

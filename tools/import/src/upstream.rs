@@ -15,7 +15,7 @@ const SENTINEL_HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The replication stream of one source server, after its RDB is loaded.
 pub(crate) struct Upstream {
-    /// The id of the server, as in `Primary`.
+    /// The server's node id in a Redis Cluster; empty for a single server.
     pub(crate) id: String,
     link: ReplicationLink,
     changes: ChangeDecoder,

@@ -13,7 +13,7 @@ use crate::applier::{Applier, CHECKPOINT_KEY};
 use crate::counts::SkipReason;
 use crate::deadlines::DeadlinePostponer;
 
-/// A value whose encoded or decoded size reaches this limit is created piece by piece.
+/// A value whose encoded or decoded size reaches this limit is created by ordinary write commands instead of one RESTORE.
 const LARGE_VALUE_BYTES_MIN: usize = 4 << 20;
 /// An upper bound on an element's size in a payload, without its strings.
 const ELEMENT_OVERHEAD_BYTES: usize = 20;
@@ -23,7 +23,7 @@ pub(crate) type RdbFeeder<'a> = dyn FnMut(&mut FileReader) -> anyhow::Result<()>
 
 /// A sink for the commands that build a large value.
 pub(crate) trait LargeValueSink {
-    /// The applier, for the cluster's limits and the report.
+    /// The import's writer to the cluster, which also holds the cluster's size limits and the `Report`.
     fn applier(&self) -> &Applier;
 
     /// Takes the next command. Its first argument is the key.
@@ -59,7 +59,8 @@ pub(crate) struct PendingRdbValue<'a> {
 }
 
 impl PendingRdbValue<'_> {
-    /// Reads the value to its end; `reader` must keep its bytes. Returns the RESTORE for a small value. A large one goes to `output`.
+    /// Reads the value, whose raw bytes `reader` must retain. Returns the RESTORE for a small value; sends the commands for a large value
+    /// to `output`.
     pub(crate) fn copy(
         &self,
         reader: &mut FileReader,

@@ -2,7 +2,7 @@
 //!
 //! The cluster is never ahead of the source, and nothing is applied while some keys are read on both sides. So:
 //!
-//! - A key that was found equal stays equal until a command writes it. The follower collects such keys for the next round.
+//! - A key that was found equal stays equal until a command writes it. `Follower` collects such keys for the next round.
 //! - A key really differs if no command writes it up to an offset that was read after its value. Only then is it repaired.
 //!
 //! If the source changes nothing during a round, that round has seen every difference. All this also holds for a Redis Cluster, with one
@@ -34,7 +34,7 @@ use crate::progress::{CappedListing, Operator, Progress};
 use crate::snapshot::READ_BYTES;
 use crate::value::PendingRdbValue;
 
-/// One pass that compares and repairs the unverified keys, or all keys.
+/// One round of comparing the source with the cluster and repairing differences, over the unverified keys or over all keys.
 pub(crate) struct VerifyRound<'r, 'a> {
     pub(crate) sides: &'r mut Comparer,
     pub(crate) follower: &'r mut Follower<'a>,

@@ -9,7 +9,7 @@ use rustls::ClientConfig;
 
 use crate::stream::Stream;
 
-/// Time for connecting, and for each step of the greeting.
+/// Timeout for connecting, and for each read and write of the handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Pause after no server could be reached.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
@@ -39,7 +39,7 @@ impl ConnectionOpener {
         ConnectionOpener { silent: vec![None; target.addresses.len()], target }
     }
 
-    /// Opens connection number `at`, to its own server or to the next one that answers.
+    /// Opens connection number `at` to the server assigned to that number, or else to the next server that answers.
     pub(crate) fn open(&mut self, at: usize) -> anyhow::Result<Stream> {
         let count = self.silent.len();
         let is_silent = |since: &Option<Instant>| since.is_some_and(|since| since.elapsed() < SERVER_BACKOFF);
@@ -63,7 +63,7 @@ impl ConnectionOpener {
     }
 }
 
-/// The thread that opens connections again. It ends when this is dropped.
+/// A handle of the thread that reopens broken connections. Dropping the handle ends the thread.
 pub(crate) struct Reconnector {
     lost: Sender<usize>,
     opened: Receiver<(usize, Stream)>,

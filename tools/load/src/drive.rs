@@ -94,9 +94,9 @@ struct Connection {
 struct LoadRun {
     pipeline: usize,
     poll: Poll,
-    /// None while a connection is opened again.
+    /// The connections by number. An entry is `None` while it is reconnecting.
     connections: Vec<Option<Connection>>,
-    /// Connections with requests under way, and those that are opened again.
+    /// The number of connections that have requests in flight or are reconnecting.
     busy: usize,
     connector: Reconnector,
     input: Vec<u8>,
@@ -176,7 +176,7 @@ impl LoadRun {
 }
 
 impl Connection {
-    /// Continues to send and to receive. Returns whether the last reply of the group has come.
+    /// Continues to send and to receive. Returns whether the pipelined batch is fully answered.
     fn send_and_receive(
         &mut self,
         input: &mut [u8],
@@ -224,7 +224,7 @@ mod tests {
 
     use super::*;
 
-    /// Waits for no reply.
+    /// A generator that ends the run without waiting for replies.
     struct Impatient {
         lost: usize,
     }

@@ -1,6 +1,6 @@
 //! Drives a Redis server or a cluster with requests over many connections, from one thread, and measures its answers.
 //!
-//! `dstore bench` and the comparisons in `benches/compare` use it. Begin with [`drive()`] and [`LoadGenerator`]: a generator produces the
+//! `dstore bench` and the comparisons in `benches/compare` use it. Begin with [`run_load`] and [`LoadGenerator`]: a generator produces the
 //! requests, and receives their outcomes.
 //!
 //! Each connection sends a group of requests, waits for all of their replies, and sends the next group. So a server that

@@ -13,9 +13,9 @@ const LINE_BYTES_MAX: usize = 512;
 pub struct ReplyCounter {
     /// The beginning of a line whose end has not come.
     line: Vec<u8>,
-    /// Bytes of a string, with the line end behind it, that are still to come.
+    /// The bytes still to skip of the current bulk string, including its CRLF.
     skip: usize,
-    /// Parts of the reply that are still to come beyond the one at hand.
+    /// The number of array elements that the current reply still lacks.
     parts: usize,
 }
 
@@ -25,7 +25,7 @@ impl ReplyCounter {
     ///
     /// # Errors
     ///
-    /// `on_error` returns one, or the input is not valid RESP.
+    /// `on_error` fails, or the input is not valid RESP.
     pub fn feed(
         &mut self,
         mut input: &[u8],
@@ -78,7 +78,7 @@ impl ReplyCounter {
             }
             (Some(b'*'), Some(0)) => Ok(true),
             (Some(b'*'), Some(parts)) => {
-                // An array within an array is itself one of the parts.
+                // A nested array counts as one element of its parent.
                 self.parts = self.parts.saturating_sub(1) + parts;
                 Ok(false)
             }

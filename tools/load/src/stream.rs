@@ -1,4 +1,4 @@
-//! `Stream`: a connection of a load, plain or with TLS, that never blocks.
+//! `Stream`: a non-blocking connection of the load generator, plain or with TLS.
 
 use std::io::{self, Read, Write};
 use std::net::ToSocketAddrs;
@@ -11,7 +11,7 @@ use mio::event::Source;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection};
 
-/// The longest reply to a greeting.
+/// Maximum size of the reply to a connection's initial request, such as AUTH.
 const GREETING_REPLY_BYTES_MAX: usize = 512;
 
 /// A socket of TCP, or a Unix socket.
@@ -80,7 +80,7 @@ fn dial(address: &str, timeout: Duration) -> anyhow::Result<std::net::TcpStream>
     }
 }
 
-/// Sends the greeting, and reads its reply, a line.
+/// Sends a connection's initial request, such as AUTH, and reads the one-line reply.
 fn greet(stream: &mut (impl Read + Write), greeting: &[u8]) -> anyhow::Result<()> {
     if greeting.is_empty() {
         return Ok(());
@@ -127,7 +127,7 @@ impl Write for Stream {
         }
     }
 
-    /// Sends buffered TLS records. It must be called again when the socket is writable, if it would block.
+    /// Sends buffered TLS records. After `WouldBlock`, call this again when the socket is writable.
     fn flush(&mut self) -> io::Result<()> {
         let Some(tls) = &mut self.tls else { return Ok(()) };
         while tls.wants_write() {

@@ -1,7 +1,7 @@
 //! [`Zipf`]: a skewed key distribution, with a few hot keys and many cold ones.
 
-/// Zipf's law with exponent 1, near enough: a rank is the exponential of a uniform draw. Ranks are spread over the keys, so
-/// that neighbours in rank are no neighbours in order.
+/// An approximate Zipf distribution with exponent 1: a rank is the exponential of a uniform draw. Ranks are scattered over the keys, so
+/// that hot keys are not adjacent.
 #[derive(Clone, Copy, Debug)]
 pub struct Zipf {
     keys: usize,

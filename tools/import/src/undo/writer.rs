@@ -17,7 +17,7 @@ use crate::preflight::cluster_time_ms;
 use crate::staging::{Destination, StagedWrite, refuse_if_oversized};
 use crate::target::{RETRY_INTERVAL, RETRY_TIMEOUT, Target, is_permanent_error_reply};
 
-/// A larger value is written in pieces, so that it does not hold other clients up.
+/// A value above this size is written by several commands, so that it does not block other clients.
 const PAYLOAD_BYTES_MAX: usize = 4 << 20;
 
 /// Restores keys to their earlier state over one connection.
@@ -93,8 +93,8 @@ impl<'a> Writer<'a> {
         Ok(Writer { cluster, past, rules, value_bytes_max })
     }
 
-    /// Restores keys to their old state as far as the `UndoOptions` allow; a key without an old state is deleted. `report` gets each known outcome, even if
-    /// this call fails.
+    /// Restores keys to their old state as far as the `UndoOptions` allow; a key without an old state is deleted. `report` gets each known
+    /// outcome, even if this call fails.
     ///
     /// # Errors
     ///
@@ -135,7 +135,7 @@ impl<'a> Writer<'a> {
         PAYLOAD_BYTES_MAX.min(self.value_bytes_max.unwrap_or(VALUE_LIMIT_BYTES_MIN) / 2)
     }
 
-    /// Reads the keys' versions, compares values where these differ, and sets the outcome of the keys that need no write.
+    /// Reads the keys' versions, compares values where the version is not the old one, and sets the outcome of keys that need no write.
     fn compare_keys(&mut self, database: u64, tasks: &mut [KeyUndoTask], is_first: bool) -> anyhow::Result<()> {
         let names = Vec::from_iter(tasks.iter().map(|task| &task.key.name));
         let (versions, mut now_ms) = self.cluster.run_with_retries(database, |client| {
@@ -252,7 +252,8 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Creates an index, an alias or a dictionary with these commands, unless `probe` finds it. None if it is missing, but not `is_wanted`.
+    /// Creates an index, alias or dictionary with `commands`, unless the command `probe` finds it. If the definition is missing and
+    /// `is_wanted` is false, creates nothing and returns `None`.
     ///
     /// # Errors
     ///

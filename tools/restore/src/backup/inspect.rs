@@ -45,7 +45,7 @@ pub(super) fn print_backups(store: &Store) -> anyhow::Result<()> {
     };
     for (at, (name, manifest)) in names.iter().zip(&manifests).enumerate() {
         let from_ms = manifest.snapshot_time_ms();
-        // Backups whose archives end at the same point share one note.
+        // Backups whose log archives end at the same time share one note in the output.
         let is_last = archived.as_ref().is_ok_and(|until| until[at] == 0 || until.get(at + 1) != Some(&until[at]));
         let partial =
             (is_last && manifest.uses_restore_points()).then(|| describe_uneven_archive_end(store, manifest)).flatten();

@@ -310,7 +310,7 @@ pub(crate) fn lower_priority_and_throttle(target: Target, rate: ByteSize) -> Sou
 ///
 /// # Errors
 ///
-/// The place cannot be written, or the cluster refuses or does not answer.
+/// The backup store cannot be written, or the cluster refuses or does not answer.
 pub(crate) fn back_up(place: &StoreLocation, cluster: &SourceCluster<'_>) -> anyhow::Result<(String, NewBackup)> {
     complete_or_take_backup(place, cluster, false, &mut None)
 }
@@ -329,7 +329,7 @@ fn complete_or_take_backup(
         match store.commit_backup(name, &taken.manifest) {
             Ok(()) => return Ok(unconfirmed.take().expect("it was just stored")),
             Err(error @ StoreError::Unavailable { .. }) => return Err(error.into()),
-            // A chunk may be missing, so a new backup follows.
+            // The earlier attempt may lack a data chunk, so take a new backup.
             Err(_) => {}
         }
     }

@@ -36,7 +36,7 @@ impl Retention {
         self.keep.is_some() || self.keep_for.is_some()
     }
 
-    /// Removes the backups that no rule keeps, after a backup of the time `now_ms`.
+    /// Removes the backups that no rule keeps. `now_ms` is the time of the backup that was just taken.
     pub(super) fn prune_backups(&self, place: &StoreLocation, now_ms: u64, follows: bool) -> anyhow::Result<()> {
         if !self.has_rules() {
             return Ok(());

@@ -1,5 +1,5 @@
-//! [`SearchCatalog`]: the search indexes and dictionaries of an export. None is dropped silently: if the RDB file cannot hold one, the commands that create
-//! it are printed.
+//! [`SearchCatalog`]: the search indexes and dictionaries of an export. If the RDB file cannot hold an index or dictionary, the commands
+//! that create it are printed.
 
 use bytes::Bytes;
 use dstore_search::{Dictionary, IndexDefinition, check_savable, save_dictionaries};

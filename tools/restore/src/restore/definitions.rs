@@ -1,4 +1,5 @@
-//! [`SearchDefinitions`]: reads the search catalog from restored data. Indexes and dictionaries are not keys, so export and undo must copy them separately.
+//! [`SearchDefinitions`]: reads the search catalog from restored data. Indexes and dictionaries are not keys, so export and undo must copy
+//! them separately.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

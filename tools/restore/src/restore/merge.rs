@@ -1,9 +1,9 @@
-//! [`MultiRangeRestore`]: restores the ranges of a backup, and their logs, into *target* ranges: the single range of a new cluster, or the ranges of one of its
-//! nodes. User keys contain no range id, so only range-local records, such as key counts and the expiry index, are rewritten. Splits and merges in
-//! the log do not change the targets.
+//! [`MultiRangeRestore`]: restores the ranges of a backup, and their logs, into *target* ranges: the single range of a new cluster, or the
+//! ranges of one of its nodes. User keys contain no range id, so only range-local records, such as key counts and the expiry index, are
+//! rewritten. Splits and merges in the log do not change the targets.
 //!
-//! During a split or a merge, a key's record in the expiry index may be in two ranges. Only the key's owner counts here. So the copying and
-//! trimming of those records changes nothing in the new index.
+//! During a split or a merge, a key's record in the expiry index may be in two ranges. Only the record in the range that owns the key
+//! counts here. So the copying and trimming of those records changes nothing in the new index.
 
 use std::collections::BTreeMap;
 use std::ops::{Bound, Range};
@@ -148,7 +148,7 @@ impl<'a> MultiRangeRestore<'a> {
             } else if local::range_of(key).is_none() {
                 stage.put(key, value)?;
             } else if local::decode_expiry(key).is_some() {
-                // During a split or merge, these include expiry records that are stored under the other range's id.
+                // During a split or merge, a range's backup includes expiry records that are stored under the other range's id.
                 batch.extend(self.targets.translate_expiry_index_write(
                     &span,
                     key,

@@ -3,8 +3,8 @@
 //! The node bootstraps like the first node of any new cluster, only with data: its range starts at the initial Raft position, which is in no log.
 //! So nothing of the old cluster's log, members or ids is needed. Until everything is written, no node starts on the directory.
 //!
-//! Several ranges are replayed up to a consistent snapshot, and [merged](merge) into one range. Alternatively, each of several nodes restores a
-//! [part] of them.
+//! Several ranges are replayed up to a consistent snapshot, and [merged](merge) into one range. Alternatively, each of several nodes
+//! restores a [subset](part) of the ranges.
 
 mod data;
 mod definitions;
@@ -115,8 +115,8 @@ enum ReplayExtent {
     Nothing,
     /// For a cluster with one range: replay the entries up to this time, in milliseconds since the Unix epoch.
     ToTime(u64),
-    /// For a cluster with several ranges: replay up to an archived restore point. If that is not a consistent snapshot, the second field resolves its
-    /// open transactions.
+    /// For a cluster with several ranges: replay up to a restore point, an archived set of log positions of all ranges. If those are not a
+    /// consistent snapshot, the second field resolves the open transactions.
     ToPoint(ReplayPlan, Option<TransactionResolution>),
     BetweenPoints(Box<LogPrefixes>),
 }
@@ -547,7 +547,7 @@ impl<'a> SingleRangeRestore<'a> {
         if level > LEVEL_MAX { Err(RestoreError::Level(level)) } else { Ok(()) }
     }
 
-    /// Copies the backup's records into the engine. Calls `show` with the size of each.
+    /// Copies the backup's records into the engine. Calls `show` with the size of each record.
     fn write_records(&self, show: &mut dyn FnMut(u64)) -> Result<(), RestoreError> {
         let mut stage = self.engine.stage(&self.spans)?;
         self.store.read_range_records::<RestoreError>(self.backup.1, |key, value| {

@@ -1,7 +1,7 @@
 //! [`NodeRestorePart`]: one node's share of a restore onto several nodes.
 //!
-//! The restores do not talk to each other. Each derives all ids, and the node of each range, from its part and from the backup. The
-//! cluster's id covers the restored state, so nodes with different states refuse each other.
+//! The nodes restore independently. Each derives all ids, and the node of each range, from its `--part` argument and the backup. The
+//! cluster's id depends on the restored state, so nodes with different states refuse each other.
 
 use std::cmp::Reverse;
 use std::fmt;
@@ -31,7 +31,7 @@ pub(super) struct NodeRestorePart {
 }
 
 impl NodeRestorePart {
-    /// Plans a restore onto `count` nodes, and returns one part for each node.
+    /// Plans a restore onto `count` nodes, and returns the `--part` value for each node.
     pub(super) fn plan_for_nodes(
         count: u16,
         (backup, manifest): (&str, &Manifest),

@@ -1,5 +1,5 @@
-//! [`WritePhase`]: writes the old keys of an undo to the running cluster, over several connections. Newer keys are deleted only afterwards, and only if no
-//! old key has failed.
+//! [`WritePhase`]: writes the old keys of an undo to the running cluster, over several connections. Newer keys are deleted only afterwards,
+//! and only if no old key has failed.
 
 use std::panic::resume_unwind;
 use std::sync::atomic::Ordering;

@@ -1,5 +1,5 @@
-//! [`ArchiveWatcher`]: follows the log archive during an undo, which must not revert newer changes. Most changes raise a key's version, but deletions and
-//! consumer group updates show only in the log.
+//! [`ArchiveWatcher`]: follows the log archive during an undo, which must not revert newer changes. Most changes raise a key's version, but
+//! deletions and consumer group updates show only in the log.
 
 use std::panic::resume_unwind;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -31,7 +31,7 @@ impl ArchiveWatcher<'_> {
         })
     }
 
-    /// Polls the log archive once before `work`, and in the background while it runs. A failed poll sets `is_stopped`.
+    /// Polls the log archive once before `work`, and in the background while `work` runs. A failed poll sets `is_stopped`.
     pub(super) fn watch_during(
         mut self,
         is_stopped: &AtomicBool,

@@ -1,5 +1,5 @@
-//! [`OutcomeCounts`]: counts the outcome of an undo for each key, and prints the progress and the summary. It keeps only a few key names, so its memory is
-//! bounded.
+//! [`OutcomeCounts`]: counts the outcome of an undo for each key, and prints the progress and the summary. It keeps only a few key names,
+//! so its memory is bounded.
 
 use dstore_config::terminal::say;
 use dstore_import::CappedListing;
@@ -25,7 +25,7 @@ const OUTCOME_LABELS: [(&str, &str); 8] = [
     ("newer", "NOT set back: they were written or deleted meanwhile, after the time in the first line"),
     ("failed", "FAILED"),
 ];
-/// The index of the first outcome in `ROWS` for which the summary also lists key names.
+/// From this index in `OUTCOME_LABELS` on, the summary also lists key names.
 const FIRST_OUTCOME_LISTING_KEYS: usize = 5;
 
 fn outcome_index(fate: &KeyOutcome) -> usize {

@@ -27,7 +27,7 @@ pub struct Digest {
     now_ms: i64,
     /// Maps a field's stored expiry time to the time that is hashed.
     deadline: fn(i64) -> i64,
-    /// The hashes of the names of the current group and consumer; none for the empty name.
+    /// The hashes of the names of the stream's current consumer group and consumer. `consumer` is `None` for an empty name.
     group: u64,
     consumer: Option<u64>,
     vectors: u64,
@@ -95,7 +95,8 @@ impl Digest {
         }
     }
 
-    /// Adds a part of a module's value, in any order. The value counts as a string, since [`Kind::Module`] stands for the types that the cluster lacks.
+    /// Adds a part of a module's value, in any order. The value counts as a string, since [`Kind::Module`] stands for the types that the
+    /// cluster lacks.
     pub fn add_module_part(&mut self, part: impl Hash) {
         self.add_unordered(Kind::String, part);
     }

@@ -17,7 +17,7 @@ pub trait ModuleValue {
     /// Adds the whole value to a digest.
     fn digest(&self, digest: &mut Digest);
 
-    /// Passes the commands to `sink` that create the value as the new key `to`.
+    /// Sends `sink` the commands that create the value as the new key `to`.
     fn pieces(&self, to: &Key, sink: &mut CommandSink<'_>) -> anyhow::Result<()>;
 }
 
@@ -39,7 +39,7 @@ fn decoder_for(start: &[u8]) -> Option<&'static ModuleDecoder> {
         .find(|decoder| (decoder.matches_prefix)(start))
 }
 
-/// Whether a value that begins with these bytes has to be kept for [`read`].
+/// Whether a value that begins with these bytes has to be buffered for [`decode`].
 pub fn matches_prefix(start: &[u8], string_bytes_max: usize) -> bool {
     start.len() <= string_bytes_max + JSON_OVERHEAD_BYTES_MAX && decoder_for(start).is_some()
 }

@@ -109,7 +109,7 @@ impl OldValue<'_> {
         Ok(digest)
     }
 
-    /// Passes the commands to `sink` that create the value as the new key `to`, without its deadline.
+    /// Sends `sink` the commands that create the value as the new key `to`, without its expiry time.
     pub fn emit_create_commands(&self, to: &Key, directory: &Path, sink: &mut CommandSink<'_>) -> anyhow::Result<()> {
         (types::transfer_ops_for(self.old.kind).pieces)(self, to, directory, sink)
     }

@@ -86,7 +86,7 @@ impl<'a> PageReader<'a> {
         match head::Kind::ALL.iter().find(|kind| name == kind.name()) {
             Some(kind) => (types::transfer_ops_for(*kind).digest_pages)(&mut self, key, digest)?,
             None if name == "none" => {}
-            // A type of a newer cluster must not pass for a missing key.
+            // A type that only a newer release knows must not be mistaken for a missing key.
             None => digest.set_unreadable(),
         }
         Ok(())

@@ -1,4 +1,4 @@
-//! Commands that create a large value piece by piece. Small values are restored at once from their encoded form.
+//! Splits a large value into several commands that create it. A small value needs only one RESTORE.
 
 use std::path::Path;
 

@@ -23,7 +23,7 @@ fn digest_pages(pages: &mut PageReader<'_>, key: &Key, digest: &mut Digest) -> a
     while let Some(pairs) = pages.next_scan_page("HSCAN")? {
         let deadlines = pages.call(&field_expiry_command(key, &pairs))?;
         for (pair, deadline) in pairs.chunks_exact(2).zip(parse_array(&deadlines)?) {
-            // -1 is no deadline, and -2 a field that has expired meanwhile.
+            // HPEXPIRETIME returns -1 for a field without a TTL, and -2 for a field that has expired since the HSCAN.
             let deadline_ms = Some(parse_integer(deadline)?).filter(|ms| *ms != -1).map(|ms| ms.max(1).cast_unsigned());
             digest.add(Element::Field { name: pair[0][..].into(), value: pair[1][..].into(), deadline_ms });
         }

@@ -12,7 +12,7 @@ use crate::pages::{PAGE_BYTES, PageReader, index_range_command};
 use crate::pieces::CommandSink;
 use crate::reply::parse_string;
 
-/// The size of the pieces of a long string.
+/// The size of the chunks in which a long string is copied.
 const CHUNK_BYTES: usize = 256 << 10;
 
 pub(super) const TRANSFER_OPS: TransferOps = TransferOps {

@@ -13,12 +13,12 @@ use crate::old_value::{OldValue, STRING_BYTES_MAX, VALUE_LIMIT_BYTES_MIN};
 use crate::pages::PageReader;
 use crate::pieces::CommandSink;
 
-/// Limits of one payload. The cluster adds all its elements in one log entry.
+/// Limits of one RESTORE or KV.VRESTORE payload, whose elements all go into one Raft log entry.
 const BATCH_ELEMENTS_MAX: usize = 256;
 const BATCH_BYTES_MAX: usize = 512 << 10;
 /// An upper bound on an element's size in a payload, without its strings and graph links.
 const ELEMENT_OVERHEAD_BYTES: usize = 64;
-/// A vector set with records of this size fits into one payload.
+/// A vector set whose stored size is at most this fits into one RESTORE payload.
 const SINGLE_PAYLOAD_SET_BYTES_MAX: u64 = 16 << 10;
 
 pub(super) const TRANSFER_OPS: TransferOps = TransferOps {
