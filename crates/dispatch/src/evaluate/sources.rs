@@ -429,6 +429,16 @@ impl EvaluationInputs {
     }
 }
 
+/// The ranges of user data that this node cannot read from a replica of its own.
+fn remote_user_ranges(cache: &RangeCache) -> Vec<RangeSource> {
+    let is_of_users = |span: &Range<Bytes>| key::is_users(&span.start) && !span.is_empty();
+    cache
+        .read_states()
+        .filter(|(range, state)| state.applied.is_none() && *range != METADATA_RANGE && is_of_users(&state.span))
+        .map(|(range, state)| RangeSource::remote(range, state.span.clone()))
+        .collect()
+}
+
 /// The commit permission and deduplication record of a forwarded request, for the Prepare at the range that forwarded
 /// it. None for other requests.
 pub(super) fn forwarded_request_record(Member { request, ticket }: &Member, done: &[Done]) -> Option<ForwardedRequest> {

@@ -96,13 +96,8 @@ impl<E: Engine> Node<E> {
                 }
             }
             messages::TRANSACT => {
-                self.gateway.dispatcher.handle_envelope(
-                    now,
-                    from,
-                    decode(body),
-                    &mut self.ranges,
-                    &mut self.outputs,
-                )?;
+                let envelope = decode(body);
+                self.gateway.dispatcher.handle_envelope(now, from, envelope, &mut self.ranges, &mut self.outputs)?;
             }
             number if number == FENCED.number => self.cluster.handle_fenced(now, from, decode(body)),
             number if number == AWAITED.number => self.handle_awaited(now, from, &decode(body)),

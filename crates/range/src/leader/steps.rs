@@ -216,43 +216,34 @@ impl Leader {
         &mut self,
         id: Id,
         part: Part,
-        context: &mut Context<'_, impl Engine>,
+        Context { now, replica, executor, .. }: &mut Context<'_, impl Engine>,
     ) -> Result<Response, ViewError> {
-        let (now, Leader { proposals, concurrency, participant, forwarded_requests, reshaper, .. }) =
-            (context.now, self);
+        let (now, Leader { proposals, concurrency, participant, forwarded_requests, reshaper, .. }) = (*now, self);
         if participant.has_record(id) || !participant.raise_vote_floor(id) {
             // Answer a repeated or late Prepare only after a Raft commit: an uncommitted entry may have
             // aborted the transaction.
             concurrency.unlock(Id { number: part.lock_number, ..id });
-            return Ok(participant.handle_recovery_probe(id, context.replica));
+            return Ok(participant.handle_recovery_probe(id, replica));
         }
         let mut locks = Locks::of(&part);
-        let has_its_portions = part.portions == concurrency.logged_chunk_count(Id { number: part.lock_number, ..id });
-        let checked = validation::validate_reads_and_unlock(
-            now,
-            id,
-            &part,
-            &locks.reads,
-            proposals,
-            concurrency,
-            context.replica,
-        )
-        .filter(|_| has_its_portions);
-        if let Err(refusal) = validation::check_watched(now, &part, proposals, concurrency, context.replica)? {
+        let has_all_chunks = part.portions == concurrency.logged_chunk_count(Id { number: part.lock_number, ..id });
+        let checked =
+            validation::validate_reads_and_unlock(now, id, &part, &locks.reads, proposals, concurrency, replica);
+        if let Err(refusal) = validation::check_watched(now, &part, proposals, concurrency, replica)? {
             return Ok(refusal);
         }
-        let own = Participant { range: context.replica.id(), term: proposals.term() };
+        let own = Participant { range: replica.id(), term: proposals.term() };
         if !part.participants.contains(&own)
-            || !checked.is_some_and(|was_locked| concurrency.may_lock(&locks, was_locked))
+            || !checked.is_some_and(|was_locked| has_all_chunks && concurrency.may_lock(&locks, was_locked))
             || reshaper.refuses_prepare(&locks)
-            || validation::may_have_read_expired_key(now, &part.assumptions, proposals, context.replica)
+            || validation::may_have_read_expired_key(now, &part.assumptions, proposals, replica)
         {
             return Ok(validation::conflict_vote(&part, &locks, participant, proposals, concurrency));
         }
-        if let Some(refusal) = forwarded_requests.check_forwarded_requests(id, &part, concurrency, context.replica) {
+        if let Some(refusal) = forwarded_requests.check_forwarded_requests(id, &part, concurrency, replica) {
             return Ok(refusal);
         }
-        if let Some(quota_state) = stricter_quota_state(&part.assumptions, part.assumptions.is_staged, context.executor)
+        if let Some(quota_state) = stricter_quota_state(&part.assumptions, part.assumptions.is_staged, executor)
             .filter(|_| !part.changes.is_empty())
         {
             return Ok(Response::Now(RefusalReason::OverQuota(quota_state).into()));
@@ -260,38 +251,37 @@ impl Leader {
         if versions::has_stale_versions(&part, proposals) {
             return Ok(Response::Now(RefusalReason::Overtaken(()).into()));
         }
-        feeds::renew_feeds(now, &part, proposals, concurrency, context.replica)?;
+        feeds::renew_feeds(now, &part, proposals, concurrency, replica)?;
         let Some((effect_bytes, feed_records)) =
-            portions::commit_bytes_upper_bound(&part, &locks.writes, proposals, context.replica)?
+            portions::commit_bytes_upper_bound(&part, &locks.writes, proposals, replica)?
         else {
             return Ok(CONFLICT);
         };
-        // Refuse a pipeline on keys with a change feed: the feed must show each command, but the transaction has only each
-        // key's last change.
+        // Refuse a pipeline on keys with a change feed: the feed must show each command, but the transaction has only each key's last change.
         if part.assumptions.is_pipeline && feed_records > 0 {
             return Ok(Response::Now(RefusalReason::Observed(()).into()));
         }
         let continues_chain = !deferred_finishes::chained_wakeup_keys(&part, concurrency).is_empty();
         let mut record = prepared_record_of(part, continues_chain);
-        let (bytes, bytes_max) = (record.encoded_len(), context.executor.settings().limits.entry_bytes_max);
+        let (bytes, bytes_max) = (record.encoded_len(), executor.settings().limits.entry_bytes_max);
         if bytes.max(effect_bytes) > bytes_max {
             return Ok(Response::Now(RefusalReason::TooLarge(()).into()));
         }
         if proposals.open_entry_bytes() + bytes > SHARED_ENTRY_BYTES_MAX.min(bytes_max) {
-            proposals.propose_open_entry(context.replica);
+            proposals.propose_open_entry(replica);
         }
         if let Some(held) = record.part.held.as_deref() {
             locks = held.into();
         }
-        if planted!(context.replica, SkipReadLocks) {
+        if planted!(replica, SkipReadLocks) {
             locks.reads = KeySet::default();
         }
         concurrency.lock_prepared(id, locks);
         forwarded_requests.mark_batch_prepared(Id { number: record.part.lock_number, ..id }, id);
-        versions::assign_transaction_versions(now, &mut record.part, feed_records, proposals, context.replica);
-        participant.log_record(now, id, Some(record), proposals, context.replica);
+        versions::assign_transaction_versions(now, &mut record.part, feed_records, proposals, replica);
+        participant.log_record(now, id, Some(record), proposals, replica);
         let yes = Verdict::Yes(Versions { continues_chain, ..Versions::default() });
-        Ok(if planted!(context.replica, VoteBeforeCommit) { Response::Now(yes) } else { Response::AfterCommit(yes) })
+        Ok(if planted!(replica, VoteBeforeCommit) { Response::Now(yes) } else { Response::AfterCommit(yes) })
     }
 }
 

@@ -105,23 +105,17 @@ impl Sweeper {
             (self.from.clone(), self.prefetches.next_io_mode(), records_per_sweep_max(&settings.limits));
         let mut resume = from.clone();
         for records in [records_max, 1] {
+            let owner = context.replica.state().range_and_spans();
             let view = UnlockedKeysView {
                 view: &proposals.view(io, context.replica),
                 concurrency,
-                end: &context.replica.state().range_and_spans().span.end,
+                end: &owner.span.end,
                 skipped_ms: Cell::new(u64::MAX),
             };
-            let sweep = match dstore_kv::sweep(
-                &view,
-                context.replica.state().range_and_spans(),
-                stamp,
-                from.clone(),
-                records,
-            ) {
+            let sweep = match dstore_kv::sweep(&view, owner, stamp, from.clone(), records) {
                 Err(ViewError::NotInMemory) => {
                     mark!(ColdSweep);
-                    let (owner, stamp) =
-                        (context.replica.state().range_and_spans().clone(), Stamp::from_ms(context.now.wall_ms()));
+                    let (owner, stamp) = (owner.clone(), Stamp::from_ms(context.now.wall_ms()));
                     self.prefetches.start(context.replica, context.scheduler, move |view| {
                         dstore_kv::sweep(view, &owner, stamp, from, records_max).map(drop)
                     });
@@ -144,14 +138,8 @@ impl Sweeper {
                 {
                     self.deadline = context.now.mono + SWEEP_BULK_INTERVAL;
                 }
-                context
-                    .executor
-                    .pool()
-                    .removed_key_counts()
-                    .expired
-                    .iter_mut()
-                    .zip(expired)
-                    .for_each(|(sum, more)| *sum += more);
+                let pool = context.executor.pool();
+                pool.removed_key_counts().expired.iter_mut().zip(expired).for_each(|(sum, more)| *sum += more);
                 return Ok(Some(sweep.more));
             }
         }
