@@ -20,7 +20,8 @@ pub enum StillBlockedReason {
 }
 
 impl StillBlockedReason {
-    /// Why the client keeps waiting after this result; none if the result is its reply. WRONGTYPE is ignored only if the client `has_waited`.
+    /// Why the client keeps waiting after the result `done`; `None` if `done` should be sent as the reply. A WRONGTYPE error keeps the
+    /// client waiting only if it was blocked before (`has_waited`).
     #[inline]
     pub fn from_result(work: &Work, done: &Done, has_waited: bool) -> Option<StillBlockedReason> {
         match (done, work) {
@@ -50,7 +51,7 @@ pub enum WakeCondition {
     AnyChange,
     /// A key whose [`Kind`] has this number.
     Kind(u32),
-    /// A new record in a change feed.
+    /// A new record in a change feed, the log of key changes that KV.WATCH reads.
     Feed,
 }
 
@@ -103,7 +104,7 @@ fn value_kind(record: Option<&[u8]>) -> Option<Kind> {
     Some(Head::decode(record?).ok()?.kind)
 }
 
-/// Whether a command waits for a consumer group. It gets an error as soon as the stream is gone or replaced.
+/// Whether the command is XREADGROUP, whose blocked client gets an error as soon as the stream is deleted or replaced.
 pub(crate) fn is_consumer_group_read(command: &Command) -> bool {
     command.spec.id == CommandId::XReadGroup
 }

@@ -24,7 +24,7 @@ pub(crate) struct SplitTracker {
     /// Dropping this handle cancels the counting job.
     _wanted: Arc<()>,
     tally: KeyStats,
-    /// The keys of the range's expiry index, deduplication records and feeds that have changed, and so must be copied again.
+    /// The changed keys among the range's expiry index, deduplication records and KV.WATCH change feeds. They must be copied again.
     changed: BTreeSet<Bytes>,
 }
 

@@ -25,7 +25,7 @@ pub enum NodeError {
         /// The affected range.
         range: RangeId,
     },
-    /// The record of a request cannot be decoded.
+    /// A request's deduplication record cannot be decoded.
     #[error("a request record of range {range} is damaged, or of a version this binary does not know")]
     RequestRecord {
         /// The affected range.
@@ -51,7 +51,7 @@ pub enum NodeError {
         crate::format::level::LEVEL_MAX
     )]
     Level {
-        /// The cluster's level.
+        /// The cluster's feature level, which determines the record formats in use.
         level: u32,
     },
     /// Entries are missing between the data and the log.

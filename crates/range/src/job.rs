@@ -73,7 +73,7 @@ impl<T> std::fmt::Debug for Job<T> {
     }
 }
 
-/// A background job of a range: a disk read, a long read or write, or a step of indexing.
+/// A background job of a range: a disk read, a background read or write, or a step of indexing.
 pub type RangeJob = Job<FinishedJob>;
 
 /// The result of a range's background job.
@@ -81,17 +81,17 @@ pub type RangeJob = Job<FinishedJob>;
 pub(crate) enum JobOutput {
     /// Nothing: the data is in memory now, or the result is no longer needed.
     Nothing,
-    /// The result of a long read.
+    /// The result of a background read.
     Answer(BackgroundReadResult),
-    /// A long read has not finished: it exceeds its limit, waits for memory, or is no longer needed.
+    /// A background read has not finished: it exceeds its limit, waits for memory, or is no longer needed.
     Stopped,
-    /// Long work needs keys of another range, or locked ones: it must run as a transaction.
+    /// The background command needs keys of another range, or locked keys, and so must run as a transaction.
     Refused(Refused),
     /// The reply that the prefetch of a single read has computed.
     Prefetched(Box<PrefetchedReply>),
     /// The records that a prefetch has read from the engine.
     Records(dstore_cache::Misses),
-    /// The result of a long write.
+    /// The result of a background write.
     Written(Box<BackgroundWriteResult>),
     /// A sample of keys for eviction: the progress of the scan, and the candidates found.
     EvictionSample(Box<(dstore_kv::Lap, Vec<dstore_kv::Candidate>)>),
@@ -120,7 +120,7 @@ pub(crate) struct PrefetchedReply {
     pub(crate) frozen_at: EngineWrites,
 }
 
-/// The result of a long read.
+/// The result of a background read.
 #[derive(Debug)]
 pub(crate) struct BackgroundReadResult {
     /// The cost of the read, as counted by its `Meter`.
@@ -134,16 +134,16 @@ pub(crate) struct BackgroundReadResult {
     pub(crate) cursors: Cursors,
 }
 
-/// The result of a long write.
+/// The result of a background write.
 #[derive(Debug)]
 pub(crate) struct BackgroundWriteResult {
-    /// The write's reply and changes. None if it has exceeded its read limit, or if its reply waits for memory.
+    /// The write's reply and changes. `None` if the write has exceeded its read limit, or must wait for memory for its reply.
     pub(crate) outcome: Option<Outcome>,
     /// The records of large new values, which are logged before the changes in `outcome`.
     pub(crate) staged: StagedValues,
     /// The commands that the write's scripts have called, for statistics, MONITOR and client tracking.
     pub(crate) script_calls: Option<Box<ScriptCalls>>,
-    /// The timestamp of the evaluation. The versions of the written keys start here.
+    /// The timestamp of the evaluation, which is also the lowest version number given to a written key.
     pub(crate) stamp: Stamp,
     /// The write's read set and write set.
     pub(crate) locks: Locks,

@@ -12,11 +12,11 @@ use super::contention_routes::ContentionRoutes;
 use crate::cache::RangeCache;
 use crate::search::indexes::searched_index;
 
-/// A pipeline with this many runs (consecutive commands for one range) joins a batch across ranges. That takes one commit instead of one for each
-/// run.
+/// A pipeline with this many runs (consecutive commands for one range) joins a cross-range batch: one transaction with the requests of many
+/// clients. That takes one commit instead of one for each run.
 const CROSS_RANGE_RUNS_MIN: usize = 3;
 
-/// The receiver of a sub-batch.
+/// The receiver of a sub-batch: the commands of one connection that are sent together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Target {
     /// The leader of a range, on any node.
@@ -44,7 +44,7 @@ impl Router {
         }
     }
 
-    /// How many leading items of a pipeline should join a batch across ranges, instead of being sent range by range; may be 0.
+    /// How many leading items of a pipeline should run in a shared cross-range transaction, instead of range by range; may be 0.
     pub(super) fn cross_range_prefix_len<'a>(&self, items: impl Iterator<Item = &'a Item>) -> usize {
         let (mut count, mut runs, mut last) = (0, 0, None);
         for place in joining(items).map(|item| self.owner_position(&item.work)) {
@@ -75,7 +75,7 @@ impl Router {
         self.forward_target(batch, None)
     }
 
-    /// Records the keys that a batch writes or may block on, when it is forwarded to `home`.
+    /// Records the keys that a batch writes or may block on. `home` is the range whose leader will coordinate the batch.
     #[inline(never)]
     pub(super) fn record_forwarded_keys(&mut self, now: Time, batch: &Batch, home: RangeId) {
         self.homes
@@ -89,8 +89,8 @@ impl Router {
         }
     }
 
-    /// The range whose leader should coordinate a contended cross-range request. The lowest candidate wins; none if it
-    /// has no leader.
+    /// The range whose leader should coordinate a contended cross-range request: the lowest id among `contended` and the ranges known to
+    /// serialize the request's keys. `None` if there is no such range with a leader, or the request cannot be forwarded.
     pub(super) fn forward_target(&self, batch: &Batch, contended: Option<RangeId>) -> Option<RangeId> {
         let writes = batch.writes();
         let home_for = |data_key: &[u8]| {

@@ -1,4 +1,4 @@
-//! Notes how long sub-batches have waited for a leader, or for its answer.
+//! Records how long sub-batches (commands of one connection that are sent together) wait for a leader, or for the leader's answer.
 
 use std::time::Duration;
 
@@ -24,13 +24,14 @@ impl SubBatch {
 }
 
 impl Sender {
-    /// Sets the threshold for slow requests. With none, no request counts as slow.
+    /// Sets the threshold for slow requests. If `slow_after` is `None`, no request counts as slow.
     pub fn set_slow_request_threshold(&mut self, slow_after: Option<Duration>) {
         // Use half the threshold, because a leader on another node cannot know how long the network takes.
         self.late_after_ns = slow_after.and_then(|after| u64::try_from(after.as_nanos() / 2).ok()).unwrap_or(u64::MAX);
     }
 
-    /// The arrival time of the oldest request that waits for a leader. Blocking commands count as new: they may have waited for data.
+    /// The arrival time of the oldest request that waits for a leader. A blocking command counts as arriving `now`, because it may have
+    /// spent the earlier time waiting for data.
     pub fn awaiting_leader_since(&self, now: Time) -> Option<Time> {
         let held = self.retries.held.iter().filter_map(|id| Some(&self.sub_batch(*id)?.batch));
         held.map(|batch| if batch.waiting_command().is_some() { now } else { batch.items[0].arrived }).min()

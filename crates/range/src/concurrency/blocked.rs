@@ -33,7 +33,7 @@ use crate::executor::prefetch::PrefetchState;
 use crate::job::Token;
 use crate::scheduler::{ResumeAction, Scheduler, Task, WaitReason};
 
-/// A client's position: its arrival time, and the token of its batch.
+/// A client's position in a key's wait queue: its arrival time, then the token (id) of its batch.
 pub(crate) type QueuePosition = (Time, Token);
 
 /// The blocked clients, indexed by key and by deadline: batches that wait here with [`WaitReason::Key`], and clients that wait at coordinators.
@@ -254,7 +254,7 @@ impl BlockedClients {
         self.clients.get(&token)?.home
     }
 
-    /// The range that has forwarded the clients blocked on a key, if it is the same for the first and the last of them.
+    /// The range whose leader has forwarded both the first and the last client blocked on a key; `None` if no one range has.
     pub(crate) fn forwarding_range_of_key(&self, data_key: &[u8]) -> Option<RangeId> {
         let mut homes = self.waiters_for_key(data_key).map(|token| self.forwarding_range_of_client(token));
         homes.next()?.filter(|first| homes.next_back().is_none_or(|last| last == Some(*first)))

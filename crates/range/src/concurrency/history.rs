@@ -25,8 +25,8 @@ pub(crate) struct KeyChangeHistory {
     batch: Option<Arc<Id>>,
     /// Whether changes are recorded even while the history is not pinned.
     is_permanent: bool,
-    /// While a long write pins the history: its read timestamp, and the keys of all later changes that were dropped
-    /// from `changes`.
+    /// While a background write pins the history: the write's read timestamp, and the keys of all later changes that were dropped from
+    /// `changes`.
     pin: Option<(Stamp, KeySet)>,
 }
 
@@ -62,7 +62,7 @@ impl KeyChangeHistory {
         KeyChangeHistory { begins, changes: VecDeque::new(), bytes: 0, batch: None, is_permanent: true, pin: None }
     }
 
-    /// A history that records changes only while it is pinned. An unsplit range validates nothing but its own long writes.
+    /// A history that records changes only while it is pinned. An unsplit range validates nothing but its own background writes.
     pub(crate) fn recording_only_when_pinned() -> KeyChangeHistory {
         KeyChangeHistory { is_permanent: false, ..KeyChangeHistory::new(Stamp::from_u64(u64::MAX)) }
     }
@@ -87,7 +87,7 @@ impl KeyChangeHistory {
         }
     }
 
-    /// Attributes the next operations to the commit of this cross-range batch, or to none.
+    /// Attributes the next operations to the commit of this cross-range batch. `None` ends the attribution.
     pub(super) fn set_committing_batch(&mut self, batch: Option<Id>) {
         self.batch = batch.map(Arc::new);
     }

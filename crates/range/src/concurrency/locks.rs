@@ -8,10 +8,10 @@ use dstore_transaction::{LockBag, Locks};
 
 use crate::job::Token;
 
-/// The transaction or long write that holds an unreplicated (in-memory) lock, or waits for one.
+/// The transaction or background write that holds an unreplicated (in-memory) lock, or waits for one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum LockHolder {
-    /// A long write of this leader, by the token of its batch.
+    /// A background write of this leader, by the token of its batch.
     LongWrite(Token),
     /// A transaction at some node's coordinator.
     Transaction(Id),
@@ -30,9 +30,9 @@ pub(crate) enum LockOwner {
     Unreplicated(LockHolder),
     /// A prepared transaction. Only these locks are in the log too.
     Prepared(Id),
-    /// A woken client that stays first in a key's wait queue, since its transaction may need several attempts.
-    /// Single-range commands and blocked clients wait for it. Unreplicated locks do not, so the client can wait for
-    /// locks in any range without a deadlock.
+    /// Reserves keys for a woken client, which stays first in their wait queues since its transaction may need several attempts.
+    /// Single-range commands and other blocked clients wait for the reservation. Requests for unreplicated locks ignore it, so the woken
+    /// client can wait for locks in any range without a deadlock.
     Turn(LockHolder),
 }
 
@@ -49,7 +49,7 @@ pub(super) struct LockTable {
 }
 
 impl LockTable {
-    /// Whether a long write has locks.
+    /// Whether a background write has locks.
     pub(super) fn has_background_write(&self) -> bool {
         matches!(self.owners.keys().next(), Some(LockOwner::Unreplicated(LockHolder::LongWrite(_))))
     }
@@ -103,8 +103,8 @@ impl LockTable {
             && (!locks.only_pause_range() || self.owners.keys().any(|owner| self.blocks(*owner, locks)))
     }
 
-    /// Whether `locks` must wait for `owner`. A metadata change does not wait for in-doubt transactions, unless they change metadata
-    /// too: they were evaluated before it, and keep their keys locked until they end.
+    /// Whether `locks` must wait for `owner`. A metadata change does not wait for in-doubt transactions, unless they change metadata too:
+    /// those transactions were evaluated before the change, and keep their keys locked until they end.
     fn blocks(&self, owner: LockOwner, locks: &Locks) -> bool {
         self.locks_of(owner).is_some_and(|held| match owner {
             LockOwner::Turn(_) => false,

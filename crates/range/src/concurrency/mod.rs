@@ -59,7 +59,7 @@ pub(crate) struct Validation {
 pub(crate) enum Blocker {
     /// A prepared transaction whose outcome is overdue.
     InDoubt(Id),
-    /// A long write or a long transaction.
+    /// A background write or a long transaction.
     LongWork(LockOwner),
 }
 
@@ -137,8 +137,8 @@ impl ConcurrencyManager {
         }
     }
 
-    /// [`ConcurrencyManager::record_changes`] for changes that were evaluated at the earlier `stamp`. WATCH treats them
-    /// as made after `last`, the log's last timestamp.
+    /// Records created and deleted keys, and written keys that clients wait for, when the changes were evaluated at the earlier `stamp`.
+    /// WATCH treats the changes as made after `last`, the log's last timestamp.
     pub(crate) fn record_late_changes(&mut self, changes: &Changes, stamp: Stamp, last: Stamp, applied: Stamp) {
         self.absent.begin_entry(Stamp::from_u64(last.as_u64() + 1), applied);
         self.record_changes(changes, stamp, applied);
@@ -154,7 +154,7 @@ impl ConcurrencyManager {
         }
     }
 
-    /// Attributes the next writes to the commit of this cross-range batch, or to none.
+    /// Attributes the next writes to the commit of this cross-range batch. `None` ends the attribution.
     pub(crate) fn set_committing_batch(&mut self, batch: Option<Id>) {
         self.history.set_committing_batch(batch);
     }
@@ -210,7 +210,7 @@ impl ConcurrencyManager {
         self.history.changed_keys(since, after)
     }
 
-    /// Keeps the history back to `last`, the log's last timestamp, at which a long write will read. The pin ends with
+    /// Keeps the history back to `last`, the log's last timestamp, at which a background write will read. The pin ends with
     /// the write's attempt.
     pub(crate) fn pin_history(&mut self, last: Stamp) {
         self.history.pin(last);
@@ -232,7 +232,7 @@ impl ConcurrencyManager {
         self.unreplicated.can_accept_lock_request(id)
     }
 
-    /// The reason why these locks would not be granted soon.
+    /// The in-doubt transaction or long-running work that these locks would wait for, if any.
     pub(crate) fn blocker(&self, locks: &Locks) -> Option<Blocker> {
         if !self.locks.conflicts_with(locks) {
             return None;
@@ -264,7 +264,7 @@ impl ConcurrencyManager {
         self.enqueue_unless_free(subject.id.into(), locks, yields)
     }
 
-    /// Requests the unreplicated lock of a long write. It is granted at once if the keys are free, and queued otherwise.
+    /// Requests the unreplicated lock of a background write. It is granted at once if the keys are free, and queued otherwise.
     pub(crate) fn request_background_write_lock(&mut self, token: Token, locks: Locks) {
         self.unlock(LockHolder::LongWrite(token));
         if let Some(locks) = self.enqueue_unless_free(LockHolder::LongWrite(token), locks, false) {
@@ -301,8 +301,8 @@ impl ConcurrencyManager {
         (free, Some(taken))
     }
 
-    /// Grants a transaction its locks. Returns the timestamp that it must read at or after: `fixed`, or that of the
-    /// keys' last change.
+    /// Grants a transaction its locks. Returns the earliest timestamp at which the transaction may read: `fixed` if given, otherwise that
+    /// of the keys' last change.
     pub(crate) fn grant(&mut self, id: Id, locks: Locks, applied: Stamp, fixed: Option<Stamp>) -> Stamp {
         let changed_at = fixed.unwrap_or_else(|| self.history.last_change_timestamp(&locks.reads, applied, |_| false));
         // A coordinator already knows the writes of its own batches, so it need not wait until they are applied.
@@ -316,15 +316,15 @@ impl ConcurrencyManager {
         needs
     }
 
-    /// Grants free locks to a long write. The write needs no timestamp, because each attempt first waits until the
+    /// Grants free locks to a background write. The write needs no timestamp, because each attempt first waits until the
     /// whole log is applied.
     pub(crate) fn grant_to_background_write(&mut self, token: Token, locks: Locks) {
         self.locks.lock(LockOwner::Unreplicated(LockHolder::LongWrite(token)), locks);
         self.unreplicated.set_state(LockHolder::LongWrite(token), LockState::Granted(Stamp::ZERO));
     }
 
-    /// Dequeues the unreplicated locks that no longer conflict. Grants those of long writes, and returns those of transactions for the
-    /// caller to grant.
+    /// Dequeues the unreplicated locks that no longer conflict. Grants those of background writes, and returns those of
+    /// transactions for the caller to grant.
     pub(crate) fn dequeue_grantable_locks(&mut self) -> Vec<(Subject, Locks)> {
         let mut ready = Vec::new();
         for (holder, locks) in self.unreplicated.dequeue_grantable(&self.locks) {
@@ -352,7 +352,7 @@ impl ConcurrencyManager {
         self.lock_status(id.into())
     }
 
-    /// Releases a holder's unreplicated lock, or its place in a wait queue. For a long write, also unpins the change history.
+    /// Releases a holder's unreplicated lock, or its place in a wait queue. For a background write, also unpins the change history.
     pub(crate) fn unlock(&mut self, holder: impl Into<LockHolder>) {
         let holder = holder.into();
         if let Some(LockState::Blocked(token)) = self.unreplicated.release(holder, &mut self.locks) {

@@ -1,10 +1,12 @@
-//! [`UnreplicatedLocks`]: locks that exist only in a leader's memory. They let a transaction or a long write succeed after a conflict.
+//! [`UnreplicatedLocks`]: locks that exist only in a leader's memory. They let a transaction or a background write succeed after
+//! a conflict.
 //!
-//! An unreplicated lock may end at any time: validation does not rely on it unless it still exists. Coordinators wait for locks in the
+//! An unreplicated lock may end at any time, so validation first checks that the lock still exists. Coordinators wait for locks in the
 //! order of the ranges, and each range grants them in the order of arrival. So no transaction starves. A coordinator that has asked
 //! several ranges in parallel releases its locks in later ranges while it is queued, so no deadlock lasts.
 //!
-//! A lock that waits for a long write or long transaction is *parked*: it keeps its place, but others may overtake it until that work ends.
+//! A lock that waits for a background write or long transaction is *parked*: it keeps its place, but others may overtake it until
+//! that work ends.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -42,7 +44,7 @@ pub(super) enum LockState {
 
 #[derive(Debug, Default)]
 struct UnreplicatedLock {
-    /// Identifies the transaction in answers to its coordinator. Unused for a long write, which gets no answers.
+    /// Identifies the transaction in answers to its coordinator. Unused for a background write, which gets no answers.
     subject: Subject,
     state: LockState,
     renewed_at: Time,
@@ -79,7 +81,7 @@ impl UnreplicatedLocks {
         self.all.insert(subject.id.into(), lock);
     }
 
-    /// Changes the state of a lock that is not queued, or adds the lock of a long write.
+    /// Changes the state of a lock that is not queued, or adds the lock of a background write.
     pub(super) fn set_state(&mut self, holder: LockHolder, state: LockState) {
         if let LockState::Queued(locks) = &state {
             mark!(HoldQueued);
@@ -94,7 +96,7 @@ impl UnreplicatedLocks {
         self.all[&id.into()].subject
     }
 
-    /// Whether a lock belongs to a cross-range batch.
+    /// Whether a lock belongs to a cross-range batch: one transaction with the requests of many clients.
     pub(super) fn is_for_batch(&self, id: Id) -> bool {
         self.all.get(&id.into()).is_some_and(|lock| lock.is_for_batch)
     }
@@ -150,7 +152,7 @@ impl UnreplicatedLocks {
         self.queued.forbids(data_key, locks)
     }
 
-    /// The long write or long transaction that these locks would wait for.
+    /// The background write or long transaction that these locks would wait for.
     pub(super) fn long_running_blocker(&self, locks: &Locks, table: &LockTable) -> Option<LockOwner> {
         let is_long = |owner: &LockOwner| match owner {
             LockOwner::Unreplicated(LockHolder::LongWrite(_)) => true,
@@ -162,7 +164,7 @@ impl UnreplicatedLocks {
         table.owners().find(|(owner, held)| is_long(owner) && held.conflict_with(locks)).map(|(owner, _)| *owner)
     }
 
-    /// Lets others overtake a queued lock (parks it), if it waits for a long write or long transaction.
+    /// Lets others overtake a queued lock (parks it), if it waits for a background write or long transaction.
     pub(super) fn park_if_behind_long_running(&mut self, id: Id, table: &mut LockTable) {
         if let Some(UnreplicatedLock {
             state: LockState::Queued(locks),

@@ -1,7 +1,7 @@
 //! [`BackgroundEvaluation`]: the read limit, memory reservation and cancellation of an evaluation that runs on a background thread,
 //! because it would stall the event loop.
 //!
-//! Long reads, long writes and long cross-range transactions all use it, over an [engine snapshot](snapshot_for). The
+//! Background reads, background writes and long cross-range transactions all use it, over an [engine snapshot](snapshot_for). The
 //! caller only schedules the evaluation.
 
 use std::sync::{Arc, Weak};
@@ -58,8 +58,8 @@ impl BackgroundEvaluation {
         BackgroundEvaluation { cancel_handle: Arc::downgrade(&handle.0), claim, read_bytes_max }
     }
 
-    /// Caps an unlimited read-only evaluation at the read limit of write commands. Used when the range's background
-    /// writes queue behind it.
+    /// Caps an unlimited read-only evaluation at the read limit of write commands. Used when the range's background writes must wait for
+    /// this evaluation.
     pub(crate) fn with_write_command_read_limit(self) -> BackgroundEvaluation {
         BackgroundEvaluation {
             read_bytes_max: if self.read_bytes_max == u64::MAX {

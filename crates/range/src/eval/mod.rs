@@ -260,9 +260,8 @@ impl<'a> Evaluator<'a> {
         }
     }
 
-    /// Evaluates `work` optimistically at timestamp `stamp`, while other writes go on. Returns the outcome, the records
-    /// of large new values that must be logged before it, and the read set. The outcome may commit only if the leader
-    /// validates the read set.
+    /// Evaluates `work` optimistically at timestamp `stamp`, while other writes go on. Returns the outcome, the records of large new values
+    /// (to be logged before the outcome's changes), and the read set. The outcome may commit only if the leader validates the read set.
     pub fn evaluate_optimistically(
         &mut self,
         work: &Work,

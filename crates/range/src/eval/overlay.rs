@@ -9,7 +9,7 @@ use dstore_cache::KeyMap;
 use dstore_kv::{Bounds, Layer};
 use dstore_storage::{Direction, LogIndex, WriteOp};
 
-/// With each proposed log entry, `keys_peak` shrinks by `keys_peak / PEAK_DECAY_DIVISOR`. The division rounds down, so
+/// With each proposed log entry, `keys_peak` shrinks by `keys_peak / KEYS_PEAK_DECAY_DIVISOR`. The division rounds down, so
 /// the decay stops just below this many keys.
 const KEYS_PEAK_DECAY_DIVISOR: usize = 32;
 
@@ -85,8 +85,8 @@ impl Overlay {
         }
     }
 
-    /// Adds `op` as operation `position` of entry `index`. If an earlier operation of the same entry wrote the same key, and
-    /// no operation between them depends on the order, returns that operation's position: `op` replaces it there.
+    /// Adds `op` as operation `position` of entry `index`. If an earlier operation of the same entry wrote the same key, and no operation
+    /// between them depends on the order, returns the earlier position, which the caller overwrites with `op`.
     pub(crate) fn add(&mut self, op: &WriteOp, index: LogIndex, position: usize) -> Option<usize> {
         let (key, value) = match op {
             WriteOp::Put { key, value } => (key, Some(value.clone())),

@@ -18,7 +18,7 @@ pub struct OverlayView<'a, E: ?Sized> {
     pub(crate) engine: &'a E,
     pub(crate) overlay: Option<&'a Overlay>,
     pub(crate) io: IoMode,
-    /// Restricts reads to the range's own unlocked keys. If none, all data of the node is visible.
+    /// Restricts reads to the range's own unlocked keys. Without this restriction, all data of the node is visible.
     pub(crate) ownership: Option<&'a Ownership>,
 }
 

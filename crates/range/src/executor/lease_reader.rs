@@ -54,7 +54,7 @@ impl<E: Engine> LeaseReader<E> {
     }
 
     /// Answers a [simple read](is_simple_read) that arrived before `now`; none if the event loop must answer it. For a sampled read,
-    /// also returns its range: pass the command to that range's [`count_read`](crate::Range::record_lease_read).
+    /// also returns its range: pass the command to that range's [`record_lease_read`](crate::Range::record_lease_read).
     pub fn read(&mut self, now: Now, command: &Command) -> Option<(Reply, Option<RangeId>)> {
         let first_key = key::encode_buf(command.db, command.args.get(1).filter(|_| command.args.len() <= ARGS_MAX)?);
         // Pins the cache before loading the lease. In the other order, the lease could describe an older state than the

@@ -3,7 +3,7 @@
 //! ```text
 //!  read exceeds the event loop's limit ──> leadership confirmed ──> queued ──> engine snapshot
 //!                                                                                    │
-//!    reply <── handle_read <── evaluation on a background thread <── Output::Read <──┘
+//!    reply <── handle_job_result <── run on a background thread <── Output::Read <───┘
 //!                  └── a key has just expired ──> the current time is logged ──> queued again
 //! ```
 //!

@@ -340,7 +340,8 @@ impl Executor {
         })
     }
 
-    /// Like `read`, but also sees the committed transactions in `decided`, and ignores the locks of the aborted ones.
+    /// Runs read-only `work` over the applied state plus the changes of the committed transactions in `decided`. Only the locks of
+    /// transactions whose outcome is unknown block the read.
     pub(crate) fn read_with_txn_outcomes(
         &mut self,
         now: Now,

@@ -4,7 +4,7 @@
 //! ```text
 //!  evaluation ── not in memory ──> parked ── Output::Read ──> a prefetch, on a thread that may wait
 //!      ^                                                              │
-//!      └──────────────────── handle_read <────────────────────────────┘  what it has read is in the engine's cache now
+//!      └───────────────── handle_job_result <─────────────────────────┘  the records are in the engine's cache now
 //! ```
 //!
 //! A *prefetch* runs the same evaluation directly on the engine, below the write buffer, and drops the result. It only loads the data that

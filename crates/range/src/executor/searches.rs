@@ -4,8 +4,8 @@
 use dstore_resp::CommandId;
 use dstore_wire::{NodeLimits, Work};
 
-/// A search counts as costly from the event loop's read limit divided by this number. That is about twice the cost of
-/// handing it to another thread.
+/// A search counts as costly once it reads 1/N of the event loop's read limit. That is about twice the cost of handing the search to
+/// another thread.
 const COSTLY_SEARCH_DIVISOR: u64 = 8;
 /// If recent searches cost more than this multiple of the loop's read limit, the next one is still tried on the loop. The attempt costs
 /// little by comparison, and saves a cheap search from queueing behind long ones.

@@ -44,10 +44,10 @@ pub struct Entry {
 /// Why a payload is rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EntryError {
-    /// Written by a version that this one does not know.
+    /// The payload has a format version that this build does not know.
     #[error("the entry has format {0}, this binary knows {VERSION}")]
     UnknownVersion(u8),
-    /// An operation that this version does not know.
+    /// The payload has a kind of operation that this build does not know.
     #[error("operation {0} of the entry has unknown kind {1}")]
     UnknownOperation(u32, u8),
     /// The payload is too short or too long.

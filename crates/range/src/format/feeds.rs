@@ -12,7 +12,7 @@ use dstore_storage::{RangeId, WriteOp};
 
 use super::spans::UNSPLIT_FEEDS_RANGE;
 
-/// The key under which a range stores a record of [`feed`].
+/// The engine key under which a range stores the KV.WATCH change feed record `key`; see [`feed`].
 pub(crate) fn stored_key(range: RangeId, key: &[u8]) -> Bytes {
     if range == UNSPLIT_FEEDS_RANGE { Bytes::copy_from_slice(key) } else { local::feed_key(range, key) }
 }
@@ -74,7 +74,7 @@ pub(crate) fn to_range_local_op(range: RangeId, mut op: WriteOp) -> WriteOp {
     op
 }
 
-/// [`dstore_kv::sweep_feeds`] for the change feeds of a range.
+/// Returns the operations that delete a range's unused change feeds, and up to `max` feed records that are outdated at `now_ms`.
 pub(crate) fn sweep(view: &dyn View, range: RangeId, now_ms: u64, max: usize) -> Result<Vec<WriteOp>, ViewError> {
     let ops = dstore_kv::sweep_feeds(&LocalFeeds { view, range }, now_ms, max)?;
     Ok(ops.into_iter().map(|op| to_range_local_op(range, op)).collect())

@@ -4,16 +4,16 @@
 //! level 1    hashes, lists, sets and sorted sets
 //! level 2    streams, scripts and functions
 //! level 3    users
-//! level 4    members of sorted sets that are counted late
+//! level 4    deferred counting of sorted set members
 //! level 5    SCAN cursors of 53 bits; the record of replicas that differ
-//! level 6    several ranges: shapes, plans and transactions
+//! level 6    several ranges: descriptors, split and merge plans, and transactions
 //! level 7    nodes with only some ranges: the policy, assignments, and tombstones of dropped replicas
 //! level 8    the commands and options of Redis 8, and what they store
 //! level 9    quotas for databases, counts of keys with an expiry, HOTKEYS, users that are limited to databases
 //! level 10   forwarding of contended requests, with their deduplication records; scatter-gather reads; prefixes that stay together; order-by-key
 //! level 11   transactions that their coordinator can revoke; changes of the metadata and of ranges while a range is down
 //! level 12   JSON documents; definitions of indexes
-//! level 13   sections of indexes; suggestions and dictionaries
+//! level 13   stored search indexes; suggestions and dictionaries
 //! level 14   vector sets; FT.HYBRID; KV.SIZES; the records of evictions and of the last backup; copies of the console's history
 //! level 15   data directories that record the level they need
 //! level 16   pages for the short members of hashes, sets and sorted sets
@@ -51,7 +51,7 @@ const SHORT_SCAN_CURSORS: u32 = 5;
 /// The level that adds a stored list of the replicas that failed a consistency check.
 pub(crate) const SUSPECT_REPLICAS: u32 = 5;
 
-/// The level that adds the placement of ranges on some of the nodes. Sharding needs it, and the operator's consent.
+/// The level that adds the placement of ranges on some of the nodes. Sharding needs both this level and the operator's consent.
 pub const PLACEMENT: u32 = 7;
 
 /// The level that adds the commands and options of Redis 8, and what they store.

@@ -119,7 +119,7 @@ impl DedupRecord {
         number.checked_sub(self.first).is_some_and(|at| at < self.done.len() as u64)
     }
 
-    /// Whether the record is newer than the batch that begins at `first`. If so, that batch was answered already.
+    /// Whether the record is newer than the batch whose first sequence number is `first`. If so, that batch was answered already.
     pub(crate) fn is_newer_than_batch(&self, first: u64) -> bool {
         self.first > first
     }

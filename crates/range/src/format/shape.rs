@@ -96,7 +96,7 @@ pub struct AbsorbedRange {
     /// The absorbed range's id.
     #[prost(uint64, tag = "1")]
     pub range: u64,
-    /// A node's replica of the absorbed range must apply this entry before the node merges it.
+    /// The entry that froze the absorbed range. A node's replica of that range must apply the entry before the node does the merge.
     #[prost(message, required, tag = "2")]
     pub seal: FreezePoint,
 }
@@ -165,8 +165,8 @@ impl LocalDescriptor {
         }
     }
 
-    /// The other range of a split or merge in progress. This range temporarily owns its expiry index, deduplication
-    /// records and change feeds.
+    /// The other range of a split or merge in progress. This range temporarily owns the other range's expiry index, deduplication records
+    /// and change feeds.
     pub fn split_merge_partner(&self) -> Option<RangeId> {
         if let Some(SplitMergePhase::Dividing(child)) = self.phase {
             Some(RangeId(child))

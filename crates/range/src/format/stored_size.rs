@@ -1,6 +1,7 @@
 //! [`StoredSize`]: the size of a range as `maxmemory` counts it. Stored only if the key space is split.
 //!
-//! There is one record for each database, so that FLUSHDB takes constant time. The leader writes it in the entry that changes the data.
+//! There is one record for each database, so that FLUSHDB takes constant time. The leader updates the record in the log entry that changes
+//! the data.
 
 use bytes::Bytes;
 use dstore_kv::{PerDatabase, View, ViewError};

@@ -19,9 +19,9 @@ use crate::job::{JobOutput, Token};
 /// The progress of sending key access statistics to the replicas that lack them.
 #[derive(Debug, Default)]
 pub(super) struct AccessStatsSync {
-    /// The replicas that are up to date or are being updated. None until the first `step`.
+    /// The replicas that are up to date or are being updated. `None` until `start_next_scan` first lists the replicas.
     informed: Option<BTreeSet<NodeId>>,
-    /// The replicas that are receiving the statistics. The scan for them resumes at the key `next`.
+    /// The replicas that are receiving the statistics. The scan of the statistics resumes at the key `next`.
     listeners: Vec<NodeId>,
     next: Bytes,
     running: Option<Token>,

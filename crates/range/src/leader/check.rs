@@ -2,8 +2,8 @@
 //!
 //! ```text
 //!  leader: an entry that changes nothing but the range's check record ──> log ──> every replica
-//!  replica: applies it, and at once freezes the data ──> Output::Checksum ... handle_checksum ──> SUM to the leader
-//!  leader: all have answered, or some do not ──> CheckStatus, an error in the log if they differ
+//!  replica: applies it, and at once takes a snapshot ──> Output::Checksum ... handle_checksum ──> SUM to the leader
+//!  leader: all have answered, or some do not ──> ConsistencyCheckStatus, an error in the log if they differ
 //!  leader: stores the suspects in the range, so that every node reports them, also after elections and restarts
 //! ```
 //!
@@ -44,9 +44,9 @@ pub struct ConsistencyCheckStatus {
     pub missing: BTreeSet<u64>,
     /// Whether the comparison of checksums has ended.
     pub finished: bool,
-    /// The comparison of the indexes with their documents, which follows. None if the range has no index.
+    /// The result of the second phase, which compares the search indexes with their documents. `None` if the range has no index.
     pub indexes: Option<IndexVerdict>,
-    /// The keys that are compared; None for all.
+    /// The span of keys that is compared; `None` means all keys.
     pub span: Option<std::ops::Range<Bytes>>,
     begun: Time,
 }
@@ -159,7 +159,7 @@ impl ConsistencyCheckStatus {
         self.sums.iter().filter(|(_, sum)| Some(key(sum)) != most).map(|(node, _)| *node).collect()
     }
 
-    /// The nodes whose replicas cannot be trusted after this check, given those from `before` it. A suspect is cleared only by a
+    /// The nodes whose replicas cannot be trusted after this check, given the earlier suspects `before`. A suspect is cleared only by a
     /// checksum that agrees with a majority of the answers. Without such a majority, any replica may be the wrong one.
     pub(crate) fn updated_suspect_nodes(&self, mut before: BTreeSet<u64>) -> BTreeSet<u64> {
         if !self.finished || (self.sums.len() < 2 && !self.missing.is_empty()) {

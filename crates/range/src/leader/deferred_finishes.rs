@@ -1,9 +1,9 @@
 //! Delays the acknowledgement of a commit (Finish) for chained BLMOVEs: the transaction has served one BLMOVE, whose
 //! push wakes a blocked client in this range.
 //!
-//! The second client is served only after the commit. The client that pushed the element must not see it in an
-//! intermediate list, so it waits for the acknowledgement. The leader delays that until the second client has been
-//! served. A repeated Finish is answered at once.
+//! The second client is served only after the commit. The client that pushed the element must not see the element in an intermediate list,
+//! so its reply waits for the acknowledgement. The leader acknowledges only once the second client has been served. A repeated Finish is
+//! answered at once.
 
 use std::time::Duration;
 

@@ -2,12 +2,12 @@
 //! built (the *open entry*). Each *item* of a batch is a command, a WATCH or a MULTI block.
 //!
 //! ```text
-//!  execute ──> run_batch ──> try_work ──> append ──> open entry
-//!     │            └── a key with blocked clients was written ──> wake_blocked ──> try_work
+//!  execute ──> run_batch ──> try_run_work ──> append ──> open entry
+//!     │            └── a key with blocked clients was written ──> wake_blocked ──> try_run_work
 //!     └── the reply waits for its entry to commit; or the batch waits in the scheduler, if its first item cannot run
 //! ```
 //!
-//! A batch that may be retried stores a deduplication record ([`RequestRecord`]) in the same log entry as its writes. A
+//! A batch that may be retried stores a deduplication record ([`DedupRecord`]) in the same log entry as its writes. A
 //! retry does not execute the recorded items again. If a batch stops early, the gateway resends the remaining items.
 //!
 //! To avoid conflicts, all nodes send contending cross-range requests to the leader of one range, their *home range*.

@@ -21,9 +21,8 @@ use crate::eval::view::IoMode;
 use crate::format::feeds::{LocalFeeds, prefix_span};
 use crate::replica::Replica;
 
-/// Creates or renews the change feeds that a validated transaction asks for. It has read the feeds' keys, so no change
-/// after its timestamp is missing. If the transaction fails, the feeds expire after an hour like any feed without
-/// readers.
+/// Creates or renews the KV.WATCH change feeds that a validated transaction asks for. The transaction has read the keys that the feeds
+/// cover, so no change after its timestamp is missing. If the transaction fails, the feeds expire after an hour without readers.
 pub(super) fn renew_feeds(
     now: Now,
     part: &Part,

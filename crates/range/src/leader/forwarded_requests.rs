@@ -1,12 +1,13 @@
 //! Forwards contending requests from a leader to its node's coordinator, which runs many of them in one cross-range transaction (a
-//! batch). This range is the request's *home*, and a *ticket* is the leader's permission to commit it.
+//! batch). This range is the request's *home*, and a *ticket* is the leader's permission to commit the request.
 //!
 //! A forwarded request runs at most once, like any request of this range:
 //!
-//! 1. It gets a [`Ticket`] only if neither a request record nor a prepared part has it.
-//! 2. A batch that changes something for a forwarded request has a part here, and Prepare fails unless the ticket is still valid. A ticket ends with
-//!    the term, with the client, and when the request comes again.
-//! 3. That part holds the forwarded request's record, and Finish stores it. Until then, a copy of the request is told that its outcome is unknown.
+//! 1. The request gets a [`Ticket`] only if neither a deduplication record nor a prepared transaction contains it.
+//! 2. A batch that writes for the request has this range as a participant, and its Prepare fails unless the ticket is still valid.
+//!    A ticket becomes invalid when the term ends, the client disconnects, or the request is resent.
+//! 3. The Prepare carries the request's deduplication record, and the commit (Finish) stores that record. Until then, a resent
+//!    request is answered with "outcome unknown".
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -163,8 +164,8 @@ impl ForwardedRequests {
         self.tickets.retain(|origin, _| origin.node != node);
     }
 
-    /// Takes back a forwarded request that has not run, and revokes its commit permission. True if that was still
-    /// valid, so that the request may run here.
+    /// Takes back a forwarded request that has not run, and revokes its commit permission. True if the permission was still valid, so that
+    /// the request may run here.
     pub(crate) fn reclaim_request(&mut self, Member { request, ticket }: &Member) -> bool {
         let is_valid = ticket.is_some_and(|ticket| self.is_ticket_valid(request.origin, ticket));
         is_valid && self.tickets.remove(&request.origin).is_some()
@@ -236,8 +237,8 @@ impl Leader {
     }
 }
 
-/// Finds a key of a write batch that cross-range commands are blocked on, and the range that they were forwarded to. If
-/// the write is sent there, they are served in the same transaction.
+/// Finds a key of a write batch that cross-range commands are blocked on, and the range that those commands were forwarded to. Sending the
+/// write to that range serves the blocked commands in the same transaction.
 pub(super) fn find_forwarded_blocked_key(
     batch: &Batch,
     own: RangeId,

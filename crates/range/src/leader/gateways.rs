@@ -44,7 +44,8 @@ impl GatewayTable {
         ResumeAction::Write(self.lives.get(&task.origin().node).copied().filter(|_| !task.is_local()))
     }
 
-    /// Records a gateway's incarnation and connection epoch. False if later ones are known, so that the request is stale, unless `accepts_stale`.
+    /// Records a gateway's incarnation and connection epoch. Returns false if later ones are known, which means that the request is stale.
+    /// `accepts_stale` skips that check.
     pub(super) fn record_epoch(&mut self, node: NodeId, life: GatewayEpoch, accepts_stale: bool) -> bool {
         let known = self.lives.get(&node).copied();
         if known == Some(life) {

@@ -62,7 +62,7 @@ impl Leader {
             mark!(CheckOfIndexes);
             IndexVerdict::Agree
         } else if !status.diverged_nodes().is_empty() {
-            // The leader's documents may be the wrong ones. A repair would bring them into the index of every replica.
+            // The leader's documents may be the corrupt copy. A repair would then put them into the index of every replica.
             IndexVerdict::Skipped("the replicas differ")
         } else if context.executor.settings().state.growth.is_some() {
             // The check's snapshot would keep the disk space of deleted keys from being freed.

@@ -1,4 +1,4 @@
-//! [`Indexing`]: runs the steps of the range's [`Indexer`] on background threads, and logs their writes in entries of bounded size.
+//! [`IndexScheduler`]: runs the steps of the range's [`Indexer`] on background threads, and logs their writes in entries of bounded size.
 //!
 //! A step begins only when the writes of the step before it are applied. A *section* is the part of a search index for one span of keys.
 
@@ -29,8 +29,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 const SECTIONS_PER_POLL: u32 = 200;
 /// The pause after indexing has found corrupt index data, because the rebuilt data may fail in the same way.
 const CORRUPTION_BACKOFF: Duration = Duration::from_secs(1);
-/// Index definitions are reread when the cluster metadata changes, and also at this interval, because the node may learn of
-/// a change before it has stored it.
+/// Index definitions are reread when the cluster metadata changes, and also at this interval, because the node may learn of a change before
+/// the new definitions are in its engine.
 const CATALOG_RELOAD_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Schedules a leader's background jobs for search indexes, one at a time.
@@ -101,7 +101,7 @@ impl IndexScheduler {
         self.logged = context.replica.state().last_index();
     }
 
-    /// Logs the next writes of the indexer, in an entry of their own. False if it has none.
+    /// Logs the next writes of the indexer, in an entry of their own. False if the indexer has no writes to log.
     fn log_next_chunk(&mut self, proposals: &mut Proposals, context: &mut Context<'_, impl Engine>) -> bool {
         let limits = &context.executor.settings().limits;
         let bytes_max = (limits.portion_bytes_max as usize).min(limits.entry_bytes_max / 4);

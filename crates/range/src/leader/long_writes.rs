@@ -1,21 +1,22 @@
 //! [`BackgroundWrites`]: writes that are too long for the event loop. Each is an optimistic transaction whose only participant is this range.
 //!
 //! ```text
-//!  the log is applied ──> evaluated over a snapshot, on another thread ───> validated ──> portions ──> one entry
+//!  the log is applied ──> evaluated over a snapshot, on another thread ───> validated ──> chunks ──> one entry
 //!          ^                                                                    │ conflict
 //!          └───────────────── granted <── a lock waits in the queue <───────────┘
 //! ```
 //!
-//! A long write is evaluated, validated and queued like a transaction across ranges. With one participant it needs no Prepare and no
-//! record: it commits in one phase. A large new value is [staged](crate::eval::staged) first, in several log entries (*portions*),
-//! under an unreplicated lock. A range runs one long write at a time.
+//! A background write is evaluated, validated and queued like a transaction across ranges. With one participant it needs no Prepare and no
+//! record: it commits in one phase. A large new value is [staged](crate::eval::staged) first, in several log entries (*chunks*),
+//! under an unreplicated lock. A range runs one background write at a time.
 //!
 //! Invariants:
 //!
 //! 1. The result is as if the work had run at the moment its changes are logged. So nothing that it read may have
 //!    changed or expired between its snapshot and that time.
-//! 2. No starvation. The second attempt locks the keys of the first, and the [third](LOCK_ALL_AFTER_ATTEMPTS) locks all keys.
-//! 3. Only the first write has an unreplicated lock, and it never waits for long: the others wait behind it. It goes to a coordinator instead.
+//! 2. No starvation. The second attempt locks the keys that the first one used, and the [third](LOCK_ALL_AFTER_ATTEMPTS) locks all keys.
+//! 3. Only the write at the head of the queue has an unreplicated lock. If that lock would not be granted soon, the write is rerun
+//!    at a coordinator, so that the writes behind it are not held up.
 //! 4. All of this is only in the leader's memory. When leadership is lost, gateways send their batches to the next leader.
 //! 5. The work ends when its client no longer waits for it (`Range::cancel_connection_work`: CLIENT KILL, or a closed connection).
 
@@ -47,19 +48,19 @@ use crate::job::{BackgroundWriteResult, JobOutput, Token};
 use crate::replica::tracking::ChangeAuthor;
 use crate::scheduler::{ResumeAction, Scheduler, Task, WaitReason};
 
-/// After this many failed attempts, a long write locks all keys of the range.
+/// After this many failed attempts, a background write locks all keys of the range.
 const LOCK_ALL_AFTER_ATTEMPTS: u32 = 2;
 
-/// A long write gives up after this many attempts: the keys that it reads expire faster than it can run, or it keeps meeting locks.
+/// A background write gives up after this many attempts: the keys that it reads expire faster than it can run, or it keeps meeting locks.
 const ATTEMPTS_MAX: u32 = 8;
 
 /// A partly logged large value is garbage collected if no further chunk or commit follows within this many request timeouts.
 const STAGED_TTL_IN_TIMEOUTS: u32 = 2;
 
-/// The queue of the batches that wait with [`WaitReason::LongWrite`], and the progress of the first.
+/// The queue of the batches that wait with [`WaitReason::LongWrite`], and the progress of the write at its head.
 #[derive(Default)]
 pub(super) struct BackgroundWrites {
-    /// The long writes in order. Only the first is in progress.
+    /// The background writes in order. Only the first is in progress.
     queue: VecDeque<BackgroundWrite>,
     /// The phase of the first write in the queue.
     phase: Phase,
@@ -91,7 +92,7 @@ enum Phase {
     Staging(Box<BackgroundWriteResult>, LogIndex),
 }
 
-/// What the leader must do next for the first long write.
+/// What the leader must do next for the background write at the head of the queue.
 pub(super) enum Step {
     /// Nothing can be done yet.
     Wait,
@@ -106,7 +107,7 @@ pub(super) enum Step {
 }
 
 impl BackgroundWrites {
-    /// Parks a batch, and queues its first item as a long write.
+    /// Parks a batch, and queues its first item as a background write.
     pub(super) fn push(
         &mut self,
         now: Time,
@@ -133,7 +134,7 @@ impl BackgroundWrites {
         self.queue.iter().any(|write| write.claim.waits())
     }
 
-    /// Ends a write and its unreplicated lock. Its thread stops.
+    /// Removes a write from the queue, releases its unreplicated lock, and cancels its background job.
     pub(super) fn remove_and_unlock(
         &mut self,
         token: Token,
@@ -189,7 +190,7 @@ impl BackgroundWrites {
         }
     }
 
-    /// Hands the first write to its thread, unless it needs no evaluation.
+    /// Starts evaluating the first queued write on a background thread, unless the write needs no evaluation.
     fn start(
         &mut self,
         proposals: &mut Proposals,
@@ -273,7 +274,7 @@ impl BackgroundWrites {
         Ok(Step::Wait)
     }
 
-    /// Logs the changes of the first write, which is validated, and ends it.
+    /// Logs the changes of the first queued write, which has passed validation, and removes the write from the queue.
     pub(super) fn commit(
         &mut self,
         written: BackgroundWriteResult,
@@ -395,8 +396,8 @@ impl BackgroundWrite {
         is_free && (is_unchanged || staged.portions.has_begun() || planted!(context.replica, MissChangesMeanwhile))
     }
 
-    /// The locks to request for the next attempt. They are only read locks, so that transactions can still read the
-    /// keys, unless a transaction's lock has already failed an attempt.
+    /// The locks to request for the next attempt. Write locks are downgraded to read locks, so that transactions can still read the keys,
+    /// unless an earlier attempt has failed on a transaction's lock.
     fn locks_for_retry(&self, mut locks: Locks) -> Locks {
         if !self.has_met_lock {
             locks.reads.join(&std::mem::take(&mut locks.writes));

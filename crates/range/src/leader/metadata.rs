@@ -1,4 +1,4 @@
-//! Lets a range catch up with changes of the cluster metadata (scripts, functions, users and settings) that skipped it while it was down.
+//! Lets a range catch up with the changes of cluster metadata (scripts, functions, users and settings) made while the range was down.
 
 use dstore_storage::layout::local;
 use dstore_storage::{Engine, WriteOp};
@@ -8,7 +8,7 @@ use crate::context::Context;
 use crate::error::NodeError;
 use crate::format::spans::METADATA_RANGE;
 
-/// Logs this node's metadata version as the range's, if the range's is lower.
+/// Raises the range's metadata version to this node's, through the log, if the range's version is lower.
 pub(super) fn catch_up_metadata(
     proposals: &mut Proposals,
     context: &mut Context<'_, impl Engine>,

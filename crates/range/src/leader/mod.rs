@@ -278,7 +278,7 @@ impl Leader {
         self.proposals.apply(replica)
     }
 
-    /// Ends an event loop iteration: sends the results of applied entries, and advances long writes and background
+    /// Ends an event loop iteration: sends the results of applied entries, and advances background writes and background
     /// jobs. True if more work can be done at once.
     pub(crate) fn end_turn(&mut self, context: &mut Context<'_, impl Engine>) -> Result<bool, NodeError> {
         self.maintain_size_counter(context)?;
@@ -345,7 +345,7 @@ impl Leader {
         {
             self.proposals.make_room_for_cleanup(context.replica);
             let has_more = self.sweeper.sweep_feeds(&mut self.proposals, context)?;
-            // Under the unreplicated lock of a long write, the expiry sweep may have skipped records that eviction
+            // Under the unreplicated lock of a background write, the expiry sweep may have skipped records that eviction
             // counts as freed.
             if !self.concurrency.is_locked_by_background_write() {
                 self.eviction.record_sweep(context.now.mono, is_sweeping);
@@ -400,7 +400,7 @@ impl Leader {
         self.long_writes.running_batch()
     }
 
-    /// Carries out steps of the first long write until it waits or ends.
+    /// Carries out steps of the first background write until it waits or ends.
     fn step_background_write(&mut self, step: Step, context: &mut Context<'_, impl Engine>) -> Result<(), ViewError> {
         let Some(token) = self.long_writes.first_token() else { return Ok(()) };
         match step {
@@ -418,7 +418,7 @@ impl Leader {
                 self.step_background_write(next, context)?;
             }
             Step::Commit(written) => {
-                // The long write may have set expiry times that are already past.
+                // The background write may have set expiry times that are already past.
                 self.sweeper.rewind(written.stamp.ms());
                 self.long_writes.commit(*written, &mut self.proposals, &mut self.concurrency, context)?;
             }

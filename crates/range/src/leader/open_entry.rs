@@ -1,7 +1,7 @@
 //! [`OpenEntry`]: the log entry that commands currently write to, before it is proposed.
 //!
-//! The entry may stay open for several event loop iterations. Each gets a timestamp above all earlier timestamps and
-//! key versions.
+//! The entry may stay open for several event loop iterations. Each iteration gets a timestamp above all earlier timestamps and key
+//! versions.
 
 use dstore_storage::WriteOp;
 use dstore_storage::layout::Stamp;
@@ -19,7 +19,7 @@ pub(super) struct OpenEntry {
     pub(super) next_version: u64,
     pub(super) ops: Vec<WriteOp>,
     pub(super) bytes: usize,
-    /// A reply depends on this entry's time: log it even without operations.
+    /// Whether a reply depends on this entry's timestamp, so that the entry must be logged even without operations.
     pub(super) carries_time: bool,
     /// Messages to publish once the entry is applied.
     pub(super) messages: Vec<Outgoing>,

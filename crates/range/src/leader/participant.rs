@@ -35,7 +35,7 @@ use crate::scheduler::{Scheduler, Task};
 /// The maximum number of coordinators in `vote_floors`. No term sees this many, so a peer that names more is faulty.
 const VOTE_FLOORS_MAX: usize = 100_000;
 
-/// An answer that waits until the entry with its timestamp is applied.
+/// An answer to a coordinator that is held back until the log entry with timestamp `stamp` is applied.
 #[derive(Debug)]
 struct DeferredAnswer {
     stamp: Stamp,
@@ -57,8 +57,8 @@ pub(super) struct ParticipantState {
     /// The timestamp of the last commit that has woken blocked clients. No reader may see its changes without also
     /// seeing those clients' pops.
     woke_at: Stamp,
-    /// For each coordinator, the highest transaction id that was voted on in this term. No Prepare up to it is accepted
-    /// any more. A Prepare is valid in one term only, so a No is final without being logged.
+    /// For each coordinator, the highest transaction id that was voted on in this term. Prepares with that id or a lower one are refused. A
+    /// Prepare is valid in one term only, so a No vote is final without being logged.
     vote_floors: BTreeMap<NodeId, Id>,
     /// Answers that clients wait for. Each is sent when the entry with its timestamp is applied.
     answers: VecDeque<DeferredAnswer>,
@@ -183,7 +183,7 @@ impl ParticipantState {
         is_first
     }
 
-    /// Asks the node to recover the transactions that are overdue. Returns those that are only prepared.
+    /// Asks the node to recover the transactions that are overdue. Returns those in doubt: prepared, but not committed.
     pub(super) fn report_overdue(&self, now: Time, scheduler: &mut Scheduler) -> Vec<Id> {
         let mut in_doubt = Vec::new();
         for (&id, (Record { part, is_committed, .. }, _)) in self.records.iter().filter(|(_, (_, at))| *at <= now) {

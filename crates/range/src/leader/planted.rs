@@ -79,7 +79,7 @@ fn schedules_orphan_cleanup(op: &WriteOp) -> bool {
     named.is_some_and(|decoded| !decoded.sub.is_empty())
 }
 
-/// The first half of [`Planted::KeepKilledChanges`]: the script runs to its end.
+/// The first half of the injected bug [`Planted::KeepKilledChanges`]: makes a script ignore SCRIPT KILL and run to its end.
 pub(super) fn suppress_script_kill(bug: Option<Planted>, batch: Arc<Batch>) -> Arc<Batch> {
     if bug != Some(Planted::KeepKilledChanges) {
         return batch;

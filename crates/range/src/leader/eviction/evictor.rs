@@ -95,7 +95,7 @@ struct CompletedSample {
     began: ScanStart,
     /// After this time, any write outdates the sample.
     fresh_until: Time,
-    /// The number of keys evicted since the pass.
+    /// The number of keys evicted since the sample was taken.
     evicted: u64,
     /// The score below which all keys are already evicted or deleted. Known only if the candidates are the lowest of
     /// the whole range.
@@ -185,8 +185,8 @@ impl Evictor {
         self.allowance.map_or(excess, |allowance| excess.min(allowance.bytes))
     }
 
-    /// The remaining candidates, their ranking, and whether to skip candidates that were accessed since the scan. If all candidates of
-    /// the previous scan were skipped, every key is in use, and some must be evicted anyway.
+    /// The remaining candidates, their ranking, and whether to skip candidates that were accessed since the scan. If all candidates of the
+    /// previous scan were skipped, every key is in use, so even recently accessed keys must be evicted.
     pub(super) fn remaining_candidates(&self) -> Option<(&[Candidate], Ranking, bool)> {
         let left = Some(&self.candidates[self.passed..]).filter(|left| !left.is_empty())?;
         Some((left, self.ranking?, self.had_evicted))

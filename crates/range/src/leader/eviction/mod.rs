@@ -35,7 +35,8 @@ use crate::shares::EvictionAllowance;
 /// Writes wait for eviction no longer than this, so that they do not fail when the limit is lowered by much.
 pub const THROTTLE_WAIT_MAX: Duration = Duration::from_millis(500);
 
-/// Keys are ranked once the data is within 1/N of its limit. Evictors are created, and large ranges begin to rank, earlier: at `EARLY_RANKING_DIVISOR`.
+/// Keys are ranked for eviction once the data is within 1/N of its limit. Evictors are created, and large ranges begin to rank, already
+/// within 1/`EARLY_RANKING_DIVISOR` of the limit.
 pub const NEAR_LIMIT_DIVISOR: u64 = 64;
 const EARLY_RANKING_DIVISOR: u64 = 8;
 
@@ -127,7 +128,7 @@ impl Eviction {
             proposals.ownership().is_some(),
         );
         self.sync_evictors_with_quotas(context.executor.settings().state.shared.quotas(), &size, is_split);
-        // A long write may lock all keys. Eviction would then use up its candidates, and the quota would count as exhausted.
+        // A background write may lock all keys. Eviction would then use up its candidates, and the quota would count as exhausted.
         let is_held =
             self.is_held || context.replica.state().has_apply_backlog() || concurrency.is_locked_by_background_write();
         for place in 0..self.evictors.len() {
@@ -159,7 +160,7 @@ impl Eviction {
         Ok(())
     }
 
-    /// Evicts the next candidates of evictor `place` to free `bytes`, or prefetches them if they are not in memory.
+    /// Evicts the next candidates of `evictors[place]` to free `bytes`, or prefetches the candidates if they are not in memory.
     fn evict_next_candidates(
         &mut self,
         place: usize,
