@@ -49,7 +49,7 @@ pub(crate) struct RangeReadState {
 struct Entry {
     /// The highest known generation; 0 before the first split.
     generation: u64,
-    /// The range's span in its highest known generation; none unless the range is in `RangeCache::owners`.
+    /// The range's span in its highest known generation; `None` unless the range is in `RangeCache::owners`.
     span: Option<Range<Bytes>>,
     route: Route,
     /// The span and timestamps that transactions read. None while the range can take part in no transaction.
@@ -148,7 +148,7 @@ impl RangeCache {
         self.entries.get_or_default(range).state.get_or_insert_default()
     }
 
-    /// Drops the `RangeReadState` of a range that has no local replica and no known span. Returns whether it had one.
+    /// Drops the `RangeReadState` of a range that has no local replica and no known span. Returns whether that state existed.
     pub(crate) fn remove_read_state(&mut self, range: RangeId) -> bool {
         let had_state = self.entries.get_mut(range).and_then(|entry| entry.state.take()).is_some();
         if !self.owners.contains(&range) {
@@ -195,7 +195,7 @@ impl RangeCache {
         self.starts.partition_point(|start| start[..] <= *data_key) - 1
     }
 
-    /// The position in `ids` of the range that covers all cached spans of a search index, if there is such a range and it has a leader.
+    /// The position in `owners` of the range that covers all cached spans of a search index, if that range exists and has a leader.
     pub(crate) fn position_for_search_index(&self, name: &[u8]) -> Option<usize> {
         let spans = self.indexes.spans(name)?.spans();
         let at = self.position_for_key(spans.iter().map(|span| &span.start).min()?);

@@ -35,14 +35,14 @@ pub(crate) struct EvaluationRequest {
     pub(crate) snapshot: Option<SnapshotUse>,
 }
 
-/// A shared snapshot: one consistent state of some keys in all their ranges, for searches. Its data is kept until this value is dropped.
+/// One consistent state of some keys in all their ranges, shared by several searches. Its data is kept until this value is dropped.
 #[derive(Debug)]
 pub(crate) struct SharedSnapshot {
     pub(crate) number: u64,
     pub(crate) keys: KeySet,
 }
 
-/// How an evaluation uses a shared snapshot.
+/// Whether an evaluation takes or reads a cross-range snapshot that searches share.
 #[derive(Clone, Debug)]
 pub(crate) enum SnapshotUse {
     /// The evaluation runs no commands. It takes the snapshot, and counts as a read of the snapshot's keys.
@@ -133,7 +133,8 @@ pub(crate) struct Evaluation {
     pub(crate) locked_keys: Vec<Bytes>,
     /// The scripts, functions and indexes that the evaluation has read.
     pub(crate) used_code: KeySet,
-    /// Whether the evaluation is a [backup point](is_restore_point_request). The node's data stays as evaluated until the node handles further input.
+    /// Whether the work is [`KV.BACKUP POINT`](is_restore_point_request). The node's data stays as evaluated until the node handles further
+    /// input.
     pub(crate) is_point: bool,
     /// The messages to publish once the evaluation is committed.
     pub(crate) messages: Vec<Outgoing>,
@@ -194,7 +195,7 @@ impl Evaluation {
         }
     }
 
-    /// Whether the evaluation is read-only and valid at timestamp `stamp`. A fetch may have raised its own timestamp beyond that.
+    /// Whether the evaluation is read-only and valid at `stamp`. A remote read may have raised the evaluation's timestamp beyond `stamp`.
     pub(crate) fn is_read_only_at(&self, stamp: u64) -> bool {
         !self.has_writes()
             && self.parts.values().all(|(_, part)| !part.assumptions.needs_time || part.assumptions.stamp <= stamp)

@@ -351,7 +351,7 @@ impl Batches {
         }
     }
 
-    /// Requeues requests for another batch: at the front of `queue`, or like new local requests if there is none.
+    /// Requeues requests for another batch: at the front of `queue`, or, without a `queue`, behind the waiting local requests.
     fn requeue_members(&mut self, queue: Option<QueueId>, members: Vec<BatchMember>) {
         match queue {
             Some(id) => members.into_iter().rev().for_each(|member| self.schedule_queue(id).waiting.push_front(member)),

@@ -147,7 +147,7 @@ impl Coordinator {
         }
     }
 
-    /// After a batch, ends or resumes the transactions that it had suspended. Its blocking commands that found no data begin to wait.
+    /// After a batch, ends or resumes the transactions suspended for it. The batch's blocking commands that found no data begin to wait.
     pub(super) fn resolve_blocked_after_batch(
         &mut self,
         now: Time,
@@ -166,7 +166,7 @@ impl Coordinator {
         }
         let Some(home) = client.queue.and_then(QueueId::contended_range) else { return };
         for (member, nothing) in client.blocked.drain(..) {
-            // A resent request invalidates its earlier copy, so end that one.
+            // A resent request invalidates its earlier copy, so end the earlier copy.
             self.cancel_forwarded(now, ranges, member.inner.request.origin);
             let name = self.batches.next_transaction_name();
             let transaction = ActiveTransaction::for_blocked_command(name, home, member, nothing);

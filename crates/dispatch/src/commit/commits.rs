@@ -5,7 +5,7 @@
 //!     ├───── all say Yes to recovery ──> Confirming ─┬─ all confirmed ─┘
 //!     └───── a range is silent ────────> Revoking ───┘
 //!
-//!  in each of these three: one says No ──> Finishing(abort)
+//!  in Voting, Confirming or Revoking: a participant says No ──> Finishing(abort)
 //! ```
 //!
 //! A transaction is committed once its coordinator has all votes, or all participants have logged a Confirm. Until then
@@ -172,7 +172,7 @@ impl Commits {
         self.locked.conflicts_with(locks)
     }
 
-    /// The single keys that conflict with an earlier transaction of this node.
+    /// The individual keys (not spans) in `locks` that conflict with an earlier transaction of this node.
     pub(super) fn conflicting_keys(&self, locks: &Locks) -> impl Iterator<Item = Bytes> {
         locks.reads.keys().filter(|key| self.locked.forbids(key, locks)).cloned()
     }
@@ -204,7 +204,7 @@ impl Commits {
         id
     }
 
-    /// Begins the recovery of a transaction whose record in a range is overdue.
+    /// Begins the recovery of a transaction whose record has stayed in a range for too long.
     pub(super) fn recover(
         &mut self,
         now: Time,

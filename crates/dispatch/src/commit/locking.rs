@@ -46,7 +46,7 @@ pub(super) struct TransactionLocks {
     /// The locks to take before the next attempt: the keys that all failed attempts have used, by range.
     wanted: BTreeMap<RangeId, Locks>,
     growths: u32,
-    /// The number of intervals that the transaction has waited for this node's replicas.
+    /// The number of retry intervals that the transaction has waited for this node's replicas.
     lags: u32,
     /// The range whose local replica the transaction last waited for.
     lagging: Option<RangeId>,
@@ -73,7 +73,7 @@ pub(super) struct TransactionLocks {
     busy: BTreeSet<RangeId>,
     /// The range that has woken this blocked client with a lock for the next evaluation.
     offered: Option<RangeId>,
-    /// The leader at which a woken client keeps its priority over other blocked clients. It lasts across attempts.
+    /// The leader at which a woken client keeps its priority over other blocked clients. The priority lasts across attempts.
     turn: Option<(Participant, Id)>,
     /// The lock options, if the transaction is a batch.
     batch: Option<BatchLocks>,
@@ -160,7 +160,7 @@ impl TransactionLocks {
         self.batch
             .iter_mut()
             .for_each(|batch| batch.after.retain(|range, _| outbox.ranges.read_state(*range).is_some()));
-        // A metadata change needs the same lock in every range that is not down. If that set has changed, the next evaluation rebuilds it.
+        // A metadata change needs the same lock in every live range. If those ranges changed, the next evaluation rebuilds `wanted`.
         if self.wanted.values().any(|locks| locks.writes == KeySet::everything()) {
             let needed = outbox
                 .ranges
@@ -274,7 +274,7 @@ impl TransactionLocks {
                 .find(|(range, stamp)| outbox.ranges.local_applied_timestamp(*range).is_some_and(|at| at < *stamp));
             return lagging.map(|(range, _)| LockWait::Replica(range));
         };
-        // Keys of healthy ranges are not locked for a transaction that cannot succeed.
+        // While a needed range has no leader, the transaction cannot succeed, so do not lock keys in the healthy ranges.
         if let Some(range) = self.wanted.keys().find(|range| outbox.ranges.participant(**range).is_none()) {
             return Some(LockWait::Leader(*range));
         }

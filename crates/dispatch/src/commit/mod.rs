@@ -54,7 +54,7 @@ pub(crate) struct Coordinator {
     catching_up: BTreeSet<TransactionName>,
     repeats_at: Time,
 
-    /// Whether a metadata change may leave out the ranges that are down.
+    /// Whether a change of scripts, functions, indexes, users or settings may commit without the ranges that are down.
     may_skip: bool,
 }
 
@@ -72,7 +72,7 @@ impl Coordinator {
         self.shared.last_id.node
     }
 
-    /// Whether a metadata change may leave out the ranges that are down.
+    /// Whether a change of scripts, functions, indexes, users or settings may commit without the ranges that are down.
     pub(crate) fn may_skip_down_ranges(&self) -> bool {
         self.may_skip
     }
@@ -381,7 +381,7 @@ impl Coordinator {
         open
     }
 
-    /// Passes input to a transaction and the resulting events to its client. Then reschedules its timer, or removes it if it has ended.
+    /// Passes input to a transaction and the resulting events to its driver. Then reschedules the transaction, or removes it if ended.
     fn drive_transaction(
         &mut self,
         now: Time,
@@ -410,7 +410,7 @@ impl Coordinator {
         }
     }
 
-    /// Resumes the searches that have waited for a shared snapshot.
+    /// Resumes the searches that have waited for the cross-range snapshot that `ended` tried to take.
     fn end_shared_snapshot(&mut self, now: Time, ranges: &mut RangeCache, ended: &SnapshotClient) {
         for name in self.shared.shared_snapshots.finish_snapshot(ended.snapshot.number) {
             self.drive_transaction(now, ranges, name, |active, context| active.handle_shared_snapshot(ended, context));

@@ -14,7 +14,7 @@ use crate::evaluation::EvaluationRequest;
 /// An action for the dispatcher. Outputs are carried out in order.
 #[derive(Debug)]
 pub(crate) enum Output {
-    /// Send a transaction message to the leader on a node, which may be this one. It may be lost.
+    /// Send a transaction message to the leader on a node, which may be the local node. The message may be lost.
     Step(NodeId, Step),
     /// Ask a node's snapshot rate limiter for permission to block writers, or report that they are unblocked. The node
     /// may be this one, and the message may be lost.
@@ -44,8 +44,8 @@ pub(super) struct Outbox<'a> {
 }
 
 impl Outbox<'_> {
-    /// Sends a transaction message to the range's leader. If none is known, it goes to this node, which may know that
-    /// the range was merged away.
+    /// Sends a transaction message to the range's leader. If no leader is known, the message goes to this node, which may know that the
+    /// range was merged away.
     pub(super) fn send(
         &mut self,
         Participant { range, term }: Participant,

@@ -156,7 +156,7 @@ impl ScatterGatherRound {
         self.readers.iter().flatten().map(move |reader| (range, &reader.member))
     }
 
-    /// Takes the answer of a range; none if it has refused all commands. Returns the requests that this completes.
+    /// Handles a range's answer; `replies` is `None` if the range refused all commands. Returns the requests that this completes.
     pub(super) fn handle_replies(&mut self, range: RangeId, replies: Option<Replies>) -> Vec<ScatterOutcome> {
         let Some(at) = self.ranges.iter().position(|asked| asked.participant.range == range) else { return Vec::new() };
         let Replies { counts, lengths, mut data } = replies.unwrap_or_default();

@@ -1,4 +1,4 @@
-//! [`Dispatcher`]: owns the parts of this crate, and passes events between them. `transport.rs` connects them with the leaders.
+//! [`Dispatcher`]: owns the components of this crate, and passes events between them. `transport.rs` connects them with the leaders.
 
 mod host;
 mod peer_buffers;
@@ -67,7 +67,8 @@ impl Dispatcher {
         }
     }
 
-    /// Sends a sub-batch to its leader, or gives it to the coordinator. Returns it if a range on this node must execute it.
+    /// Sends a sub-batch (a connection's next commands for one target) to its leader or to the coordinator. Returns the request instead if
+    /// a range on this node must execute it.
     #[inline]
     pub fn send_sub_batch(&mut self, now: Time, lane: SessionLane) -> Option<(RangeId, Request)> {
         match self.sender.route_sub_batch(now, lane)? {
@@ -122,7 +123,8 @@ impl Dispatcher {
         before
     }
 
-    /// Sets the span and applied stamp that transactions assume for a range. Without a stamp the range is *remote*: this node has no usable replica.
+    /// Sets the span and applied timestamp that transactions assume for a range. `applied` is `None` for a *remote* range, of which this
+    /// node has no usable replica.
     pub fn set_range_read_state(&mut self, now: Time, range: RangeId, span: &Range<Bytes>, applied: Option<Stamp>) {
         let cache = self.sender.ranges_mut();
         let state = cache.read_state_or_default(range);

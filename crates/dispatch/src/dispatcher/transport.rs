@@ -291,7 +291,7 @@ impl Dispatcher {
         Ok(None)
     }
 
-    /// Sends the fetches of this node's evaluations, and answers the fetches that it has received.
+    /// Sends the remote reads of this node's transactions, and answers the remote reads that this node has received.
     fn poll_fetches(
         &mut self,
         now: Now,

@@ -1,8 +1,8 @@
 //! The evaluation of a batch: the requests (*members*) of several clients, each evaluated over the changes of the earlier ones.
 //!
-//! Unlike in a MULTI, each command of a batch has its own limits. If a request exceeds one, or does something that
-//! batches do not support, such as a key scan, the batch is evaluated again without it. One pass finds all such
-//! requests, or all remote records that must be fetched.
+//! Unlike in a MULTI, each command of a batch has its own limits. If a request exceeds one, or does something that batches do not support,
+//! such as a key scan, the batch is evaluated again without that request. One run of the commands (a *pass*) finds all such requests, or
+//! all remote records that must be fetched.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::ControlFlow;
@@ -49,7 +49,7 @@ struct ItemResult {
     script_calls: Option<Box<ScriptCalls>>,
 }
 
-/// The state of one execution pass over the requests of a batch.
+/// The state of one run through the requests of a batch.
 struct BatchPass<'a, 'b> {
     sources: &'a EvaluationInputs,
     data: &'b ClusterView<'a>,
@@ -66,7 +66,7 @@ struct BatchPass<'a, 'b> {
     blocked: Vec<(usize, Member)>,
     /// The results of the requests so far.
     results: Vec<MemberResult>,
-    /// The keys that some item has deleted.
+    /// The keys that some command of the batch has deleted.
     deleted: Vec<Bytes>,
     /// Set if a client tracks keys with NOLOOP. Maps each changed key to its writer, if it has only one and that client uses NOLOOP.
     writers: Option<BTreeMap<Bytes, Option<Origin>>>,
@@ -238,7 +238,7 @@ impl<'a, 'b> BatchPass<'a, 'b> {
                     result.blocks = true;
                 }
                 Some(item_result) => has_changed |= self.merge_item_result(member, item_result, &mut result),
-                // This execution pass will be discarded. Go on, to collect the missing records of later items too.
+                // The batch runs again once the remote records are fetched. Go on, to find those that later commands need too.
                 None if self.data.has_unfetched_reads() => result.done.push(Done::Block(None)),
                 None => return Ok(Err(ExclusionReason::Unbatchable)),
             }
@@ -258,7 +258,7 @@ impl<'a, 'b> BatchPass<'a, 'b> {
         Ok(Ok(result))
     }
 
-    /// Evaluates an item over the changes so far. None if it cannot run in a batch.
+    /// Evaluates a command or MULTI block over the batch's changes so far. `None` if that work cannot run in a batch.
     fn evaluate(&mut self, item: &Item) -> Result<Option<ItemResult>, ViewError> {
         let (sources, stamp) = (self.sources, Stamp::from_u64(self.sources.assumptions().stamp));
         if sources.settings.oom_error(&item.work).is_some() && !planted!(sources, BatchPastFullDatabase) {
@@ -418,7 +418,7 @@ fn split_into_pairs(work: &Work) -> Work {
     Work::Block { watched: Vec::new(), commands: pairs.collect() }
 }
 
-/// Adds a change for each key that one item has created and a later one has deleted. WATCH, feeds and caches must notice that.
+/// Adds a change for each key that the batch has created and then deleted. WATCH, `KV.WATCH` and client caches must notice that.
 fn add_transient_keys(changes: &mut Changes, deleted: Vec<Bytes>) {
     for key in deleted {
         let place = changes.binary_search_by(|change| match change {

@@ -1,9 +1,8 @@
 //! [`ClusterView`]: one view over the records of all ranges. It collects the *misses*: the remote records that were read
 //! but are not fetched yet.
 //!
-//! A missing record is guessed to be absent, so that one execution pass finds many misses. A scan of user keys fails
-//! with [`ViewError::NotHere`] instead. After the first miss, the result of the execution pass is discarded, even if it
-//! is an error.
+//! A missing record is guessed to be absent, so that one run of the commands (an *execution pass*) finds many misses. A scan of user keys
+//! fails with [`ViewError::NotHere`] instead. After the first miss, the result of the pass is discarded, even an error.
 //!
 //! A command that [needs](Need) no values fetches [`Stub`]s (a header and the value's length). For any other command, a stub counts as a miss.
 
@@ -26,7 +25,7 @@ use super::sources::{EvaluationInputs, SOURCES_COVER_ALL_KEYS};
 use crate::evaluate::misses::Misses;
 use crate::evaluation::EvaluationStatus;
 
-/// A view of the whole key space for one execution pass, made of local replicas and records fetched from other nodes.
+/// A view of the whole key space for one run of the commands, made of local replicas and records fetched from other nodes.
 pub(super) struct ClusterView<'a> {
     /// The node's engine, in the state that `sources` describe.
     local: &'a dyn View,
@@ -39,7 +38,7 @@ pub(super) struct ClusterView<'a> {
     seen: Cell<u64>,
     /// Whether the current command needs values, their lengths, or only record headers.
     need: Cell<Need>,
-    /// The memory budget, if the evaluation is long.
+    /// The memory budget, if the evaluation is long-running and so runs off the event loop.
     memory: Option<&'a SpillingMemoryBudget>,
     /// The spans that were read through indexes.
     pub(super) searched: RefCell<KeySet>,
@@ -97,8 +96,8 @@ impl<'a> ClusterView<'a> {
         SourceView { all: self, source }
     }
 
-    /// Requests a fetch of a range's applied state, unless it is known. Returns the range's id; if that is unknown,
-    /// execution fails.
+    /// Requests a fetch of a range's applied state, unless that state is known. Returns the range's id, or `None` if this node does not
+    /// know which range owns the span; execution then fails.
     pub(super) fn require_applied_state(&self, source: &'a RangeSource) -> Option<RangeId> {
         if !matches!(source.location(), Location::Local(..) | Location::Fetched(_)) {
             _ = self.record_miss(source, |_, _| ());
@@ -106,7 +105,7 @@ impl<'a> ClusterView<'a> {
         source.range()
     }
 
-    /// Whether this execution pass has read remote records that must be fetched first.
+    /// Whether the commands have tried to read remote records that are not fetched yet.
     pub(super) fn has_unfetched_reads(&self) -> bool {
         !self.misses.borrow().is_empty()
     }
@@ -168,8 +167,8 @@ impl<'a> ClusterView<'a> {
         Err(ViewError::NotHere)
     }
 
-    /// Whether a record belongs to a large value that this transaction is creating. Fetching it is useless: no range
-    /// has it, and its key may differ in the next pass.
+    /// Whether a record belongs to a large value that this transaction is creating. Fetching the record is useless: no range has it, and
+    /// its key may differ when the commands run again.
     fn is_in_new_large_value(&self, data_key: &[u8]) -> bool {
         let generation = key::head(data_key).ok().and_then(|head| Generation::decode(&data_key[head.len()..]));
         generation.is_some_and(|(generation, _)| generation.number >= self.sources.assumptions().stamp)
@@ -252,9 +251,9 @@ impl RemoteRanges for ClusterView<'_> {
             .collect()
     }
 
-    /// Looks up the fetched result of a search on a remote range. The request is the lookup key, so it must not contain
-    /// a time that changes between passes. It therefore first assumes that nothing has expired. If that is wrong, the
-    /// evaluation restarts on a snapshot, with a fixed time.
+    /// Looks up the fetched result of a search on a remote range. The request is the lookup key, so it must not contain a time that changes
+    /// when the commands run again. The first request therefore assumes that nothing has expired. If that is wrong, the evaluation restarts
+    /// on a snapshot, with a fixed time.
     fn ask(&self, start: &[u8], shard_request: ShardRequest) -> Result<Option<ShardResponse>, ViewError> {
         let source = &self.sources.all[self.sources.owner_position(start).expect(SOURCES_COVER_ALL_KEYS)];
         let now_ms = Stamp::from_u64(self.sources.assumptions().stamp).ms();
@@ -283,7 +282,7 @@ impl RemoteRanges for ClusterView<'_> {
 }
 
 impl SourceView<'_, '_> {
-    /// The id of the range that this view reads. Fails with `NotHere` if it is unknown.
+    /// The id of the range that this view reads. Fails with `NotHere` if the id is unknown.
     pub(super) fn range(&self) -> Result<RangeId, ViewError> {
         self.source.range().or_else(|| self.all.require_applied_state(self.source)).ok_or(ViewError::NotHere)
     }
@@ -368,7 +367,7 @@ impl View for SourceView<'_, '_> {
         Ok(known.flatten())
     }
 
-    /// Treats the unfetched rest of a change feed as empty, so that one pass finds what to fetch from all ranges.
+    /// Treats the unfetched rest of a change feed as empty, so that one run of the command finds what to fetch from all ranges.
     fn scan(&self, span: Range<&[u8]>, direction: Direction, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
         self.scan_available(span, direction, visit).map(drop)
     }

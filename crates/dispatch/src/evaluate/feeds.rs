@@ -1,4 +1,4 @@
-//! [`MergedFeeds`]: shows an evaluation the `KV.WATCH` change feeds of all ranges as if one range had them.
+//! [`MergedFeeds`]: presents the `KV.WATCH` change logs (*change feeds*) of all ranges as if one range had them.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
@@ -25,9 +25,9 @@ const READ_AHEAD_BYTES_MAX: usize = 16 << 10;
 pub(super) struct MergedFeeds<'b, 'a> {
     data: &'b ClusterView<'a>,
     sources: &'a [RangeSource],
-    /// The FROM version of a standalone `KV.WATCH`. Such a read is not validated, so it sees changes only up to `complete_to`.
+    /// The FROM version of a standalone `KV.WATCH`. Such a read is not validated, so it sees changes only up to `resolved_version`.
     cursor: Option<u64>,
-    /// The key prefixes whose feeds were looked up. A prefix's position is the id of its merged feed.
+    /// The key prefixes whose change feeds were looked up. A prefix's position is the id of its merged change feed.
     prefixes: RefCell<Vec<Bytes>>,
     #[cfg(feature = "planted")]
     planted: Option<dstore_wire::Planted>,
@@ -106,7 +106,7 @@ impl<'b, 'a> MergedFeeds<'b, 'a> {
         if dstore_wire::planted!(self, CursorPassesSlowRange) { each.max() } else { each.min() }.unwrap_or(0)
     }
 
-    /// The change feed of a prefix in each of its ranges; none if one of them lacks it.
+    /// The change feed of a prefix in each of its ranges; `None` if any of these ranges has no such feed.
     fn range_feeds(&self, prefix: &Bytes) -> Result<Option<Vec<(&'a RangeSource, Feed)>>, ViewError> {
         // Look up the change feed in every range, so that one round fetches all missing records.
         let share = |source: &'a RangeSource| {
@@ -122,7 +122,7 @@ impl<'b, 'a> MergedFeeds<'b, 'a> {
 
     fn scan_feeds(&self, span: Range<&[u8]>, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
         let mut all = BTreeMap::new();
-        // Skip unreachable ranges: the list of feeds only serves to enforce limits.
+        // Skip unreachable ranges: the list of change feeds only serves to enforce limits.
         for source in self.sources.iter().filter(|source| !matches!(source.location(), Location::Unreachable)) {
             let feeds =
                 LocalFeeds { view: &self.data.source_view(source), range: self.data.source_view(source).range()? };

@@ -14,7 +14,7 @@ pub struct JobDone(pub(crate) Result<JobResult, NodeError>);
 
 #[derive(Debug)]
 pub(crate) enum JobResult {
-    /// An execution pass has finished, with its result and the scan cursors that it created.
+    /// One run of a transaction's commands has finished, with its result and the scan cursors that it created.
     Pass { token: u64, result: Box<(PassOutcome, Cursors)>, is_long: bool },
     /// The response to another node's remote read.
     Page(Box<Page>),
@@ -32,7 +32,7 @@ pub(crate) enum PassOutcome {
     Evaluated(EvaluationStatus),
     /// The work exceeds its limit, waits for memory, or is no longer needed.
     TooMuch,
-    /// The work needs these records of remote ranges. The number is the metered cost of the execution pass.
+    /// The work needs these records of remote ranges. The number is the metered cost of this run of the commands.
     Missed(Misses, u64),
 }
 

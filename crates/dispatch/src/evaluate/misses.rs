@@ -1,4 +1,4 @@
-//! [`Misses`]: the remote records that one execution pass of an evaluation lacked, and the read-ahead for fetching them.
+//! [`Misses`]: the remote records that one run of a transaction's commands lacked, and the read-ahead for fetching them.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -32,13 +32,13 @@ pub(crate) struct RangeMisses {
     pub(crate) scans: Vec<(Scan, bool)>,
 }
 
-/// The keys and scans to fetch before the next execution pass, by range.
+/// The keys and scans to fetch before the commands run again, by range.
 #[derive(Debug, Default)]
 pub(crate) struct Misses {
     ranges: BTreeMap<RangeId, RangeMisses>,
     bytes: u64,
-    /// The range and key of the last unfetched record that was read, which has probably stopped execution. None if it
-    /// was a scan over several keys.
+    /// The range and key of the last unfetched record that was read, which has probably stopped execution. `None` if that read was a scan
+    /// over several keys.
     last: Option<(RangeId, Bytes)>,
     /// Whether the read in `last` needed only the header and the value's length.
     last_takes_stub: bool,

@@ -5,7 +5,7 @@
 //!       └──────── too much ───────> long: another thread, a few at a time <──┘
 //! ```
 //!
-//! An evaluation runs the work in one or more *passes*. A pass that lacks records of [remote] ranges is repeated when they are fetched.
+//! A *pass* is one run of the commands. A pass that lacks records of [remote] ranges is repeated once those records are fetched.
 
 mod batch;
 mod data;
@@ -57,10 +57,10 @@ const BACKGROUND_EVALUATIONS_MAX: usize = 3;
 /// A snapshot of the node's storage engine.
 type EngineSnapshot = Arc<dyn Reader + Send + Sync>;
 
-/// An evaluation request, with the state that lasts across its execution passes.
+/// An evaluation request, with the state that is kept when its commands run again.
 struct Task {
     request: EvaluationRequest,
-    /// The scan cursors at the start. Each execution pass gets a copy, so that all passes draw the same random numbers.
+    /// The scan cursors at the start. Each run of the commands gets a copy, so that all runs draw the same random numbers.
     cursors: Option<Box<Cursors>>,
     long: Option<Box<BackgroundTaskState>>,
     has_begun: bool,
@@ -74,15 +74,15 @@ struct Task {
 struct BackgroundTaskState {
     /// The memory for the evaluation's reply, changes and messages.
     claim: Claim,
-    /// The snapshot of the local data that all passes read.
+    /// The snapshot of the local data that every run of the commands reads.
     frozen: Option<(EvaluationInputs, EngineSnapshot)>,
     _slot: Arc<()>,
 }
 
-/// The result of starting an execution pass on the event loop.
+/// The result of trying to run a transaction's commands on the event loop.
 enum PassStart {
     Ended(PassOutcome),
-    /// The pass must run on another thread. `is_first` if the snapshot of a long evaluation was taken just now.
+    /// The commands must run on another thread. `is_first` if the snapshot of a long-running evaluation was taken just now.
     Elsewhere {
         sources: Box<EvaluationInputs>,
         data: EngineSnapshot,
@@ -123,8 +123,8 @@ impl Task {
         self.request.batches().for_each(|batch| batch.stopwatch.note(self.since..now, Cause::Peer, self.sender));
     }
 
-    /// Records the time on a background thread as disk latency, unless the task ran there because it is long or reads a
-    /// shared snapshot.
+    /// Records the time on a background thread as disk latency, unless the task ran there because it is long-running or reads a snapshot
+    /// shared by searches.
     fn record_disk_latency(&mut self, now: Time) {
         let since = std::mem::replace(&mut self.since, now);
         if self.long.is_none() && self.request.snapshot.is_none() {
@@ -132,7 +132,7 @@ impl Task {
         }
     }
 
-    /// A copy of the cursors, for an execution pass whose result may be discarded.
+    /// A copy of the scan cursors, for a run of the commands whose result may be discarded.
     fn copy_cursors(&mut self, all: &mut Cursors) -> Cursors {
         let named =
             Vec::from_iter(self.request.batches().flat_map(|batch| &batch.items).flat_map(|item| item.work.cursors()));
@@ -436,7 +436,7 @@ impl Evaluations {
         }
     }
 
-    /// An execution pass on another thread has ended. Returns its result, unless it must run again or was cancelled.
+    /// Handles the end of a run of commands on another thread. Returns the result, unless they must run again or were cancelled.
     pub(crate) fn handle_background_pass_done(
         &mut self,
         now: Time,

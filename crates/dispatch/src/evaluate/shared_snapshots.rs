@@ -28,7 +28,7 @@ struct FrozenSnapshot {
     data: EngineSnapshot,
 }
 
-/// The data of this node's shared snapshots, by their numbers.
+/// The data of the cross-range snapshots that this node's searches share, by snapshot id.
 #[derive(Default)]
 pub(super) struct FrozenSnapshots(BTreeMap<u64, FrozenSnapshot>);
 
@@ -37,13 +37,13 @@ impl FrozenSnapshots {
         self.0.is_empty()
     }
 
-    /// Whether this transaction has taken a shared snapshot, so that its remote snapshots must stay pinned after it ends.
+    /// Whether this transaction has taken a snapshot for searches, so that the remote snapshots it pinned must outlive it.
     pub(super) fn needs_snapshots_pinned_by(&self, name: TransactionName) -> bool {
         self.0.values().any(|frozen| frozen.name == name)
     }
 
-    /// Takes a shared snapshot, which counts as a read of its keys. The remote ranges are pinned before the local
-    /// engine snapshot is taken.
+    /// Takes a cross-range snapshot for searches, which counts as a read of the snapshot's keys. The remote ranges are pinned before the
+    /// local engine snapshot is taken.
     pub(super) fn create_snapshot(
         &mut self,
         snapshot: &Arc<SharedSnapshot>,

@@ -17,7 +17,7 @@ use super::remote::fetched_records::FetchedRecords;
 /// One span of keys as an evaluation sees it: the owning range, and its local replica or fetched records.
 #[derive(Clone, Debug)]
 pub(crate) struct RangeSource {
-    /// The range that owns the span; none if this node does not know it at the moment.
+    /// The range that owns the span; `None` while this node does not know the owner.
     range: Option<RangeId>,
     /// The span of a remote or unknown range. Empty for a local replica, whose `Ownership` has the span.
     span: Range<Bytes>,

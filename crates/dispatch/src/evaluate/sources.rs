@@ -50,7 +50,7 @@ pub(super) struct EvaluationInputs {
     pub(super) are_local: bool,
     /// Whether all sources are local and none overlays prepared changes, so that reads can go straight to the engine.
     pub(super) are_plain: bool,
-    /// Whether all execution passes read the same engine snapshot, at the same wall-clock time.
+    /// Whether every run of the commands reads the same engine snapshot, at the same wall-clock time.
     pub(super) are_frozen: bool,
     /// The requests, if several are evaluated as one transaction.
     pub(super) members: Option<Arc<BatchRequests>>,
@@ -58,7 +58,7 @@ pub(super) struct EvaluationInputs {
     forwarded: Option<(RangeId, Member)>,
     /// The clients that are blocked at the range which queued the batch, by key.
     pub(super) waiters: BTreeMap<Bytes, Waiters>,
-    /// The number of further remote ranges that a scan prefetches when it misses.
+    /// The number of further remote ranges that a scan prefetches when it reaches unfetched records.
     pub(super) ranges_ahead: usize,
     pub(super) settings: Arc<Settings>,
     assumptions: Assumptions,
@@ -162,8 +162,8 @@ impl EvaluationInputs {
         misses
     }
 
-    /// The remote keys that a batch's commands declare, in ranges with nothing fetched yet. Prefetching them saves an
-    /// execution pass.
+    /// The remote keys that a batch's commands declare, in ranges with nothing fetched yet. Prefetching these keys saves one run of the
+    /// commands.
     pub(super) fn declared_key_misses(&self, request: &EvaluationRequest) -> Misses {
         let mut misses = Misses::default();
         for command in request.batches().flat_map(Batch::commands) {
@@ -335,7 +335,7 @@ impl EvaluationInputs {
         EvaluationStatus::Done(evaluation)
     }
 
-    /// Turns an exceeded limit into an error reply. Stale data may be the cause, so the reply is validated like any read.
+    /// Turns an exceeded limit into an error reply. Stale data may be the cause, so the leaders still validate the reads behind it.
     fn map_limit_error_to_reply(
         &self,
         outcome: Result<(Outcome, NewValueRecords), ViewError>,

@@ -59,7 +59,7 @@ impl IndexCache {
         }
     }
 
-    /// Records the outcome of an optimistic search: a conflict adds `OPTIMISTIC_SKIPS_PER_CONFLICT`, and a success clears them.
+    /// Records an optimistic search: a conflict adds `OPTIMISTIC_SKIPS_PER_CONFLICT` to the index's skip count, and a success resets it.
     pub(crate) fn record_optimistic_attempt(&mut self, name: &[u8], met_conflict: bool) {
         if let Some(known) = self.all.get_mut(name) {
             known.skips =

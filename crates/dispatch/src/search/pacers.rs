@@ -1,7 +1,7 @@
-//! [`SnapshotRateLimiters`]: rate limiters for how often the search snapshots of all nodes block the writers of an index. They affect
-//! only latency, never results.
+//! [`SnapshotRateLimiters`]: limit how often the searches of all nodes block an index's writers to take a cross-range snapshot. The
+//! limiters affect only latency, never results.
 //!
-//! A pacer admits all waiting snapshots together. When they have released their locks, it admits none for a multiple of
+//! A limiter admits all waiting snapshots together. When they have released their locks, it admits no further snapshot for a multiple of
 //! the time that they took.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -26,7 +26,7 @@ struct SnapshotRateLimiter {
     opens_at: Time,
 }
 
-/// This node's rate limiters for search snapshots, keyed by a checksum of the index's first key.
+/// This node's rate limiters for the cross-range snapshots that searches take, keyed by a checksum of the index's first key.
 pub(crate) struct SnapshotRateLimiters {
     shut: BTreeMap<u32, SnapshotRateLimiter>,
     admitted: VecDeque<Subject>,

@@ -10,10 +10,11 @@ use dstore_wire::Batch;
 
 use crate::evaluation::SharedSnapshot;
 
-/// The most shared snapshots on a node, because each may keep a copy of the write buffer. Further searches wait and share the next ones.
+/// The most cross-range snapshots that a node keeps for searches, because each may hold a copy of the write buffer. Further searches wait
+/// and share the next snapshots.
 const SHARED_SNAPSHOTS_MAX: usize = 8;
 
-/// The searches that wait for one shared snapshot.
+/// The searches that wait to read the same cross-range snapshot.
 #[derive(Debug)]
 struct WaitingSearches {
     snapshot: Arc<SharedSnapshot>,
@@ -23,7 +24,7 @@ struct WaitingSearches {
     is_open: bool,
 }
 
-/// The shared snapshots that are pending or in use on this node.
+/// The cross-range snapshots that this node's searches wait for or read.
 #[derive(Debug, Default)]
 pub(crate) struct SharedSnapshots {
     /// The pending snapshots with their searches, oldest first.

@@ -27,7 +27,7 @@ impl Sender {
     pub fn report_closed_connections(&mut self) {
         let ClosedConnections { mut new, mut missed, .. } = std::mem::take(&mut self.closed);
         let (epoch, incarnation, ranges) = (self.epoch, self.incarnation.0, self.router.ranges.ids_in_key_order());
-        // Any range may have inherited the records of a range that is gone, so tell them all.
+        // Any range may have inherited the deduplication records of a removed range, so tell all ranges.
         new.extend(missed.extract_if(.., |range, _| !ranges.contains(range)).flat_map(|(_, closed)| closed));
         for &range in ranges {
             let mut missed = missed.remove(&range).unwrap_or_default();

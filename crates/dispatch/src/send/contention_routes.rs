@@ -14,7 +14,7 @@ use dstore_storage::layout::key::KeyBuf;
 /// A key becomes hot if it has a second conflict within this time.
 const CONFLICT_WINDOW: Duration = Duration::from_secs(1);
 
-/// How long requests are forwarded after contention was detected. If it lasts, a few new conflicts renew the entry.
+/// How long requests are forwarded after contention was detected. If the contention lasts, a few new conflicts renew the entry.
 const ROUTE_TTL: Duration = Duration::from_secs(10);
 
 /// Limits on the number and the length of the remembered keys.
@@ -77,7 +77,7 @@ impl ContentionRoutes {
         }
     }
 
-    /// Records that clients are blocked on a key at `home`. Writes of the key go there, so that a push and its pop commit together.
+    /// Records that clients are blocked on a key at range `home`. Writes of the key go there, so that a push and its pop commit together.
     pub(super) fn record_blocked_key(&mut self, now: Time, data_key: &[u8], home: RangeId) {
         if self.awaited.len() < TRACKED_KEYS_MAX && data_key.len() <= KEY_BYTES_MAX {
             self.awaited.insert(data_key.into(), (home, now + ROUTE_TTL));

@@ -44,7 +44,7 @@ impl PubSubFences {
 }
 
 impl Sender {
-    /// Sets the enabled keyspace notifications; none if the cluster has no subscriber.
+    /// Sets the enabled keyspace notifications. `events` is `None` if the cluster has no subscriber.
     #[inline]
     pub fn set_keyspace_events(&mut self, events: Option<Events>) {
         let events = events.filter(|_| self.ranges().ids_in_key_order().len() > 1);

@@ -207,7 +207,7 @@ impl Sender {
         Some(answered)
     }
 
-    /// A session's items that may have been executed, but whose outcomes it has not taken. Each comes with its outcome, if that is known.
+    /// A session's commands that may have been executed, but whose results the session has not taken. Each comes with its result, if known.
     pub fn unanswered_items(&self, id: SessionId) -> impl Iterator<Item = (&Item, Option<&Done>)> {
         let lanes = self.queues.lanes.get(id).into_iter().flat_map(|lanes| lanes.all.values());
         let queues = self.queues.own.get(id).into_iter().chain(lanes.clone().map(|lane| &lane.queue));

@@ -1,8 +1,8 @@
 //! [`Sender`]: sends the work of sessions to the leaders of its ranges, and resends it when leadership moves.
 //!
 //! ```text
-//!  submit ──> Queue ──form──> SubBatch ──route──> Here ── complete ──────────────────────> Finished
-//!                                ^          ├───> Sent ── handle_reply ──> Kept ──fetch──> Finished
+//!  submit ──> Queue ──form──> SubBatch ──route──> Here ── complete_sub_batch ────────────> FinishedSubBatch
+//!                                ^          ├───> Sent ── handle_reply ──> Kept ──fetch──> FinishedSubBatch
 //!                                └──retry───┴──── Held <── refused, lost, or a new leader
 //! ```
 //!
@@ -66,7 +66,7 @@ pub struct FinishedSubBatch {
     pub batch: Arc<Batch>,
     /// The outcomes of the first items of the batch.
     pub outcomes: Vec<Done>,
-    /// It is unknown whether the sub-batch was executed. The connection must close, so that nothing of it is ever retried.
+    /// Set if it is unknown whether the sub-batch was executed. The connection must then close, so that its commands are never retried.
     pub is_uncertain: bool,
 }
 
@@ -190,7 +190,7 @@ impl Sender {
         queue.form_sub_batch(&self.router, self.timeout, self.late_after_ns, watches).then_some(id.first_lane())
     }
 
-    /// Sends a sub-batch to the leader, or holds it until there is one. Returns it if this node executes it.
+    /// Sends a sub-batch to its leader, or holds it until a leader is known. Returns the request instead if this node executes it.
     #[inline]
     pub(crate) fn route_sub_batch(&mut self, now: Time, id: SessionLane) -> Option<(Target, Request)> {
         if self.fences.are_needed && self.hold_for_pubsub_order(now, id) {
@@ -424,7 +424,7 @@ impl Sender {
         self.epoch += 1;
     }
 
-    /// Retries the held sub-batches if it is time.
+    /// Retries the sub-batches that wait for a leader, if the retry timer is due.
     #[inline]
     pub(crate) fn handle_timeout(&mut self, now: Time) {
         if !self.retries.held.is_empty() && now >= self.retries.next_at {
@@ -499,7 +499,7 @@ impl Sender {
         }
     }
 
-    /// Asks the leader to end a session's blocking command; the client is answered then. False if it has none.
+    /// Asks the leader to end a session's blocking command; the client is answered then. False if the session has no such command.
     pub fn unblock(&mut self, id: SessionId, with_error: bool) -> bool {
         let Some(queue) = self.queues.own.get_mut(id) else { return false };
         let is_blocked = queue.unblock(with_error);
@@ -544,7 +544,8 @@ impl Sender {
         Origin { node: self.node, incarnation: self.incarnation, lane: id.id() }
     }
 
-    /// Whether `form` may yield a sub-batch: the session has unsent work and nothing in flight, or has items in parallel request streams.
+    /// Whether `form_sub_batch` may yield a sub-batch: the session has unsent work and nothing in flight, or has items in parallel request
+    /// streams.
     #[inline]
     pub fn can_form_sub_batch(&self, id: SessionId) -> bool {
         self.queues.own.get(id).is_some_and(|queue| {

@@ -375,7 +375,7 @@ impl Queue {
     }
 }
 
-/// How long a blocking command waits for data. An invalid one fails at once.
+/// How long a blocking command waits for data. A command with invalid arguments fails at once.
 fn blocking_timeout(work: &Work) -> Option<Duration> {
     let Work::One(command) = work else { return None };
     command.may_wait().then(|| Wait::of(command.spec, &command.args).map_or(Duration::ZERO, |wait| wait.timeout))

@@ -158,7 +158,7 @@ impl BatchClient {
                 self.fail_as_ambiguous(&mut context.outbox);
             }
             Event::Reshaped { is_void: false } => {}
-            // Only an idle transaction emits these events, and a batch's transaction is never idle.
+            // Only a transaction in the `Idle` phase emits these events, and a batch's transaction never enters that phase.
             Event::Answer(..) | Event::Applied | Event::Timeout => {}
         }
     }

@@ -163,7 +163,7 @@ impl BlockingClient {
                 &mut context.outbox,
             );
         }
-        // An evaluation that has stopped at a key of the wrong type has not read the later ones.
+        // The command stopped at a key of the wrong type without reading its later keys, so register for those too.
         if wait.is_unchecked {
             self.register_remaining_waits(&keys, &wait, transaction, context);
         }

@@ -1,8 +1,9 @@
-//! [`FeedClient`]: reads a change feed across ranges for `KV.WATCH ... FROM`, without locks. The read must cover all previously acknowledged changes.
+//! [`FeedClient`]: serves `KV.WATCH ... FROM`, which reads the change log of a key prefix (its *change feed*), across ranges and without
+//! locks. The read must cover all previously acknowledged changes.
 //!
 //! ```text
-//!  FeedEnd: each leader tells its last version ──> the highest is the goal ──> Pass: the other ranges log a later stamp
-//!      ──> this node applies that, and the outcomes of parts that were prepared before ──> an evaluation is complete up to the goal
+//!  ask each leader for its last version ──> the highest is the goal ──> the other ranges log a later timestamp
+//!      ──> this node applies those entries, and the outcomes of earlier Prepares ──> a read has all changes up to the goal
 //! ```
 //!
 //! The target version (the *goal*) is fixed while writes go on, so a reader does not starve. The leader of a remote
@@ -113,7 +114,7 @@ impl FeedClient {
 enum FeedAction {
     /// Reply: the read has all changes that were acknowledged before the request.
     Answer,
-    /// Read the feeds again, because more changes are available now.
+    /// Read the change feeds again, because more changes are available now.
     Evaluate,
     /// The reader waits for this range: for its leader, or for its replica here.
     Await(RangeId),
@@ -145,7 +146,7 @@ impl FeedCatchUp {
         name: TransactionName,
         outbox: &mut Outbox<'_>,
     ) -> FeedAction {
-        // A fetch may show a split or a merge before the coordinator hears of it.
+        // A remote read may reveal a split or a merge before the coordinator hears of it.
         let asked = Vec::from_iter(read.ranges.iter().map(|(range, state)| (*range, state.generation)));
         if asked != self.asked {
             *self = FeedCatchUp { asked, ..FeedCatchUp::default() };

@@ -1,8 +1,8 @@
 //! The *clients* of a [`Transaction`]: one driver for each kind of request. Each handles the [`Event`]s, picks the next step, and answers its
 //! requests.
 //!
-//! [`UnbatchedClient`] takes the usual step after each event. The clients for blocking commands, feeds, searches and backup points handle the events
-//! that they treat differently, and pass the others on to it.
+//! [`UnbatchedClient`] has the default reaction to each event. The drivers for blocking commands, `KV.WATCH`, searches and `KV.BACKUP
+//! POINT` handle the events that they treat differently, and delegate the rest to `UnbatchedClient`.
 
 mod batch;
 mod blocking;
@@ -44,7 +44,7 @@ enum TransactionDriver {
     Feed(FeedClient),
     Search(SearchClient),
     SharedSnapshot(SnapshotClient),
-    /// `KV.BACKUP POINT`, a read of all keys.
+    /// `KV.BACKUP POINT`, which finds a consistent log position in every range. It counts as a read of all keys.
     Point(UnbatchedClient),
 }
 
@@ -129,7 +129,7 @@ impl ActiveTransaction {
         ActiveTransaction::new(transaction, TransactionDriver::Batch(BatchClient::new(now, members, queue)))
     }
 
-    /// The transaction that takes a shared snapshot. `work` is the request of the first search that waits for it.
+    /// The transaction that takes one cross-range snapshot for several searches. `work` is the request of the first waiting search.
     pub(super) fn for_shared_snapshot(
         name: TransactionName,
         snapshot: Arc<SharedSnapshot>,
@@ -144,7 +144,7 @@ impl ActiveTransaction {
         if let TransactionDriver::SharedSnapshot(snapshot) = &self.client { Some(snapshot) } else { None }
     }
 
-    /// Tells a waiting search that the transaction of a shared snapshot has ended.
+    /// Tells a waiting search that the attempt to take its cross-range snapshot has ended.
     pub(super) fn handle_shared_snapshot(&mut self, ended: &SnapshotClient, context: &mut Context<'_>) {
         if let TransactionDriver::Search(search) = &mut self.client {
             search.handle_shared_snapshot(ended, &mut self.transaction, context);
@@ -197,7 +197,7 @@ impl ActiveTransaction {
         }
     }
 
-    /// Whether the transaction or its client waits for a replica on this node.
+    /// Whether the transaction or its driver waits for a local replica to apply more entries.
     pub(super) fn is_catching_up(&self) -> bool {
         self.transaction.is_catching_up()
             || matches!(&self.client, TransactionDriver::Feed(feed) if feed.is_catching_up(&self.transaction))

@@ -1,4 +1,5 @@
-//! [`SearchClient`]: a request that may search an index. After a conflict, a read-only search uses a [`SharedSnapshot`] instead of locks.
+//! [`SearchClient`]: a request that may search an index. After a conflict, a read-only search takes no locks of its own. It reads a
+//! [`SharedSnapshot`]: one consistent cross-range snapshot that serves several searches.
 
 use std::sync::Arc;
 
@@ -14,21 +15,21 @@ use crate::commit::transaction::{Event, Transaction};
 use crate::evaluation::{Evaluation, EvaluationRequest, SharedSnapshot, SnapshotUse};
 use crate::search::indexes::searched_index;
 
-/// After this many shared snapshots that failed or lacked a key, a search takes its own locks, so that it cannot starve.
+/// A search takes its own locks after this many cross-range snapshots have failed or lacked one of its keys, so that it cannot starve.
 const SNAPSHOT_ATTEMPTS_MAX: u32 = 3;
 
-/// Drives a search or a script: first optimistically, then over shared snapshots, and finally under locks.
+/// Drives a search or a script: first optimistically, then over snapshots shared with other searches, and finally under locks.
 #[derive(Debug)]
 pub(super) struct SearchClient {
     pub(super) single: UnbatchedClient,
     /// The first search index that the request names.
     index: Option<Bytes>,
-    /// The combined read set of the evaluations so far. Empty unless the last one could have used a shared snapshot.
+    /// The combined read set of the attempts so far. Empty unless the last attempt was a read-only index search.
     keys: KeySet,
     shared_snapshots: u32,
-    /// The number of the shared snapshot that the search waits for.
+    /// The id of the cross-range snapshot that the search waits for.
     awaited: Option<u64>,
-    /// The shared snapshot that the current evaluation reads, with its timestamp.
+    /// The cross-range snapshot that the current attempt reads, with the snapshot's timestamp.
     reading: Option<(Arc<SharedSnapshot>, u64)>,
 }
 

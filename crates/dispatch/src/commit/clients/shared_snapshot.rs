@@ -1,8 +1,8 @@
-//! [`SnapshotClient`]: makes one attempt to take a [`SharedSnapshot`] for waiting searches. A rate limiter (the
-//! *pacer*) limits how often snapshots block writers.
+//! [`SnapshotClient`]: makes one attempt to take a [`SharedSnapshot`], a consistent cross-range snapshot for all waiting searches. A rate
+//! limiter limits how often these snapshots block writers.
 //!
 //! ```text
-//!  wait at the pacer ──> lock in all ranges ──> freeze and pin ──> Validate, which ends the locks
+//!  wait for a permit ──> lock in all ranges ──> snapshot them ───> Validate, which ends the locks
 //!                        └──────────────────── writers wait ────────────┘
 //! ```
 
@@ -17,7 +17,7 @@ use crate::commit::outbox::Output;
 use crate::commit::transaction::{Event, Transaction};
 use crate::evaluation::{EvaluationRequest, SharedSnapshot, SnapshotUse};
 
-/// The outcome of an attempt to take a shared snapshot.
+/// The outcome of an attempt to take a cross-range snapshot for searches.
 #[derive(Debug)]
 pub(super) enum SnapshotOutcome {
     /// All leaders have validated the snapshot, and have logged its timestamp.
@@ -28,7 +28,7 @@ pub(super) enum SnapshotOutcome {
     Failed(Done),
 }
 
-/// Drives the transaction that takes a shared snapshot.
+/// Drives the transaction that takes one cross-range snapshot for several searches.
 #[derive(Debug)]
 pub(in crate::commit) struct SnapshotClient {
     pub(in crate::commit) snapshot: Arc<SharedSnapshot>,

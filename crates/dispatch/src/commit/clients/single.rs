@@ -37,7 +37,7 @@ impl UnbatchedClient {
             Event::Failed(done) => self.answer(Ok(vec![done]), transaction, context),
             Event::Lost => self.answer(Err(Refused::Lost), transaction, context),
             Event::Reshaped { is_void: false } => {}
-            // These events occur only for batches and idle transactions, and this one is neither.
+            // Only batches and transactions in the `Idle` phase get these events, and this transaction is neither.
             Event::Reserved(..) | Event::Answer(..) | Event::Applied | Event::Timeout => {}
         }
     }

@@ -40,7 +40,7 @@ use crate::evaluation::{Evaluation, EvaluationRequest, EvaluationStatus, Regroup
 /// The delay of the next attempt while a range or a key is unavailable.
 const RETRY_BACKOFF: Duration = Duration::from_millis(20);
 
-/// After this many conflicts, each retry is delayed by `BACKOFF`, and progress no longer extends the timeout.
+/// After this many conflicts, each retry is delayed by `RETRY_BACKOFF`, and progress no longer extends the timeout.
 const IMMEDIATE_RETRIES_MAX: u32 = 8;
 
 #[derive(Debug)]
@@ -391,7 +391,7 @@ impl Transaction {
         self.evaluation = Some(evaluation);
     }
 
-    /// Returns the conflicting keys, possibly none, if this node already knows that a leader would refuse the evaluation.
+    /// `Some` if this node already knows that a leader would refuse the evaluation. The list of conflicting keys may be empty.
     fn predicted_conflict(&self, evaluation: &mut Evaluation, context: &Context<'_>) -> Option<Vec<Bytes>> {
         // Where this transaction holds a lock, ignore the locks of prepared transactions: this node's view of them may be stale.
         let is_unlocked = |range: &RangeId| match self.locking.is_for_batch() {
@@ -416,7 +416,7 @@ impl Transaction {
         self.stage_next_chunk(context);
     }
 
-    /// Sends the next chunk of the large values if it is due. After the last chunk, goes on to `check`.
+    /// Sends the next chunk of the large values if it is due. After the last chunk, calls `precheck_evaluation`.
     pub(super) fn stage_next_chunk(&mut self, context: &mut Context<'_>) {
         let Phase::Staging(staging) = &mut self.phase else { return };
         let Some(evaluation) = self.evaluation.take() else { return };
@@ -434,7 +434,7 @@ impl Transaction {
         (self.evaluation, self.obstacle) = (Some(evaluation), StallCause::Range(range));
     }
 
-    /// Handles an overloaded leader's refusal of a Lock or Stage message: the attempt continues, and resends it after `BACKOFF`.
+    /// Handles an overloaded leader's refusal of a Lock or Stage message: the attempt resends the message after `RETRY_BACKOFF`.
     fn defer_resend(&mut self, range: RangeId, context: &mut Context<'_>) {
         mark!(TransactionBusy);
         (self.obstacle, self.timer) = (StallCause::Busy(range), self.timer.min(context.now + RETRY_BACKOFF));

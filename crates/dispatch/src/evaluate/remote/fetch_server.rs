@@ -212,7 +212,7 @@ impl FetchServer {
     ) -> Result<Result<FetchServerOutput, FetchWait>, NodeError> {
         let (range, refused) = (fetch.subject.range, || Ok(Ok(FetchServerOutput::Page(refusal_response(fetch)))));
         let pin = (Id { number: fetch.pinned_by.unwrap_or(fetch.subject.id.number), ..fetch.subject.id }, range);
-        // Pinning a search snapshot blocks writers, so it does not wait for a thread. Other fetches do, to notice a
+        // Writers are blocked while searches pin a snapshot, so that fetch does not wait for a thread. Other fetches do, to notice a
         // stalled disk while they can still release their locks.
         let is_empty = fetch.keys.is_empty() && fetch.scans.is_empty();
         let only_pins = fetch.purpose == Some(Purpose::SharedSnapshot(())) && is_empty && !self.pins.contains_key(&pin);
@@ -277,8 +277,8 @@ impl FetchServer {
             && (Arc::strong_count(&self.shard_requests) <= SHARD_REQUESTS_MAX || !fetch.has_shard_request())
     }
 
-    /// An engine snapshot with the fetch's range at applied index `index`. None if there are too many: waiting could deadlock, since the evaluation
-    /// may hold pins on other nodes.
+    /// An engine snapshot with the fetch's range at applied index `index`. `None` if too many snapshots are pinned: waiting could deadlock,
+    /// since the transaction may have pinned snapshots on other nodes.
     fn pin_engine_snapshot<'a, E: Engine + 'a>(
         &mut self,
         fetch: &Fetch,

@@ -1,7 +1,7 @@
 //! [`FetchedRecords`]: the records that an evaluation has fetched from one applied state of a range.
 //!
-//! The latest records are in memory, and a long evaluation may have [spilled](super::spill) earlier ones. All layers are of the same state, so any
-//! layer that covers a key can answer for it.
+//! The records form sorted runs (*layers*). The latest is in memory, and a long evaluation may have [spilled](super::spill) earlier ones to
+//! disk. All layers are of the same state, so any layer that covers a key can answer for that key.
 
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
@@ -43,7 +43,7 @@ impl UnfetchedSpan {
         if direction == Direction::Forward { &self.span.start } else { &self.span.end }
     }
 
-    /// Scans a layer, and returns the rest of the span that it does not cover. None if the scan has ended.
+    /// Scans one sorted run of fetched records, and returns the rest of the span that the run does not cover. `None` if the scan has ended.
     fn remainder_after_scan(
         layer: &RecordLayer,
         span: Range<&[u8]>,
@@ -92,7 +92,7 @@ impl FetchedRecords {
         (self.state, self.after) = (state, page.after.clone());
     }
 
-    /// Takes the in-memory records for spilling. They must come back by [`FetchedRecords::add_spilled`] before the next execution pass.
+    /// Takes the in-memory records for spilling. Return them with [`FetchedRecords::add_spilled`] before the commands run again.
     pub(super) fn take_in_memory_layer(&mut self) -> RecordLayer {
         std::mem::take(&mut self.latest)
     }
@@ -124,7 +124,7 @@ impl FetchedRecords {
         let Some(mut gap) = UnfetchedSpan::remainder_after_scan(&self.latest, span, direction, visit) else {
             return Ok(None);
         };
-        // Try the layers round-robin, the in-memory one last, until none advances the scan.
+        // Try the sorted runs round-robin, the in-memory one last, until no run advances the scan.
         let (mut at, mut stuck) = (0, 1);
         while stuck <= self.spilled.len() {
             let block = self

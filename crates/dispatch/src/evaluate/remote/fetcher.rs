@@ -174,7 +174,7 @@ impl Fetcher {
         (silent_ticks > 0).then(|| self.build_fetch(page_bytes))
     }
 
-    /// The message that renews or releases this fetcher's snapshot at the leader, if it has one.
+    /// The message that renews or releases the snapshot that this fetcher has pinned at the leader, if any.
     pub(super) fn snapshot_pin_message(&self, is_needed: bool) -> Option<Pin> {
         (self.fetch.pins && self.fetch.pinned_by.is_none()).then_some(Pin { subject: self.fetch.subject, is_needed })
     }

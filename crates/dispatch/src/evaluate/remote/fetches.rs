@@ -46,7 +46,7 @@ type SpillResult = Arc<OnceLock<Vec<(RangeId, Arc<SpilledLayer>)>>>;
 /// An action for the node.
 #[derive(Debug)]
 pub(crate) enum EvaluationOutput {
-    /// Pass this fetch to a node, which may be this one. It may be lost.
+    /// Send this remote read to a node, which may be the local node. The message may be lost.
     Fetch(NodeId, Box<Fetch>),
     /// Renew or release a pinned snapshot on a node, which may be this one. The message may be lost.
     Pin(NodeId, Pin),
@@ -110,7 +110,7 @@ impl FetchState {
     }
 }
 
-/// The remote reads of all evaluations on this node. A *round* fetches the records that one pass has missed.
+/// The remote reads of all evaluations on this node. A *round* fetches the records that one run of the commands lacked.
 pub(crate) struct Fetches {
     all: BTreeMap<TransactionName, FetchState>,
     scratch: Arc<dyn ScratchStorage>,
@@ -161,7 +161,7 @@ impl Fetches {
         if is_keys_command(&request.batch) { usize::MAX } else { fetching.map_or(0, |fetching| fetching.ranges.len()) }
     }
 
-    /// Lets transaction `name` read the remote snapshots that `owner` has pinned, unless it has already fetched records.
+    /// Lets transaction `name` read the remote snapshots that `owner` has pinned, unless `name` has already fetched records.
     pub(crate) fn share_pinned_snapshots(&mut self, owner: TransactionName, name: TransactionName, is_long: bool) {
         let Some(pinned) = self.all.get(&owner).filter(|_| !self.all.contains_key(&name)) else { return };
         self.last_id.number += 1;
@@ -174,7 +174,7 @@ impl Fetches {
         self.all.insert(name, FetchState { id, is_long, ranges, ..FetchState::default() });
     }
 
-    /// Begins to fetch the records that an execution pass lacked. `spent` is the metered cost of that pass.
+    /// Begins to fetch the records that a run of the commands lacked. `spent` is the metered cost of that run.
     pub(crate) fn begin_round(
         &mut self,
         (request, is_long): (&EvaluationRequest, bool),

@@ -44,7 +44,7 @@ pub(super) fn is_stub(key: &[u8], record: Option<&Bytes>) -> bool {
 }
 
 impl RecordLayer {
-    /// An upper bound for the layer's memory.
+    /// An upper bound for the memory of these records and spans.
     pub(super) fn bytes(&self) -> u64 {
         self.bytes
     }
@@ -109,7 +109,7 @@ impl RecordLayer {
         }
     }
 
-    /// Divides the layer into blocks of about `block_bytes`, in descending key order. Each comes with its start key.
+    /// Divides the records into blocks of about `block_bytes`, in descending key order. Each block comes with its start key.
     pub(super) fn into_blocks(mut self, block_bytes: u64) -> impl Iterator<Item = (Bytes, RecordLayer)> {
         let mut sizes = Vec::from_iter(self.entry_sizes());
         sizes.sort_by_key(|(key, _)| *key);
@@ -128,7 +128,7 @@ impl RecordLayer {
         starts.into_iter().rev().map(move |start| (start.clone(), self.split_off(start)))
     }
 
-    /// Moves the records and spans from `start` on into a new layer.
+    /// Moves the records and spans from `start` on into a new `RecordLayer`.
     fn split_off(&mut self, start: Bytes) -> RecordLayer {
         let (records, mut known) = (self.records.split_off(&start), self.known.split_off(&start));
         if let Some(end) = self.known.values_mut().next_back().filter(|end| **end > start) {

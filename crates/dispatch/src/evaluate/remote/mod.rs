@@ -6,8 +6,8 @@
 //!      └─── FetchedRecords ────┘
 //! ```
 //!
-//! The commands run again until one pass finds all its records fetched. Only that pass counts. It has seen one applied
-//! state of each range, as it would over local replicas.
+//! The commands run repeatedly until one run (a *pass*) finds all its records fetched. Only that pass counts. It has seen one applied state
+//! of each range, as it would over local replicas.
 
 pub(super) mod fetch_server;
 pub(super) mod fetched_records;

@@ -1,4 +1,4 @@
-//! Reads the records of one [`Page`] from a view, on any thread.
+//! Reads the records for one response to a remote read (a [`Page`]) from a view, on any thread.
 
 use std::ops::ControlFlow;
 

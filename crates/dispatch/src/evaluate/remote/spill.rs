@@ -1,4 +1,4 @@
-//! [`Spill`]: the temporary file of a long evaluation, for the fetched records that exceed its memory.
+//! [`SpillFileHandle`]: the temporary file of a long evaluation, for the fetched records that exceed its memory.
 //!
 //! A [`RecordLayer`] is written in blocks of adjacent keys. The block index stays in memory, and takes a few percent of their size.
 
@@ -56,7 +56,7 @@ struct BlockHandle {
     start: Bytes,
     address: BlockAddress,
     has_spans: bool,
-    /// One fingerprint for each key, used like a Bloom filter: layers of point reads overlap, and most lack a given key.
+    /// One fingerprint for each key, used as a Bloom filter is: sorted runs of single-key reads overlap, and most lack a given key.
     fingerprints: Box<[u16]>,
 }
 
@@ -126,7 +126,7 @@ impl SpilledLayer {
         }
     }
 
-    /// The block in which a scan resumes at `key`; none if the layer has no fully fetched span there.
+    /// The block in which a scan resumes at `key`; `None` if this sorted run has no fully fetched span there.
     pub(super) fn block_to_scan(
         &self,
         key: &[u8],
