@@ -220,8 +220,7 @@ impl Leader {
     ) -> Result<Response, ViewError> {
         let (now, Leader { proposals, concurrency, participant, forwarded_requests, reshaper, .. }) = (*now, self);
         if participant.has_record(id) || !participant.raise_vote_floor(id) {
-            // Answer a repeated or late Prepare only after a Raft commit: an uncommitted entry may have
-            // aborted the transaction.
+            // Answer a repeated or late Prepare only after a Raft commit: an uncommitted entry may have aborted the transaction.
             concurrency.unlock(Id { number: part.lock_number, ..id });
             return Ok(participant.handle_recovery_probe(id, replica));
         }
