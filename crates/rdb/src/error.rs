@@ -70,6 +70,22 @@ impl ModuleName {
     /// Stands for the arrays of Redis 8.8, which are passed over like the values of modules.
     pub(crate) const ARRAY: ModuleName = ModuleName(*b"array    ");
 
+    /// The name of another module's type. None unless it has only ASCII letters, digits, `-` and `_`.
+    ///
+    /// ```
+    /// use dstore_rdb::ModuleName;
+    ///
+    /// assert_eq!(ModuleName::new(b"ReJSON-RL"), Some(ModuleName::JSON));
+    /// assert_eq!(ModuleName::new(b"my.gauges"), None);
+    /// ```
+    pub const fn new(name: &[u8; 9]) -> Option<ModuleName> {
+        let mut rest = name.as_slice();
+        while let [b'A'..=b'Z' | b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_', after @ ..] = rest {
+            rest = after;
+        }
+        if rest.is_empty() { Some(ModuleName(*name)) } else { None }
+    }
+
     /// Nine characters of six bits stand above ten bits of version.
     pub(crate) fn from_id(id: u64) -> ModuleName {
         let char_at = |index: usize| CHARS[(id >> (58 - 6 * index)) as usize & 0x3F];
