@@ -40,8 +40,8 @@ pub(crate) struct RangeReadState {
     pub(crate) applied: Option<Stamp>,
     /// The highest timestamp that a leader has reported as applied.
     pub(crate) heard: u64,
-    /// The timestamp that a transaction last gave up waiting for the local replica to apply. Until the replica reaches
-    /// it, transactions that need the replica take no locks.
+    /// The timestamp that the local replica had yet to apply when a transaction last gave up waiting. Until the replica applies this
+    /// timestamp, transactions that need the replica take no locks.
     pub(crate) missed: u64,
 }
 
@@ -86,7 +86,7 @@ impl RangeCache {
 
     /// Records a range's span in `generation`, unless the cache has newer information. An empty `end` means no upper bound.
     pub fn update_span(&mut self, range: RangeId, (start, end): (&Bytes, &Bytes), generation: u64) {
-        // Ignore a range that was never split: its descriptor has a generation, but its replicas have none to compare with.
+        // Ignore a range that was never split: its replicas store no generation to compare with the one in its descriptor.
         let is_unsplit = start.is_empty() && end.is_empty();
         if is_unsplit || self.generation(range) >= generation {
             return;
@@ -113,7 +113,7 @@ impl RangeCache {
         let entry = self.entries.get_or_default(range);
         entry.generation = generation;
         entry.span = Some(start..end.clone());
-        // The local replica may not have reached this generation.
+        // The local replica may not have applied this split or merge yet.
         entry.route.is_served_here = false;
     }
 
@@ -138,7 +138,7 @@ impl RangeCache {
         if let Some(state) = &mut entry.state
             && entry.route.leader != route.leader
         {
-            // The log entry with the awaited timestamp may have been lost with the old leader.
+            // Stop waiting for the `missed` timestamp: the leader change may have lost its log entry.
             state.missed = 0;
         }
         std::mem::replace(&mut entry.route, route)
@@ -195,7 +195,8 @@ impl RangeCache {
         self.starts.partition_point(|start| start[..] <= *data_key) - 1
     }
 
-    /// The position in `owners` of the range that covers all cached spans of a search index, if that range exists and has a leader.
+    /// Finds the range that holds all cached key spans of a search index, and returns its position in `owners`. Returns `None` if no single
+    /// range holds them all, or if that range has no known leader.
     pub(crate) fn position_for_search_index(&self, name: &[u8]) -> Option<usize> {
         let spans = self.indexes.spans(name)?.spans();
         let at = self.position_for_key(spans.iter().map(|span| &span.start).min()?);
@@ -255,8 +256,8 @@ impl RangeCache {
             || !spans.clone().filter(|span| !span.is_empty()).all(|span| is_continued(&span.end))
     }
 
-    /// The timestamp that this node's replica has applied. None for a remote range, whose leader delays a fetch until
-    /// it has the required timestamp.
+    /// Returns the timestamp up to which this node's replica has applied the log. Returns `None` for a remote range: its leader does the
+    /// waiting, by delaying each fetch until it has applied the required timestamp.
     pub(crate) fn local_applied_timestamp(&self, range: RangeId) -> Option<u64> {
         self.read_state(range).map_or(Some(0), |state| state.applied.map(Stamp::as_u64))
     }

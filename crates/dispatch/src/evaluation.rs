@@ -1,5 +1,5 @@
-//! [`Evaluation`]: the optimistic result of a batch, with its read and write sets, over one applied state of each range. It may be stale, so it counts
-//! only once the leaders have confirmed it.
+//! [`Evaluation`]: the replies, read set and write set from executing commands optimistically over one applied state of each range. Those
+//! states may be stale, so the result takes effect only after the range leaders have validated it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use dstore_wire::{Batch, Charge, Done, Outgoing, Work};
 pub(crate) struct EvaluationRequest {
     /// The transaction that gets the result.
     pub(crate) name: TransactionName,
-    /// The work of an unbatched request, or of a batch's first request.
+    /// The commands of the request. If several requests are evaluated together, this holds only the first request's commands.
     pub(crate) batch: Arc<Batch>,
     /// The requests, if several are evaluated as one transaction.
     pub(crate) members: Option<Arc<BatchRequests>>,
@@ -86,12 +86,12 @@ pub(crate) fn feed_cursor(work: &Work) -> Option<u64> {
 /// The result or the progress of an [`EvaluationRequest`].
 #[derive(Debug)]
 pub(crate) enum EvaluationStatus {
-    /// The commands are long-running, and have begun on a snapshot that includes the ranges of
-    /// [`EvaluationRequest::at_least`]. The result follows.
+    /// A progress report: the long-running commands have started on a snapshot that includes the ranges in [`EvaluationRequest::at_least`].
+    /// A later status carries the result.
     Frozen(Assumptions),
     /// The evaluation is complete.
     Done(Box<Evaluation>),
-    /// The work exceeds a limit. This is its error.
+    /// The request exceeds a limit. The value is the error reply for the client.
     Refused(Done),
     /// This node lacks the data of a range at the moment.
     Unavailable,
@@ -101,7 +101,7 @@ pub(crate) enum EvaluationStatus {
     Regroup(Regroup),
 }
 
-/// How the requests of a batch must be grouped anew.
+/// Why the requests of a batch cannot be evaluated together, which tells the coordinator how to regroup them.
 #[derive(Debug)]
 pub(crate) enum Regroup {
     /// The requests read or write too much together.
@@ -119,7 +119,8 @@ pub(crate) enum Regroup {
 pub(crate) struct Evaluation {
     /// The result of an unbatched request. For a WATCH, it is filled in after validation.
     pub(crate) done: Vec<Done>,
-    /// For a batch: the results of the requests that fitted into it (at least one), followed by those of `woken`.
+    /// The results of a batch. The requests that fitted into the batch (at least one) come first, followed by the blocked clients in
+    /// `woken`.
     pub(crate) results: Vec<MemberResult>,
     /// The blocked clients for which a batch has popped elements.
     pub(crate) woken: Vec<Waiter>,
@@ -133,8 +134,8 @@ pub(crate) struct Evaluation {
     pub(crate) locked_keys: Vec<Bytes>,
     /// The scripts, functions and indexes that the evaluation has read.
     pub(crate) used_code: KeySet,
-    /// Whether the work is [`KV.BACKUP POINT`](is_restore_point_request). The node's data stays as evaluated until the node handles further
-    /// input.
+    /// Whether the request is [`KV.BACKUP POINT`](is_restore_point_request). If so, the node's data remains in the state that the
+    /// evaluation read until the node handles its next input.
     pub(crate) is_point: bool,
     /// The messages to publish once the evaluation is committed.
     pub(crate) messages: Vec<Outgoing>,
@@ -142,7 +143,8 @@ pub(crate) struct Evaluation {
     pub(crate) script_calls: Option<Box<ScriptCalls>>,
     /// Charges a large result to the node's reply memory budget.
     pub(crate) charge: Option<Charge>,
-    /// What a standalone `KV.WATCH ... FROM` has read. It is not validated, so `parts` is empty then.
+    /// The range states that a standalone `KV.WATCH ... FROM` has read. The leaders do not validate such a read, so `parts` is empty when
+    /// this field is set.
     pub(crate) feed: Option<FeedRead>,
     /// Whether the transaction flushes only empty databases. No range then sends cache invalidations to tracking clients.
     pub(crate) flushes_nothing: bool,
@@ -168,11 +170,12 @@ pub(crate) struct MemberResult {
 pub(crate) struct StagedRecords {
     /// The records in chunks of one log entry each, range by range. Empty if the attempt held no locks.
     pub(crate) portions: PortionQueue,
-    /// Counts the evaluation among the node's long evaluations until it is dropped. This bounds their memory.
+    /// A semaphore permit that makes the evaluation count as long-running until these records are dropped. The node limits the number of
+    /// such evaluations to bound their memory use.
     pub(crate) slot: Arc<()>,
 }
 
-/// The range states that a `KV.WATCH ... FROM` has read, and how complete they are.
+/// The applied states of the ranges that a `KV.WATCH ... FROM` has read, and the version up to which those states contain all changes.
 #[derive(Debug)]
 pub(crate) struct FeedRead {
     /// The watched prefix, in key encoding.
@@ -195,7 +198,8 @@ impl Evaluation {
         }
     }
 
-    /// Whether the evaluation is read-only and valid at `stamp`. A remote read may have raised the evaluation's timestamp beyond `stamp`.
+    /// Whether the evaluation writes nothing and does not depend on a time later than `stamp`. The second check is needed because a remote
+    /// read may have raised the evaluation's timestamp.
     pub(crate) fn is_read_only_at(&self, stamp: u64) -> bool {
         !self.has_writes()
             && self.parts.values().all(|(_, part)| !part.assumptions.needs_time || part.assumptions.stamp <= stamp)

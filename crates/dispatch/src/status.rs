@@ -6,7 +6,7 @@ use dstore_storage::RangeId;
 /// Transaction counters since the node started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TransactionCounts {
-    /// Requests whose transaction has changed something.
+    /// The number of requests whose transaction committed a write.
     pub commits: u64,
     /// Requests whose transaction has only read.
     pub reads: u64,
@@ -36,7 +36,8 @@ pub struct OpenTransaction {
 }
 
 impl OpenTransaction {
-    /// The status of a request that is in no transaction. The caller fills in the request's own fields.
+    /// Creates the status of a request that waits in `phase`, with no conflicts and no lock wait. The caller fills in the client and the
+    /// arrival time.
     pub(crate) fn waiting(phase: &'static str, range: Option<RangeId>) -> OpenTransaction {
         OpenTransaction { client: 0, arrived: Time::default(), phase, range, awaits_lock: false, conflicts: 0 }
     }

@@ -15,7 +15,8 @@ pub enum StillBlockedReason {
     Nothing,
     /// The keys have no data for this client, but may have some for later clients, such as stream readers at other ids.
     NothingForItself,
-    /// A key has the wrong type, and may be replaced. If that key is the destination of a [move](is_blocking_move), the client gets the error.
+    /// A key has the wrong type, but the client keeps waiting because a later write may replace the key. If the key is the destination of a
+    /// [move](is_blocking_move), the client gets the error instead.
     WrongType,
 }
 
@@ -83,7 +84,8 @@ impl WakeCondition {
         }
     }
 
-    /// Whether a changed key with this main record should wake the client.
+    /// Whether a change to a key should wake the client. `record` is the key's new main record, which holds the value's type, or `None` if
+    /// the key was deleted.
     pub(crate) fn is_met_by(self, record: Option<&[u8]>) -> bool {
         self == WakeCondition::AnyChange
             || value_kind(record).is_some_and(|kind| self == WakeCondition::Kind(kind as u32))

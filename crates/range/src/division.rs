@@ -28,7 +28,8 @@ pub(crate) struct SplitTracker {
     changed: BTreeSet<Bytes>,
 }
 
-/// The effect of some entries on a `SplitTracker`: the change of its counts, and the keys of the records to copy again.
+/// The update that some log entries cause in a `SplitTracker`. It holds the change in key counts and sizes, and the keys of the records
+/// that must be copied to the new range again.
 pub(crate) struct SplitDelta(KeyStats, Vec<Bytes>);
 
 impl SplitTracker {
@@ -59,7 +60,8 @@ impl SplitTracker {
         &mut self.changed
     }
 
-    /// Computes the effect of `ops` before they are applied to `data`. Commands read the records they replace, so this seldom waits for the disk.
+    /// Computes how `ops` will change the tracker, and must be called before they are applied to `data`. Reading the old records seldom
+    /// waits for the disk, because the commands that produced `ops` have just read them.
     pub(crate) fn compute_delta<'a>(
         &self,
         ops: impl Iterator<Item = &'a WriteOp>,

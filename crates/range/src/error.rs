@@ -10,7 +10,7 @@ pub enum NodeError {
     /// The engine failed or returned damaged data.
     #[error(transparent)]
     Engine(#[from] EngineError),
-    /// The log rejected a write at the start, or did not return what was written.
+    /// The Raft log rejected a write while a range was starting, or could not return entries that were written to it.
     #[error(transparent)]
     Log(LogError),
     /// A record in the engine is invalid.
@@ -54,7 +54,7 @@ pub enum NodeError {
         /// The cluster's feature level, which determines the record formats in use.
         level: u32,
     },
-    /// Entries are missing between the data and the log.
+    /// The Raft log lacks the entries that directly follow the last applied entry.
     #[error("range {range}: the data ends at entry {applied}, but the log begins behind {begin}: entries are missing")]
     LogGap {
         /// The affected range.
@@ -74,7 +74,7 @@ pub enum NodeError {
         /// The applied position.
         applied: Position,
     },
-    /// Log and data do not match.
+    /// Raft cannot start the range, because the stored log does not match the applied state.
     #[error("range {range} cannot start: {error}")]
     Start {
         /// The affected range.

@@ -1,4 +1,4 @@
-//! [`Job`]: work for a thread that may block on the disk; and the results of the jobs of a range.
+//! Defines [`Job`], a task for a background thread that may block on the disk, and the results that a range's jobs return.
 
 use bytes::Bytes;
 use dstore_cache::EngineWrites;
@@ -13,7 +13,8 @@ use crate::eval::read_set::ReadSet;
 use crate::eval::staged::StagedValues;
 use crate::tally::KeyStats;
 
-/// Identifies a job, a waiting batch, or both if the batch waits for the job. The tokens of a range increase.
+/// Identifies a background job or a waiting batch. A batch that waits for a job shares the job's token. Each range issues its tokens in
+/// increasing order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Token(pub(crate) u64);
 
@@ -24,13 +25,15 @@ pub enum JobPurpose {
     Consensus,
     /// Work that clients may be waiting for. The default.
     Clients,
-    /// The first attempt of a search, mostly CPU-bound. Indexing and writes take priority, or the next search would have more to read.
+    /// The first attempt of a search, which is mostly CPU-bound. Indexing and write jobs take priority over it, because their backlog would
+    /// give the next search more to read.
     Search,
-    /// A search that has exceeded the read limit of its first attempt, or KV.SIZES.
+    /// A long scan: either KV.SIZES, or the retry of a search that exceeded the read limit of its first attempt.
     Scan,
-    /// Backfills an index, or merges its segments. A new index has such a job in each range, for a long time.
+    /// A job that backfills a search index or merges its segments. Building a new index keeps one such job running in every range for a
+    /// long time.
     Indexing,
-    /// Compares an index with its documents.
+    /// A job that checks a search index for consistency with the indexed documents.
     Check,
 }
 
@@ -79,11 +82,11 @@ pub type RangeJob = Job<FinishedJob>;
 /// The result of a range's background job.
 #[derive(Debug)]
 pub(crate) enum JobOutput {
-    /// Nothing: the data is in memory now, or the result is no longer needed.
+    /// The job has nothing to return: it has only loaded data into memory, or its result is no longer needed.
     Nothing,
     /// The result of a background read.
     Answer(BackgroundReadResult),
-    /// A background read has not finished: it exceeds its limit, waits for memory, or is no longer needed.
+    /// A background read has stopped early, because it exceeded its read limit, must wait for memory, or is no longer needed.
     Stopped,
     /// The background command needs keys of another range, or locked keys, and so must run as a transaction.
     Refused(Refused),
@@ -111,7 +114,8 @@ pub(crate) enum JobOutput {
     Entries(LogIndex, Result<Vec<Entry>, LogError>),
 }
 
-/// The reply to a read that bypassed the cache and the write buffer. It is valid only if its read set is still current.
+/// The reply to a read that bypassed the cache and the write buffer. The reply is valid only if the records that the read used have not
+/// changed since.
 #[derive(Debug)]
 pub(crate) struct PrefetchedReply {
     pub(crate) done: Done,
@@ -125,7 +129,8 @@ pub(crate) struct PrefetchedReply {
 pub(crate) struct BackgroundReadResult {
     /// The cost of the read, as counted by its `Meter`.
     pub(crate) spent: u64,
-    /// The reply. None if a key has expired by the clock but not yet by the log's timestamp, so that the read must be repeated.
+    /// The read's reply, or `None` if the read must be repeated. That happens when a key's expiry time has passed on the clock, but the
+    /// log's timestamp has not reached that time yet.
     pub(crate) done: Option<Done>,
     pub(crate) events: Vec<Message>,
     /// The commands that the read's scripts have called, for statistics, MONITOR and client tracking.

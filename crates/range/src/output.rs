@@ -36,12 +36,13 @@ pub enum Output {
     Install(Box<Install>),
     /// Compute the checksum of the data, off the event loop; then call [`Range::handle_checksum`](crate::Range::handle_checksum).
     Checksum(Checksum),
-    /// Read, or evaluate a long command, on a thread that may block on the disk; then call
-    /// [`Range::handle_job_result`](crate::Range::handle_job_result). Long writes come back the same way.
+    /// Run a read or a long-running command on a thread that may block on the disk, then pass the result to
+    /// [`Range::handle_job_result`](crate::Range::handle_job_result). The results of long-running writes go to the same method.
     Read(RangeJob),
     /// Send the answer to a transaction message to the coordinator on the given node, which may be this one.
     Answer(NodeId, Box<Answer>),
-    /// Forward a request to this node's coordinator, which queues it for this range's next cross-range batch and answers it.
+    /// Pass a request to this node's transaction coordinator. The coordinator queues the request for the next cross-range batch that it
+    /// runs for this range, and sends the reply.
     ForwardedRequest(Box<Member>),
     /// Recover this transaction, because its coordinator has not ended it in time.
     Overdue(Overdue),

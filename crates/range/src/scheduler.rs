@@ -17,14 +17,15 @@ use crate::eval::view::IoMode;
 use crate::job::{JobOutput, RangeJob, Token};
 use crate::output::Output;
 
-/// Identifies a gateway's process run (incarnation) and connection epoch: the count of its peer connections at its newest request.
+/// Lets the leader detect stale requests from a gateway, the part of a node that serves client connections. `incarnation` identifies the
+/// gateway's process run, and `epoch` is the gateway's count of peer connections as of its newest request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct GatewayEpoch {
     pub(crate) incarnation: Incarnation,
     pub(crate) epoch: u64,
 }
 
-/// A batch to be executed on this node.
+/// A batch of commands from one client connection, to be executed on this node.
 #[derive(Clone, Debug)]
 pub(crate) struct Task {
     pub(crate) request: Request,
@@ -34,7 +35,7 @@ pub(crate) struct Task {
     pub(crate) locked_at: Time,
     /// The commands that the batch's scripts have called; set after the evaluation.
     pub(crate) script_calls: Option<Box<ScriptCalls>>,
-    /// Charges the results to the reply memory budget while they wait for their log entry.
+    /// Counts the batch's results against the reply memory budget while they wait for the batch's log entry to be applied.
     pub(crate) charge: Option<Arc<Charge>>,
 }
 
@@ -52,7 +53,8 @@ impl Task {
         self.request.origin
     }
 
-    /// The connection whose deduplication record the batch updates; none unless the batch may be retried through another path.
+    /// The client connection in whose deduplication record the range stores the batch's result. `None` if the batch cannot be resent by
+    /// another route, and so needs no record.
     pub(crate) fn dedup_origin(&self) -> Option<Origin> {
         self.request.is_remembered.then_some(self.request.origin)
     }
@@ -62,7 +64,7 @@ impl Task {
         matches!(self.request.reply_to, ReplyTo::Session(_))
     }
 
-    /// Whether the evaluation may block on the disk. It may after several prefetches.
+    /// Whether the batch's evaluation may block on disk reads. Blocking is allowed once several prefetches have run for the batch.
     pub(crate) fn io_mode(&self) -> IoMode {
         IoMode::after_prefetches(self.prefetches)
     }
@@ -71,11 +73,11 @@ impl Task {
 /// What a batch waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum WaitReason {
-    /// A quorum must confirm that the applied state is the latest.
+    /// The batch waits for a quorum to confirm that this replica's applied state is up to date.
     Quorum,
     /// A prefetch is loading the batch's data into memory.
     Disk,
-    /// The work budget of this event loop iteration is spent.
+    /// The batch waits for the next iteration of the event loop, because this iteration has used up its CPU budget.
     NextTurn,
     /// The batch changes locked keys, or reads keys that a prepared transaction changes.
     Lock,
@@ -83,23 +85,24 @@ pub(crate) enum WaitReason {
     Backlog,
     /// A blocking command such as BLPOP waits for a write to one of its keys.
     Key,
-    /// The batch's first item is a read that is too long for the event loop.
+    /// The batch's first item is a read that takes too long to run on the event loop.
     LongRead,
-    /// The batch's first item is a write that is too long for the event loop.
+    /// The batch's first item is a write that takes too long to run on the event loop.
     LongWrite,
 }
 
 const WAIT_REASON_COUNT: usize = WaitReason::LongWrite as usize + 1;
 
-/// How a batch goes on after its wait.
+/// How a waiting batch is executed once its wait ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ResumeAction {
-    /// Read the applied state. Any later state is valid too, so the batch survives a step-down.
+    /// The batch reads the applied state. Any later state is also valid for the read, so the batch can still run after the leader steps
+    /// down.
     Read,
     /// Read the applied state on another thread.
     LongRead,
-    /// Run in log order, but only in the current term and with this incarnation and epoch of the gateway (none if
-    /// local). After these change, a retry may have been executed and its deduplication record deleted.
+    /// The batch runs in log order, but only while the Raft term and the sender's `GatewayEpoch` (`None` for a local client) are unchanged.
+    /// After either changes, the batch could run twice: a retry may already have been executed, and its deduplication record deleted.
     Write(Option<GatewayEpoch>),
 }
 
@@ -116,7 +119,8 @@ pub(crate) struct ParkedTask {
 pub(crate) struct Scheduler {
     /// The waiting batches, by reason and then oldest first.
     waiting: [BTreeMap<Token, ParkedTask>; WAIT_REASON_COUNT],
-    /// The batches to cancel when their connection closes. Short reads are harmless, and not listed.
+    /// The waiting batches to cancel when their client connection closes. Short reads are not listed, because running them anyway does no
+    /// harm.
     cancellable: BTreeMap<(Origin, Token), WaitReason>,
     last_token: Token,
     outputs: VecDeque<Output>,
@@ -158,7 +162,7 @@ impl Scheduler {
         Some(waiter)
     }
 
-    /// Removes the oldest batch that waits for this reason, if it `is_due`.
+    /// Removes and returns the oldest batch that waits for `reason`, if the predicate `is_due` accepts that batch.
     #[inline]
     pub(crate) fn pop_if(
         &mut self,
@@ -190,7 +194,7 @@ impl Scheduler {
             .collect()
     }
 
-    /// Returns a batch to its gateway, if it still waits.
+    /// Cancels a waiting batch, and sends the refusal `why` to the node that serves its client. Does nothing if the batch no longer waits.
     pub(crate) fn cancel(&mut self, reason: WaitReason, token: Token, why: Refused) {
         match self.take_parked(reason, token) {
             Some(ParkedTask { task, .. }) if reason == WaitReason::Key => {
@@ -201,7 +205,8 @@ impl Scheduler {
         }
     }
 
-    /// Leadership is lost: returns the batches that need the log, in the order of their arrival. They go to the next leader.
+    /// Refuses the waiting write batches after this node loses leadership, in their order of arrival. Their senders then retry them on the
+    /// next leader.
     pub(crate) fn cancel_writes(&mut self) {
         let mut writes: Vec<_> = self.cancellable.iter().map(|((_, token), reason)| (*reason, *token)).collect();
         writes.retain(|(reason, _)| *reason != WaitReason::LongRead);
@@ -224,7 +229,7 @@ impl Scheduler {
         }
     }
 
-    /// Returns all batches to their gateways, because the replica is removed.
+    /// Refuses all waiting batches with `NotLeader`, because the replica is being removed.
     pub(crate) fn cancel_all(&mut self) {
         self.cancellable.clear();
         for waiter in std::mem::take(&mut self.waiting).into_iter().flat_map(BTreeMap::into_values) {
@@ -240,12 +245,12 @@ impl Scheduler {
         self.send_outcome(task, Ok(done));
     }
 
-    /// Returns a batch that was not executed here or whose result is unknown.
+    /// Answers a batch with the refusal `why` instead of results. Either this node did not execute the batch, or the outcome is unknown.
     pub(crate) fn refuse(&mut self, task: Task, why: Refused) {
         self.send_outcome(task, Err(why));
     }
 
-    /// Sends `hint` to the batch's gateway, then returns the batch as refused.
+    /// Sends `hint` to the gateway that serves the batch's client connection, and then refuses the batch.
     pub(crate) fn refuse_with_hint(&mut self, task: Task, why: Refused, hint: Hint) {
         self.notify_gateway(Told::Hint(task.request.reply_to, hint.into()));
         self.refuse(task, why);
@@ -272,7 +277,7 @@ impl Scheduler {
         }
     }
 
-    /// Queues a notification for the gateway.
+    /// Queues a notification for the gateway, the part of a node that serves client connections.
     pub(crate) fn notify_gateway(&mut self, told: Told) {
         self.outputs.push_back(Output::Tell(told));
     }

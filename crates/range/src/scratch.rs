@@ -1,4 +1,5 @@
-//! [`ScratchStorage`]: files for data that does not fit into memory. Only jobs use them, never the event loop.
+//! [`ScratchStorage`]: temporary files for data that does not fit into memory. Only background jobs use these files; the event loop never
+//! does.
 
 use std::{fmt, io};
 

@@ -1,20 +1,22 @@
-//! [`divide_eviction_bytes`]: which ranges evict how much, so that the keys with the lowest scores in the cluster go first.
+//! [`divide_eviction_bytes`]: decides how many bytes each range evicts, so that the keys with the lowest eviction scores in the cluster are
+//! evicted first.
 //!
 //! Every node computes this from the range reports, for the ranges that it leads. No message assigns a share.
 
 use dstore_wire::eviction::ScoreStep;
 
-/// Eviction candidates are collected up to the score that covers the bytes to evict now, plus 1/N of all ranked bytes.
+/// Sets how many spare eviction candidates the ranges collect. The candidates cover the bytes to evict now, plus the total bytes in the
+/// score histograms divided by this number.
 const CANDIDATE_SURPLUS_DIVISOR: u64 = 5;
 
-/// How much a range may evict until its node next divides the cluster's excess among the ranges.
+/// How much one range may evict. The allowance holds until the node next divides the cluster's excess bytes among the ranges.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct EvictionAllowance {
     /// The range's share of the bytes to evict.
     pub bytes: u64,
-    /// The lowest score in the cluster.
+    /// The lowest eviction score that any range has reported. Keys with lower scores are evicted first.
     pub floor: u64,
-    /// Keys above this score will not be evicted soon.
+    /// The upper score limit for eviction candidates. Keys with a higher score will not be evicted soon.
     pub ceiling: u64,
 }
 

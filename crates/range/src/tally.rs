@@ -79,8 +79,8 @@ impl KeyStats {
         (wanted, count)
     }
 
-    /// The change of the counts if `records` are written to `data`. A record without a value is a deletion, and no key may occur twice.
-    /// Commands read the records they replace, so this seldom waits for the disk.
+    /// Computes how writing `records` to `data` would change the key counts and sizes. A record without a value is a deletion, and no key
+    /// may occur twice. Looking up the old records seldom waits for the disk, because the commands have already read them.
     pub(crate) fn of_changes<'a>(
         records: impl Iterator<Item = (&'a Bytes, Option<&'a Bytes>)>,
         data: &dyn Reader,
@@ -129,7 +129,8 @@ pub(crate) struct KeyStatsDelta {
 }
 
 impl KeyStatsDelta {
-    /// The delta of `effects`, before they change `view`. Commands read the records they replace, so this seldom waits for the disk.
+    /// Computes how `effects` change the key counts and sizes; `view` must not contain these writes yet. Looking up the old records seldom
+    /// waits for the disk, because the command has already read them.
     pub(crate) fn from_write_ops(effects: &[WriteOp], view: &dyn View) -> Result<KeyStatsDelta, ViewError> {
         let (mut newest, mut delta) = (BTreeMap::<&Bytes, Option<&Bytes>>::new(), KeyStatsDelta::default());
         for op in effects {

@@ -71,7 +71,8 @@ impl dstore_json::Budget for ScopedBudget<'_> {
     }
 }
 
-/// A sub-budget with its own limits. Exceeding them stops the current work without ending the command.
+/// A sub-budget with its own CPU and memory limits. Exceeding these limits stops only the operation that uses the sub-budget, and the
+/// command continues.
 pub(crate) struct CappedBudget<'b> {
     budget: &'b dyn Budget,
     work_left: Cell<usize>,

@@ -16,7 +16,8 @@ use crate::segment::format::{
 use crate::segment::postings::PostingBlock;
 use crate::segment::{IvfField, IvfGroupWriter, Page, Segment, SegmentWriter};
 
-/// A document with more bytes in its indexed fields is *oversized*: it gets no postings, and each search reads it.
+/// The size limit for a document's indexed fields. A document above the limit is *oversized*: it gets no postings, so every search must
+/// load it and match it directly.
 pub const INDEXED_BYTES_MAX: usize = 2 << 20;
 /// The overhead that each number, point, tag or string counts towards `INDEXED_BYTES_MAX`, besides its length.
 const VALUE_OVERHEAD_BYTES: usize = 16;
@@ -87,8 +88,7 @@ impl<'a> SegmentBuilder<'a> {
     pub fn add(&mut self, document: Document<'_>, deadline_ms: Option<u64>) -> Result<(), Error> {
         let scope = ScopedBudget::new(self.budget);
         match FieldValues::extract_within_limits(self.index, document, &scope)? {
-            // A rejected document still needs a row if it has an expiry time: once a hash field expires, FILTER may
-            // accept the document.
+            // A document that FILTER rejects still needs a row if it has an expiry time: FILTER may accept it once a hash field expires.
             IndexingOutcome::Filtered if deadline_ms.is_none() => return Ok(()),
             IndexingOutcome::Filtered => self.add_marker_term(TermKind::Excluded, 0),
             IndexingOutcome::Failed { field, .. } => {

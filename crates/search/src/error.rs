@@ -11,7 +11,8 @@ pub enum Error {
     /// The request is invalid. Holds the full error message; as in Redis, most have no prefix such as `ERR`.
     #[error("{0}")]
     Refused(String),
-    /// The budget or the document source aborted the command. The caller, which implements both, has the reason.
+    /// The `Budget` or `Documents` implementation aborted the command. This variant carries no reason, because the caller provides both
+    /// implementations and already knows why.
     #[error("the work was stopped")]
     Stopped,
 }

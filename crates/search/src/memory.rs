@@ -49,8 +49,8 @@ impl MemoryDocuments {
         self.values.remove(key);
     }
 
-    /// A copy with one more segment, built from the unindexed documents whose keys `takes` accepts. These documents must not change afterwards, and
-    /// the copy must not be used with another index.
+    /// Returns a copy of this collection with one more segment, which indexes each unindexed document for whose key `takes` returns true.
+    /// The caller must not change these documents afterwards, or use the copy with another index.
     #[must_use]
     pub fn with_segment(&self, index: &IndexDefinition, mut takes: impl FnMut(&[u8]) -> bool) -> MemoryDocuments {
         let (documents, mut result) =
@@ -68,12 +68,13 @@ impl MemoryDocuments {
         result
     }
 
-    /// The documents of an index, with an unlimited budget.
+    /// Returns a view through which commands read the documents of `index`, with no limit on CPU work or memory.
     pub fn index_view<'a>(&'a self, index: &'a IndexDefinition) -> impl Documents + 'a {
         self.index_view_with_budget(index, usize::MAX, usize::MAX)
     }
 
-    /// The documents of an index, with a budget for one command.
+    /// Returns a view through which one command reads the documents of `index`. The command may use `work_max` units of CPU work and
+    /// `bytes_max` bytes of memory.
     pub fn index_view_with_budget<'a>(
         &'a self,
         index: &'a IndexDefinition,
@@ -115,7 +116,8 @@ impl Budget for IndexView<'_> {
 }
 
 impl IndexView<'_> {
-    /// Passes only `fields` to the visitor, so that tests notice a command that reads other fields.
+    /// Calls `each` with the document if its key prefix and type match the index. Only `fields` are included, so that tests catch a command
+    /// that reads a field it did not request.
     fn visit_document(
         &self,
         key: &[u8],

@@ -15,9 +15,11 @@ use crate::list::{BLOCK_ENTRIES, ListWriter, add_distance_bias, block_bytes};
 use crate::metric::Metric;
 use crate::scan::{IvfScan, ListId, PREFETCH_BLOCKS, radius_penalty};
 
-/// A scan chooses its next list among at least this many unread centroids, plus a third of the number of lists that it has read.
+/// The minimum number of unread IVF lists from which a scan chooses its next list. The minimum grows by one for every three lists that the
+/// scan has read.
 const LOOKAHEAD_CENTROIDS_MIN: usize = 32;
-/// The approximate number of centroids handed to a scan per batch, or a quarter of the total handed over so far if that is more.
+/// The approximate minimum number of centroids that the coarse quantizer passes to a scan in one batch. The batch size rises to a quarter
+/// of all centroids passed so far, once that is larger.
 const BATCH_CENTROIDS_MIN: usize = 80;
 
 /// Builds the 1-bit index over `centroids`, which holds their concatenated 8-bit codes.
@@ -40,7 +42,8 @@ pub struct CoarseQuantizer<'a> {
     /// The concatenated centroid codes of each IVF index, by `ListId::source`.
     sources: Vec<&'a [u8]>,
     blocks: Vec<CentroidBlockEstimates>,
-    /// The first estimate of each block, for choosing thresholds. Estimates up to the last threshold have been removed.
+    /// A sample of distance estimates, the first from each block, used to choose the threshold for the next batch of centroids. Estimates
+    /// at or below the previous threshold have been removed.
     sample: Vec<f32>,
     waiting: usize,
     given: usize,
@@ -105,7 +108,8 @@ impl<'a> CoarseQuantizer<'a> {
         threshold
     }
 
-    /// Takes the waiting centroids whose estimates do not exceed `threshold`. `bytes` is the size of a centroid's code.
+    /// Takes the centroids that have not been passed to the scan yet and whose estimated distance is at most `threshold`. `bytes` is the
+    /// size of one quantized centroid.
     #[inline(always)]
     fn take_centroids_below<S: Simd>(&mut self, simd: S, threshold: f32, bytes: usize) -> Vec<(ListId, &'a [u8])> {
         let mut batch = Vec::with_capacity(2 * BATCH_CENTROIDS_MIN);

@@ -13,9 +13,11 @@ const CLUSTERS_PER_SPLIT_MAX: usize = 24;
 /// The k-means iterations of one split. They run on a sample of `TRAINING_CODES_PER_CENTROID` codes per centroid.
 const TRAINING_ROUNDS: usize = 4;
 const TRAINING_CODES_PER_CENTROID: usize = 32;
-/// The maximum recursion depth. Codes that still share a cluster there are nearly equal, and are cut into chunks of equal size.
+/// The maximum depth of recursive k-means splitting. Vectors that still share an oversized cluster at this depth are nearly identical, so
+/// the cluster is simply cut into equal parts.
 const SPLIT_DEPTH_MAX: usize = 6;
-/// The number of reassignment rounds. In each, a code may move to one of the `REASSIGNMENT_NEIGHBOURS` clusters nearest to its own.
+/// The number of rounds in which vectors are reassigned between clusters. In each round, a vector may move to one of the
+/// `REASSIGNMENT_NEIGHBOURS` clusters nearest to its current cluster.
 const REASSIGNMENT_ROUNDS: usize = 4;
 const REASSIGNMENT_NEIGHBOURS: usize = 48;
 /// Squared distances that differ by less than this fraction of the squared norm count as equal: the difference is rounding noise.

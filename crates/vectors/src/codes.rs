@@ -52,8 +52,8 @@ pub fn decode(code: &[u8]) -> Vec<f64> {
     elements.iter().map(|&element| f64::from(element as i8) * step).collect()
 }
 
-/// A code's quantization error, or a centroid's RMS distance from its members. A code with an infinite error bounds no distance, and must not be
-/// added to an IVF list.
+/// Returns the quantization error stored in an 8-bit code; for a centroid, this is its RMS distance from the cluster's members. If the
+/// error is infinite, the code gives no distance bounds and must not be added to an IVF list.
 pub fn quantization_error(code: &[u8]) -> f64 {
     Code::new(code).error
 }
@@ -162,7 +162,8 @@ pub struct DistanceEstimator {
     pub(crate) metric: Metric,
     /// The query vector, quantized as finely as possible without overflowing a 32-bit dot product.
     pub(crate) query: WideCode,
-    /// An upper bound on the relative floating-point error of an exact distance and of a code.
+    /// The margin that distance bounds leave for floating-point rounding. It is an upper bound on the relative error of computing an exact
+    /// distance or an 8-bit code.
     slack: f64,
     level: Level,
 }

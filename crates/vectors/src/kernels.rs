@@ -119,7 +119,7 @@ pub(crate) fn fast_scan<S: Simd>(simd: S, tables: &[[[u8; 64]; 2]], bits: &[[u8;
     const CHUNKS_PER_U16_SUM_MAX: usize = u16::MAX as usize / (8 * LOOKUP_TABLE_VALUE_MAX as usize);
     let mut sums = u32x16::splat(simd, 0);
     for (tables, bits) in tables.chunks(CHUNKS_PER_U16_SUM_MAX).zip(bits.chunks(CHUNKS_PER_U16_SUM_MAX)) {
-        // Two adjacent entries share a 16-bit lane. The odd entry's sum is subtracted afterwards, which leaves the even entry's.
+        // Each 16-bit lane of `both` sums two adjacent entries. Subtracting the odd entry's share later leaves the even entry's sum.
         let (mut both, mut odd) = (u16x32::splat(simd, 0), u16x32::splat(simd, 0));
         for ([low, high], bits) in tables.iter().zip(bits) {
             let bits = u8x64::load_array_ref(simd, bits);

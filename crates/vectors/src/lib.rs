@@ -1,5 +1,5 @@
-//! Approximate nearest-neighbour search for indexes and vector sets: an inverted file (IVF) with RaBitQ quantization. The crate is pure: its callers
-//! store the bytes.
+//! Approximate nearest-neighbour search for search indexes and vector sets, using an inverted file (IVF) with RaBitQ quantization. The
+//! crate does no I/O: its callers store the encoded data.
 //!
 //! A *code* is a vector quantized to 8 bits per element (SQ8), and a *list* is one cluster's inverted list, with 1 bit
 //! per element.

@@ -29,7 +29,8 @@ pub const BLOCK_ENTRIES: usize = 16;
 const HEADER_COLUMN_BYTES: usize = 4 * BLOCK_ENTRIES;
 const BLOCK_HEADER_BYTES: usize = 3 * HEADER_COLUMN_BYTES;
 const UNUSED_SLOT_MARKER: [u8; 4] = [u8::MAX; 4];
-/// The error variance of a 1-bit distance estimate, for a unit query and a `factor` of 1: `1 - 2/π`.
+/// The error variance of a 1-bit distance estimate, `1 - 2/π`, when the query has length 1 and the entry's scale coefficient (`factor`) is
+/// 1.
 const ONE_BIT_ERROR_VARIANCE: f32 = 1.0 - std::f32::consts::FRAC_2_PI;
 
 /// The size in bytes of one block of an IVF list.
@@ -65,7 +66,7 @@ pub fn remove_from_list(list: &mut Vec<u8>, dimensions: usize, id: u32) -> bool 
     true
 }
 
-/// Adds `amount` to an entry's `base`, and so to every distance estimate for the entry.
+/// Raises every distance estimate for an IVF list entry by `amount`, by adding it to the estimate's stored constant term (`base`).
 pub(crate) fn add_distance_bias(list: &mut [u8], dimensions: usize, entry: usize, amount: f32) {
     let bases = &mut list[entry / BLOCK_ENTRIES * block_bytes(dimensions) + HEADER_COLUMN_BYTES..];
     let base = &mut bases.as_chunks_mut().0[entry % BLOCK_ENTRIES];
@@ -95,8 +96,8 @@ impl ListWriter {
         ListWriter { metric, negated_centroid, rotated_centroid, residual: Vec::new(), scratch }
     }
 
-    /// Quantizes an 8-bit code to 1 bit per element, and appends it to `list`, which may be just the last blocks of an
-    /// IVF list. `id` must be less than `u32::MAX`.
+    /// Quantizes an 8-bit code to 1 bit per element, and appends the resulting entry to `list`. The caller may pass only the last blocks of
+    /// an IVF list as `list`. `id` must be less than `u32::MAX`.
     pub fn push(&mut self, id: u32, code: &[u8], list: &mut Vec<u8>) {
         let bytes = block_bytes(self.rotated_centroid.len());
         let last = list.rchunks_exact(bytes).next();
@@ -140,7 +141,7 @@ impl ListWriter {
 
 /// The distance estimates for the 16 entries of a block. An unused entry's offset and factor are NaN.
 pub(crate) struct BlockEstimates<S: Simd> {
-    /// Each entry's estimated distance from the query, minus the centroid's.
+    /// The query's estimated distance to each entry, minus the query's distance to the list's centroid.
     pub(crate) offsets: f32x16<S>,
     pub(crate) factors: f32x16<S>,
     /// The dot product of the rotated query with each entry's 1-bit code, read as ±1.
@@ -183,8 +184,8 @@ impl LookupTables {
         LookupTables { values, step: query.step as f32 / factor }
     }
 
-    /// An estimate's standard deviation, divided by the entry's factor. `squares` is the query's squared distance from the centroid; for IP, the
-    /// query's squared norm.
+    /// Returns the standard deviation of a 1-bit distance estimate, which the caller must still multiply by the entry's scale coefficient
+    /// (`factor`). `squares` is the query's squared distance from the centroid or, for the inner product metric, the query's squared norm.
     pub(crate) fn estimate_error_std_dev(&self, squares: f32) -> f32 {
         (ONE_BIT_ERROR_VARIANCE * squares + self.quantization_variance()).sqrt()
     }
@@ -194,8 +195,9 @@ impl LookupTables {
         self.step * self.step / 12.0 * (8 * self.values.len()) as f32
     }
 
-    /// An entry's 2-bit distance estimate minus the centroid's distance, and its standard deviation. `product` is the entry's 1-bit dot product.
-    /// `squares` is the query's squared distance from the centroid; for IP, the query's squared norm.
+    /// Estimates from 2 bits per element how much farther the query is from an entry than from the centroid, and returns the estimate with
+    /// its standard deviation. `product` is the query's dot product with the entry's 1-bit code. `squares` is the query's squared distance
+    /// from the centroid or, for the inner product metric, the query's squared norm.
     pub(crate) fn two_bit_offset_and_std_dev(
         &self,
         refinement: &Refinement<'_>,

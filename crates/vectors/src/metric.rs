@@ -24,13 +24,14 @@ impl Metric {
         }
     }
 
-    /// The coefficients `base` and `factor` of the distance estimate for a residual (vector minus centroid). `squares` is the residual's squared
-    /// norm. `with_residual` and `with_centroid` are the dot products of the quantized residual with the exact one and with the centroid.
+    /// Computes the constant term (`base`) and scale coefficient (`factor`) of a vector's distance estimate. `squares` is the squared norm
+    /// of the residual, which is the vector minus its centroid. `with_residual` and `with_centroid` are the quantized residual's dot
+    /// products with the exact residual and with the centroid.
     #[inline(always)]
     pub(crate) fn distance_coefficients(self, squares: f32, with_residual: f32, with_centroid: f32) -> [f32; 2] {
         let factor = squares / with_residual.max(f32::MIN_POSITIVE);
-        // The centroid term makes the estimate's error proportional to the query's distance from the centroid, instead
-        // of to the query's norm.
+        // Including `with_centroid` makes the estimate's error scale with the query's distance from the centroid, not with the query's
+        // norm.
         let base = squares / 2.0 + factor * with_centroid;
         match self {
             Metric::L2 => [2.0 * base, 2.0 * factor],

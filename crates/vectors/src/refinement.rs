@@ -19,7 +19,7 @@ use crate::metric::Metric;
 
 const HEADER_BYTES: usize = 8;
 const SECOND_BIT_WEIGHT: f32 = 0.5;
-/// The error variance of a 2-bit distance estimate, for a unit query and a `factor` of 1.
+/// The error variance of a 2-bit distance estimate when the query has length 1 and the entry's scale coefficient (`factor`) is 1.
 const TWO_BIT_ERROR_VARIANCE: f32 = 0.106;
 
 /// The size in bytes of one vector's second quantization bits, including their header.
@@ -70,13 +70,15 @@ impl Refinement<'_> {
         Some(Refinement { base, factor, signs })
     }
 
-    /// The vector's estimated distance minus the centroid's, given the query's dot products with the first and second signs.
+    /// Estimates the query's distance to this vector, minus the query's distance to the centroid. `first` and `second` are the query's dot
+    /// products with the vector's first and second quantization bits, read as ±1.
     pub(crate) fn distance_offset(&self, first: f32, second: f32) -> f32 {
         self.base - self.factor * (first + SECOND_BIT_WEIGHT * second)
     }
 
-    /// The standard deviation of `distance_offset`. `squares` is the query's squared distance from the centroid; for IP, the query's
-    /// squared norm. `rounding` is the variance that lookup tables add to a product.
+    /// Returns the standard deviation of the estimate from `distance_offset`. `squares` is the query's squared distance from the centroid
+    /// or, for the inner product metric, the query's squared norm. `rounding` is the variance that the quantized lookup tables add to a dot
+    /// product.
     pub(crate) fn distance_std_dev(&self, squares: f32, rounding: f32) -> f32 {
         self.factor
             * (TWO_BIT_ERROR_VARIANCE * squares + (1.0 + SECOND_BIT_WEIGHT * SECOND_BIT_WEIGHT) * rounding).sqrt()

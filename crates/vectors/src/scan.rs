@@ -18,20 +18,22 @@ use crate::metric::Metric;
 use crate::refinement::Refinement;
 use crate::top_k::{SortableF32, TopK};
 
-/// The minimum k of the top-k that a scan tracks. A smaller top-k changes too rarely to show progress.
+/// A scan tracks at least this many nearest entries, even if the query asks for fewer. Early stopping watches that set for improvements,
+/// and a smaller set would change too rarely.
 const TOP_K_MIN: usize = 10;
-/// A scan reads at least `effort * sqrt(max(lists, EARLY_STOP_LIST_COUNT_MIN))` blocks without improvement before it stops early.
+/// The lower bound on the number of IVF lists that the early-stopping rule assumes. A scan stops early only after it has read at least
+/// `effort * sqrt(max(lists, EARLY_STOP_LIST_COUNT_MIN))` blocks without improving its results.
 const EARLY_STOP_LIST_COUNT_MIN: usize = 64;
-/// Makes long scans more patient: each block read up to the last top-k improvement adds `EARLY_STOP_PATIENCE_GROWTH * sqrt(effort)`
-/// blocks to the early-stopping window.
+/// Delays early stopping for a scan that kept finding better results. For each block read up to its last top-k improvement, the scan must
+/// read `EARLY_STOP_PATIENCE_GROWTH * sqrt(effort)` more blocks without improvement before it stops.
 const EARLY_STOP_PATIENCE_GROWTH: f32 = 0.15;
 /// One entry every N blocks is sampled to estimate the filter's selectivity.
 const FILTER_SAMPLE_INTERVAL_BLOCKS: usize = 4;
 /// Lists are probed in order of centroid distance plus this fraction of the cluster's squared radius, since a wide
 /// cluster's members are farther away than its centroid. The value was tuned on text and image embeddings.
 const CLUSTER_RADIUS_PENALTY: f64 = 0.35;
-/// For ordering lists by inner product: a cluster's best member is assumed to lie this fraction of the radius from the
-/// centroid, in the query's direction.
+/// Makes a scan probe wide clusters earlier under the inner product metric. The scan assumes that a cluster's best member lies this
+/// fraction of the cluster's radius away from the centroid, in the query's direction.
 const INNER_PRODUCT_RADIUS_BONUS: f64 = 0.35;
 /// Converts the `epsilon` of a range search to the equivalent `effort` of a KNN search.
 const EFFORT_PER_EPSILON: f64 = 3000.0;
@@ -83,7 +85,8 @@ pub struct Candidate {
 #[derive(Clone, Copy, Debug)]
 struct RefinableCandidate {
     candidate: Candidate,
-    /// The index of the entry's centroid in `IvfScan::centroids`. `place` is the entry's index in its list.
+    /// The index of the entry's centroid in `IvfScan::centroids`. The next field, `place`, is the entry's position in that centroid's IVF
+    /// list.
     centroid: u32,
     place: u32,
     product: f32,
@@ -93,7 +96,8 @@ struct RefinableCandidate {
 struct Centroid {
     list: ListId,
     distance: f32,
-    /// The centroid's quantization step. `error` is the cluster's RMS radius.
+    /// The step size of the centroid's 8-bit quantization. The next field, `error`, is the RMS distance of the cluster's members from the
+    /// centroid.
     step: f32,
     error: f32,
 }
@@ -123,7 +127,7 @@ struct EarlyStopping {
     /// The number of blocks read. `last_improved_at` is its value at the last improvement.
     blocks: usize,
     last_improved_at: usize,
-    /// The estimated number of entries that pass the filter among those read since the last improvement, in blocks.
+    /// An estimate of how many blocks' worth of entries have passed the filter since the results last improved.
     admitted_blocks: usize,
 }
 
@@ -131,8 +135,8 @@ impl EarlyStopping {
     fn should_stop(&self) -> bool {
         let stalled = (self.blocks - self.last_improved_at) as f32;
         let least = self.effort * (self.lists.max(EARLY_STOP_LIST_COUNT_MIN) as f32).sqrt();
-        // The second condition discounts entries that the filter rejected, by a geometric mean. The filter's matches
-        // may all lie in lists that have not been probed yet.
+        // A filter's matches may all be in unprobed lists. So the second condition uses the geometric mean of the blocks read and the
+        // blocks that passed the filter.
         stalled >= least + EARLY_STOP_PATIENCE_GROWTH * self.effort.sqrt() * self.last_improved_at as f32
             && (stalled * self.admitted_blocks as f32).sqrt() >= least
     }
@@ -153,7 +157,8 @@ pub struct IvfScan {
     deviations: f32,
     /// The pruning threshold for [`SearchGoal::Within`].
     radius: Option<f32>,
-    /// The top-k estimates, each plus its quantization error and half a standard deviation. The largest is the threshold for [`SearchGoal::Nearest`].
+    /// The k smallest distance estimates, each increased by its quantization error and half a standard deviation. The largest of these
+    /// values is the pruning threshold for [`SearchGoal::Nearest`].
     best: TopK,
     /// How many neighbours [`SearchGoal::Nearest`] asks for.
     count: usize,
@@ -188,7 +193,8 @@ impl IvfScan {
         }
     }
 
-    /// Widens the margin for candidates by `deviations` standard deviations. Worthwhile if candidates are cheap to check.
+    /// Makes the scan keep more candidates, by letting an estimate exceed the pruning threshold by `deviations` more standard deviations.
+    /// This is worthwhile if the caller can check candidates cheaply.
     pub fn widen_confidence_margin(&mut self, deviations: f32) {
         self.deviations += deviations;
     }
@@ -266,8 +272,8 @@ impl IvfScan {
         self.unread.peek().map(|rank| self.centroids[rank.0 as u32 as usize].list)
     }
 
-    /// Reads the list that [`IvfScan::next_list`] has returned, or a piece of it. `admits` is the filter on ids, and is called for each
-    /// entry within the pruning threshold, and for a sample of one entry in 64.
+    /// Scans all or part of the IVF list that [`IvfScan::next_list`] returned. The scan calls the id filter `admits` for each entry within
+    /// the pruning threshold. It also calls `admits` for one entry in 64, to estimate the filter's selectivity.
     pub fn read_list(&mut self, list: &[u8], admits: &mut dyn FnMut(u32) -> bool) {
         self.read_and_prefetch(list, &[], admits);
     }
@@ -315,9 +321,10 @@ impl IvfScan {
         }
     }
 
-    /// Returns two inputs of a list's error bounds: `squares` for [`LookupTables::estimate_error_std_dev`], and the extra error that
-    /// arises because 1-bit codes are built from 8-bit codes, not from exact vectors. The latter matters only in a
-    /// dense cluster, where the centroid's quantization step approximates those of the members.
+    /// Returns two values for bounding the error of a list's distance estimates. The first is the `squares` argument of
+    /// [`LookupTables::estimate_error_std_dev`], and the second is the extra error from building 1-bit codes out of 8-bit codes instead of
+    /// exact vectors. That error matters only in a dense cluster, where the centroid's quantization step is a good stand-in for the
+    /// members' steps.
     fn distance_error_terms(&self, Centroid { distance, step, error: radius, .. }: Centroid) -> (f32, f32) {
         let DistanceEstimator { metric, query, .. } = &self.estimator;
         let root = (self.dimensions() as f32).sqrt();
@@ -338,8 +345,7 @@ impl IvfScan {
 
     fn offer_to_top_k(&mut self, candidate: Candidate, high: f32, rounding: f32) {
         let is_better = self.best.offer(candidate.source, candidate.id, high);
-        // A tie within the 8-bit quantization error counts as an improvement, since either vector may be the nearer
-        // one.
+        // A tie with the k-th best, within 8-bit quantization error, counts as an improvement: either vector may be nearer.
         let is_tied = high - 2.0 * rounding <= self.best.kth_distance();
         if is_better || is_tied || self.radius.is_some_and(|radius| candidate.low.midpoint(high) - rounding <= radius) {
             self.stopping.last_improved_at = self.stopping.blocks;
@@ -347,8 +353,9 @@ impl IvfScan {
         }
     }
 
-    /// The candidates by ascending `low`, each `(source, id)` once. For [`SearchGoal::Nearest`] there are at least `count`, if enough entries pass the
-    /// filter. The caller checks them in this order, until `low` exceeds the exact distance of its k-th neighbour.
+    /// Returns the candidates sorted by their lower distance bound, `low`, with no `(source, id)` repeated. For [`SearchGoal::Nearest`],
+    /// there are at least `count` candidates if enough entries pass the filter. The caller computes exact distances in this order, and
+    /// stops when `low` exceeds the k-th smallest distance found.
     pub fn into_candidates(self) -> Vec<Candidate> {
         let threshold = self.distance_cutoff();
         dedup_and_sort(
@@ -356,9 +363,9 @@ impl IvfScan {
         )
     }
 
-    /// The candidates by ascending `low`, with their bounds tightened by 2-bit estimates, so that the caller checks fewer candidates. Only
-    /// for [`SearchGoal::Nearest`], with lists that were read in one piece. [`IvfScan::widen_confidence_margin`] decides which entries are
-    /// refined, and does not loosen their new bounds. An entry without a refinement keeps its bound.
+    /// Returns the candidates sorted by their lower distance bound, `low`, after tightening the bounds with 2-bit estimates where
+    /// available, so that the caller has fewer to check. Use it only for [`SearchGoal::Nearest`], and only if each list was read in a
+    /// single call. [`IvfScan::widen_confidence_margin`] makes more entries get a 2-bit estimate, but does not loosen the resulting bounds.
     ///
     /// # Errors
     ///

@@ -19,7 +19,7 @@ use crate::store::Store;
 
 /// The average size of a chunk: small enough that scattered changes do not touch all of them, large enough that there are not too many files.
 const AVERAGE_CHUNK_BYTES: u64 = 1 << 20;
-/// A chunk is ended when it reaches this size. Otherwise about one chunk in 3,000 would be larger.
+/// The chunker ends a chunk at this size even if it has found no content-defined boundary. This affects about one chunk in 3,000.
 const CHUNK_BYTES_MAX: usize = 8 << 20;
 
 /// The chunks that a `Chunker` has stored so far, and its progress counters.
@@ -32,7 +32,7 @@ pub(crate) struct ChunkProgress {
     pub(crate) read_bytes: u64,
     /// Bytes written to the store.
     pub(crate) written_bytes: u64,
-    /// User keys read so far, and the range's total according to its count records.
+    /// The number of user keys read so far. `keys_total` is the expected total, taken from the key counters stored in the range.
     pub(crate) keys: u64,
     pub(crate) keys_total: u64,
     /// Why a chunk could not be stored.
@@ -48,7 +48,8 @@ pub(crate) struct Chunker {
     progress: Arc<Mutex<ChunkProgress>>,
 }
 
-/// Whether a chunk ends after a record, which it does with a probability of `bytes / CHUNK_BYTES`.
+/// Whether the chunk should end after a record with this key and size. The key's hash decides, so that a boundary has the probability
+/// `bytes / AVERAGE_CHUNK_BYTES`.
 fn is_chunk_boundary(key: &[u8], bytes: usize) -> bool {
     let mut hasher = SipHasher13::new_with_keys(0, 0);
     hasher.write(key);

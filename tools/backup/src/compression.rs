@@ -8,7 +8,8 @@ const LEVEL: i32 = 3;
 const WINDOW_LOG_MAX: u32 = 23;
 /// Maximum size of a chunk, or of the entries of a frame. No log entry is larger.
 pub(crate) const DECOMPRESSED_BYTES_MAX: u64 = 1 << 30;
-/// Maximum size of a file: `DECOMPRESSED_BYTES_MAX` of incompressible data, after a few MiB of other frames.
+/// The maximum size of a stored file. It leaves room for `DECOMPRESSED_BYTES_MAX` of incompressible data, plus a few MiB of earlier log
+/// entries in the same file.
 pub(crate) const FILE_BYTES_MAX: u64 = DECOMPRESSED_BYTES_MAX + (16 << 20);
 
 /// Compresses bytes. Refuses input above `DECOMPRESSED_BYTES_MAX`, which could not be read back.
@@ -24,7 +25,7 @@ pub(crate) fn decompress(packed: &[u8], bytes_max: u64) -> io::Result<Vec<u8>> {
     read_at_most(decoder, bytes_max)
 }
 
-/// Reads to the end. More than `bytes_max` is [`io::ErrorKind::FileTooLarge`].
+/// Reads all of `source`. Fails with [`io::ErrorKind::FileTooLarge`] if the source has more than `bytes_max` bytes.
 pub(crate) fn read_at_most(source: impl Read, bytes_max: u64) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     source.take(bytes_max + 1).read_to_end(&mut bytes)?;

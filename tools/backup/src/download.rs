@@ -36,8 +36,8 @@ impl Download {
         lock(&self.range_progress).iter().map(|progress| figure(&lock(progress))).sum()
     }
 
-    /// Downloads and stores the range snapshot that is open on `client`. `watch` runs after each chunk. On return, the
-    /// reply to one pipelined `NEXT` is still unread.
+    /// Downloads the range snapshot that is open on `client` into the backup store, and calls `watch` after each chunk. The `KV.BACKUP
+    /// NEXT` requests are pipelined, so one reply is still unread on `client` when this function returns.
     pub(crate) fn download_range_snapshot(
         &self,
         client: &mut Client,

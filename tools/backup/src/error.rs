@@ -77,7 +77,8 @@ pub enum StoreError {
         /// The first file after the gap.
         path: PathBuf,
     },
-    /// The archive continues after a new backup with entries that the cluster does not have. A restore would replay them.
+    /// The existing archive has entries beyond the new backup's log position that the cluster does not have, as happens when the cluster's
+    /// disks are rolled back. A restore of the new backup would wrongly replay those entries.
     #[error("the archive in {path} has writes that this cluster lacks, as if its disks were set back: use a new place for its backups", path = .path.display())]
     OtherHistory {
         /// The location of the backup store.

@@ -28,15 +28,16 @@ use crate::transactions::TransactionResolution;
 /// The search for a complete restore point first looks this far past the target time, and then widens.
 const RESTORE_POINT_LOOK_AHEAD_MS: u64 = 1000;
 
-/// One log entry's writes to user data and to the feature level (the data format version), divided at the replay's target timestamp.
+/// The writes of one log entry, divided into those before the replay's target timestamp and the rest. Only writes to user data and to the
+/// feature level (the data format version) are included.
 #[derive(Debug, Default)]
 pub struct WritesAroundCutoff {
     /// The last timestamp of the entry.
     pub stamp: Stamp,
     /// The writes that belong to the state before the target timestamp.
     pub earlier: Vec<WriteOp>,
-    /// The entry's writes, if its timestamp is at or after the target. They include records that a transaction from before the target
-    /// writes ahead of its commit.
+    /// The entry's writes, if the entry's timestamp is at or after the target timestamp. They may include records of a transaction that is
+    /// older than the target, because a transaction can write records before it commits.
     pub later: Vec<WriteOp>,
 }
 
@@ -45,11 +46,12 @@ pub struct WritesAroundCutoff {
 pub struct ReplayEnd {
     /// The time until which the archive was read, in milliseconds since the Unix epoch.
     pub end_ms: u64,
-    /// The lagging ranges and open transactions, if no complete restore point follows the target timestamp.
+    /// The ranges whose archives end early, and the transactions that are still open at the end of the replay. This is set only if the
+    /// archive has no complete restore point after the target timestamp.
     pub settlement: Option<TransactionResolution>,
 }
 
-/// Sorts the writes of several ranges into those before the timestamp `end` and the later ones.
+/// Divides the writes of several ranges into two groups: those before the timestamp `end`, and those at or after it.
 struct CutoffWriteSplitter {
     end: Stamp,
     spans: BTreeMap<RangeId, Range<Bytes>>,
@@ -120,8 +122,9 @@ fn commit_ops_in_span(part: &Part, owned: &Range<Bytes>) -> Vec<WriteOp> {
 }
 
 impl Store {
-    /// Passes the effects of the entries after a backup to `take`, divided at the timestamp `end`. It reads on until
-    /// all writes before `end` are known. A gap also ends the replay, so the caller must check [`ReplayEnd::end_ms`].
+    /// Replays the log entries after a backup, and passes each entry's writes to `take`, divided into those before the timestamp `end` and
+    /// the rest. The replay continues until all writes before `end` are known. A gap in the archive stops it early, so the caller must
+    /// check [`ReplayEnd::end_ms`].
     ///
     /// # Errors
     ///

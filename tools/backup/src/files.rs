@@ -17,13 +17,14 @@ use crate::error::StoreError;
 pub enum AccessMode {
     /// Reads backups.
     Reads,
-    /// Adds backups, and relies on existing chunks not being removed.
+    /// The process adds backups. New backups reuse existing chunks, so no other process may remove chunks meanwhile.
     Adds,
-    /// Removes backups, which needs exclusive access.
+    /// The process removes backups, and so needs exclusive access to the store.
     Removes,
 }
 
-/// A lock or lease on a store. Until it is dropped, no other process removes files that its owner needs, or uses files that its owner removes.
+/// A lock or lease on a backup store, which is released on drop. It keeps other processes from removing files that the holder needs, and
+/// from using files that the holder removes.
 pub(crate) trait StoreLock: fmt::Debug + Send + Sync {
     /// Whether the lock or lease has been valid without interruption.
     fn is_held(&self) -> bool {
@@ -32,7 +33,7 @@ pub(crate) trait StoreLock: fmt::Debug + Send + Sync {
 }
 
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // No operation under these locks can leave inconsistent state.
+    // Ignore poisoning: no critical section can leave inconsistent state.
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -77,7 +78,8 @@ pub(crate) trait StorageBackend: fmt::Debug + Send + Sync {
     /// The full path or URL of a file, for messages.
     fn display_path(&self, name: &str) -> PathBuf;
 
-    /// The content of a file; none if it does not exist. Fails above `bytes_max`: see [`StoreError::is_too_large`].
+    /// Reads a file, or returns `None` if it does not exist. Fails if the file is larger than `bytes_max`; [`StoreError::is_too_large`]
+    /// identifies that error.
     fn read(&self, name: &str, bytes_max: u64) -> Result<Option<Vec<u8>>, StoreError>;
 
     /// Whether a file exists, is not empty, and can be read. The answer may be as old as the last [`StorageBackend::sync`].

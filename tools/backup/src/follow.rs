@@ -43,14 +43,15 @@ const SHUTDOWN_RETRY_TIMEOUT: Duration = Duration::from_secs(5);
 const IDLE_FRAME_INTERVAL_MS: u64 = 10_000;
 /// Reading the log pauses while the upload backlog exceeds this size.
 const UPLOAD_BACKLOG_BYTES_MAX: usize = 256 << 20;
-/// After a stop request, each remaining upload is given up after this time, or after `SHUTDOWN_UPLOAD_ROUNDS` failed rounds of retries.
+/// After a stop request, the archiver abandons its remaining uploads if none succeeds within this time. It also abandons them after
+/// `SHUTDOWN_UPLOAD_ROUNDS` failed rounds of retries.
 const SHUTDOWN_UPLOAD_TIMEOUT: Duration = Duration::from_secs(60);
 const SHUTDOWN_UPLOAD_ROUNDS: u64 = 5;
 
 /// How archiving the log has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ArchiverOutcome {
-    /// The archiver was stopped, and has stored every write that was acknowledged before.
+    /// The archiver stopped on request, and has stored every write that the cluster acknowledged before that request.
     Stopped {
         /// When the log was last polled, in milliseconds since the Unix epoch.
         covered_ms: u64,
@@ -112,7 +113,7 @@ fn run_archiver_from_state(
     backup: &Manifest,
     mut control: ArchiverControl<'_>,
 ) -> anyhow::Result<ArchiverOutcome> {
-    // `lacking` holds the nodes that have answered `GONE`, each with the end of the archive at that time.
+    // `lacking` lists the nodes whose logs lacked the next entries (`GONE`), with the archive's end at that time.
     let (mut stopped_at, mut lacking) = (None, BTreeSet::new());
     let followed = session.retry(Duration::MAX, |session| {
         // Upload the buffered entries before a retry: the failure may mean that the cluster is lost.
@@ -131,7 +132,7 @@ fn run_archiver_from_state(
             Err(error) if has_code(&error, SHARDED_ERROR_CODE) => Ok(Some(ArchiverOutcome::Sharded)),
             Err(error) if error.is::<WrongCluster>() => Ok(Some(ArchiverOutcome::Lost)),
             Err(error) if has_code(&error, LOG_DIVERGED_ERROR_CODE) => Ok(Some(ArchiverOutcome::Diverged)),
-            // A node that got a snapshot lacks entries that the others have.
+            // Try other nodes: one that installed a Raft snapshot lacks older entries.
             Err(error) if has_code(&error, LOG_GONE_ERROR_CODE) => {
                 session.deprioritize(&node);
                 let is_new = lacking.insert((node.clone(), end));
@@ -168,7 +169,7 @@ impl ArchiverState {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum CatchUpState {
     Reading,
-    /// The log is read up to this time, but not yet uploaded.
+    /// The archiver has read the log up to this time, in Unix milliseconds, and waits for those entries to be uploaded.
     Storing(u64),
     Done,
 }
@@ -176,14 +177,15 @@ enum CatchUpState {
 /// The archiver's stop flag, and the state of its progress reports.
 struct ArchiverControl<'a> {
     should_stop: &'a AtomicBool,
-    /// The failure of the bucket that was shown last.
+    /// The last upload error that was shown to the user. It is kept so that the same error is not shown repeatedly.
     shown_failure: Option<String>,
     reporter: BackupStatusReporter<'a>,
     catch_up: CatchUpState,
 }
 
 impl ArchiverControl<'_> {
-    /// Called when a polling round has caught up with the cluster. After a resumption, the first such round is uploaded at once.
+    /// Records that a polling round has reached the end of the cluster's log. The first time that a resumed archiver gets there, it starts
+    /// uploading its buffered entries immediately.
     fn finish_polling_round(&mut self, archive: &mut ArchiveWriter) {
         if self.catch_up == CatchUpState::Reading {
             archive.flush();
@@ -193,8 +195,8 @@ impl ArchiverControl<'_> {
 }
 
 impl BackupSession<'_> {
-    /// Runs the archiver against the node with the fewest failures, over a spare connection if possible. Returns the
-    /// node's address, and the time archived up to or the error.
+    /// Runs the archiver against the node with the fewest failures, using an already open connection if possible. Returns the node's
+    /// address and the run's result, which on success is the time up to which all writes are archived.
     fn run_archiver_on_best_node(
         &mut self,
         tail: &mut ArchiverState,
@@ -221,15 +223,16 @@ impl BackupSession<'_> {
         Ok((node, followed))
     }
 
-    /// Shows how far the log is stored, and waits until the backlog is at most `bytes_max`.
+    /// Waits until at most `bytes_max` bytes remain to be uploaded. Meanwhile it reports upload errors and the time up to which the log is
+    /// durably stored.
     fn wait_for_uploads(
         &mut self,
         archive: &ArchiveWriter,
         bytes_max: usize,
         control: &mut ArchiverControl<'_>,
     ) -> Result<(), UploadStalled> {
-        // The backlog size, failure count and time when the stop was requested, or when an upload last succeeded after
-        // that.
+        // To detect stalled uploads at shutdown, keep the backlog size, failure count and time as of the stop request or the last upload
+        // since.
         let mut before = (usize::MAX, 0, Instant::now());
         loop {
             let stored = archive.upload_status();

@@ -21,8 +21,8 @@ use crate::point::{LastTerm, LogIndexes, RestorePoint, advance_log_indexes, rang
 use crate::store::Store;
 use crate::transactions::TransactionTracker;
 
-/// Copies the logs of all ranges into the archive, and tracks the position in each. After a failure it can continue to
-/// any later restore point.
+/// Copies the Raft logs of all ranges into the archive, and tracks how far each log is copied. If copying up to one restore point fails,
+/// the caller may retry with any later restore point.
 #[derive(Debug)]
 pub(crate) struct MultiRangeArchiver {
     pub(crate) sequence: MultiRangeWriter,
@@ -41,8 +41,8 @@ pub(crate) struct MultiRangeArchiver {
 #[derive(Debug, Default)]
 pub(crate) struct LaggingRanges {
     leaderless: BTreeSet<u64>,
-    /// The ranges that have a leader, but whose log is truncated or has diverged from the archive. They need a new
-    /// backup, which requires all ranges to be available.
+    /// The ranges that have a leader, but whose log is truncated or has diverged from the archive. Archiving them can continue only after a
+    /// new backup, and a backup can be taken only while all ranges are available.
     broken: BTreeSet<u64>,
 }
 
@@ -66,8 +66,8 @@ impl LaggingRanges {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum LogReadLimit {
     All,
-    /// Stop once this range's log has shown a record of every transaction that it shares and that is known to be committed.
-    /// Reading on could reveal further commits, and so never end.
+    /// Read only until this range's log has yielded a record for each transaction that involves the range and is known to be committed.
+    /// Reading further could reveal more commits to look for in other ranges, so the round might never end.
     Awaited,
 }
 
@@ -84,9 +84,9 @@ impl MultiRangeArchiver {
         }
     }
 
-    /// Resumes at the end of a backup's archive. A restore can switch from one archiver's files to another's only at a complete
-    /// restore point, so the new files begin at the last such point. Later entries are copied from the old files, since the cluster
-    /// may no longer have them.
+    /// Creates an archiver that continues the existing archive of a backup. Its files begin at the last complete restore point, because
+    /// only there can a restore switch between the files of two archiver runs. It copies the entries after that restore point from the old
+    /// files, since the cluster may no longer have them.
     pub(crate) fn resume(
         store: &Store,
         backup: &Manifest,
@@ -102,7 +102,7 @@ impl MultiRangeArchiver {
             logs.sequence.add_entry(at, payload)?;
             entry.map_or(Ok(()), |entry| logs.transactions.track_entry(at.0, &entry).map_err(anyhow::Error::msg))
         })?;
-        // In some ranges, the backup may be ahead of the archive.
+        // Skip the ranges in which the backup is ahead of the archive.
         logs.terms.extend(end.terms.iter().filter(|(range, _)| end.indexes.get(range) == logs.reached.get(range)));
         (logs.written_ms, logs.last_point) = (end.at_ms, end.clone());
         Ok(logs)
@@ -148,8 +148,8 @@ impl MultiRangeArchiver {
         Ok(())
     }
 
-    /// Archives each log up to its commit index, as far as it is readable. Returns the lagging ranges; none if no range
-    /// has a leader.
+    /// Archives each range's log up to its commit index, or as far as the log can be read. Returns the ranges that could not be archived up
+    /// to a leader's commit index, or `None` if no range has a leader.
     pub(crate) fn archive_all_committed(
         &mut self,
         source: &mut dyn LogSource,
@@ -221,8 +221,7 @@ impl MultiRangeArchiver {
         'log: while let Some(end) = self.archived_log_end(range).filter(|end| end.index < goal) {
             let (term, entries) = source.entries(&self.sequence.archive, end)?;
             ensure!(!entries.is_empty(), "it sent no entry of range {range}");
-            // A large jump in the term marks disaster recovery. The range may then have lost keys, even if its log
-            // continues the archive.
+            // A large jump in the term marks disaster recovery, which may have lost keys even if the log still matches the archive.
             ensure!(
                 term.saturating_sub(end.term) < RECOVERY_TERM_LEAP / 2,
                 "{LOG_DIVERGED_ERROR_CODE} range {range} was recovered"
@@ -265,26 +264,27 @@ impl MultiRangeArchiver {
         self.last_point.behind.as_ref()
     }
 
-    /// Whether the set of lagging ranges has changed since the last restore point, or that point was complete.
+    /// Whether `lag` names different lagging ranges than the last restore point did. Always true if the last restore point was a complete
+    /// one.
     pub(crate) fn has_lag_changed(&self, lag: &LaggingRanges) -> bool {
         self.lagging_range_times_ms()
             .is_none_or(|behind| behind.keys().ne(self.reached.keys().filter(|range| lag.contains(**range))))
     }
 
-    /// Writes the current log positions as a complete restore point. They may include entries that the connected node
-    /// has not applied; such entries change no data.
+    /// Writes the current log positions to the archive as a complete restore point, at which all ranges are consistent. The positions may
+    /// cover entries that the connected node has not applied yet. That is harmless, because such entries change no data.
     pub(crate) fn add_complete_restore_point(&mut self, at_ms: u64) -> anyhow::Result<()> {
         self.transactions = TransactionTracker::default();
         self.write_restore_point(at_ms, None)
     }
 
-    /// Writes the current log positions as a partial restore point, in which the ranges of `lag` are marked as lagging.
+    /// Writes the current log positions to the archive as a partial restore point. For each range in `lag`, the restore point records the
+    /// earlier time up to which that range is archived.
     pub(crate) fn add_partial_restore_point(&mut self, at_ms: u64, lag: &LaggingRanges) -> anyhow::Result<()> {
         let end_ms = |range: &u64| match self.lagging_range_times_ms().and_then(|behind| behind.get(range)) {
             Some(end_ms) => *end_ms,
             None if self.last_point.indexes.contains_key(range) => self.last_point.at_ms,
-            // The range is new, and its parent may have lagged already. Only the last complete restore point is
-            // certain.
+            // This new range may have split from a lagging one, so use the time of the last complete restore point.
             None => self.sequence.archive.all_ranges_appended_until_ms(),
         };
         let behind = self.reached.keys().filter(|range| lag.contains(**range)).map(|range| (*range, end_ms(range)));

@@ -26,13 +26,14 @@ pub struct Gaps {
     pub checked_ms: u64,
     /// Whether the store has an archive of the cluster at all. The times before its beginning do not count as gaps.
     pub has_archive: bool,
-    /// The gaps after which the archive goes on, oldest first.
+    /// The gaps in the middle of the archive, oldest first. Archiving continued from a later backup, so these gaps will never be filled.
     pub permanent: Vec<Gap>,
     /// The gaps after the end of the archive. `--follow` fills them if the nodes still have the log.
     pub trailing: Vec<Gap>,
 }
 
-/// Whether the archive of the backup `first`, which ends at `end`, has all writes of a later backup.
+/// Whether the log archive that follows the backup `first` reaches far enough to cover every write in the backup `later`. `end` is the
+/// position at which that archive ends.
 fn archive_reaches_backup((first, end): &(Manifest, RestorePoint), later: &Manifest) -> bool {
     let state = later.restore_point();
     (&first.cluster, first.format) == (&later.cluster, later.format)

@@ -41,13 +41,13 @@ pub(crate) struct LogEnd {
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct CommitPosition {
     pub(crate) index: u64,
-    /// Whether the index comes from the range's leader. Otherwise lost nodes may have more committed entries.
+    /// Whether the range's leader reported `index`. If not, unreachable nodes may have committed entries beyond that index.
     pub(crate) has_leader: bool,
 }
 
 /// A source of committed log entries: a node, or a test double. Both methods may fail with [`LOG_DIVERGED_ERROR_CODE`].
 pub(crate) trait LogSource {
-    /// Fetches the entries after `end`. Returns their term, or 0 if it is unknown, and the encoded entries.
+    /// Fetches the log entries that follow the position `end`. Returns their Raft term (0 if unknown) and their encoded bytes.
     fn entries(&mut self, archive: &ArchiveWriter, end: LogEnd) -> anyhow::Result<(u64, Bytes)>;
 
     /// The last entry of the range `end.range` that is known to be committed.
@@ -57,7 +57,8 @@ pub(crate) trait LogSource {
 /// A `LogSource` that reads from a node. Older releases reply `ERR` to requests for a term or a commit index.
 pub(crate) struct NodeLogSource<'a> {
     pub(crate) client: &'a mut Client,
-    /// Looks up entries in the local spool file, before the node is asked. Returns their last position and the entries.
+    /// Looks for the entries after a log position in the spool, the temporary file that buffers the logs during a backup. It returns the
+    /// position of the last entry found, and the entries. The entries are fetched from the node only if the spool lacks them.
     pub(crate) saved: &'a dyn Fn(LogEnd) -> Option<(LogEnd, Bytes)>,
     /// How long to wait for entries that no node has applied yet.
     pub(crate) timeout: Duration,
@@ -69,7 +70,7 @@ impl LogSource for NodeLogSource<'_> {
     fn entries(&mut self, archive: &ArchiveWriter, end: LogEnd) -> anyhow::Result<(u64, Bytes)> {
         (self.make_room)(archive)?;
         match (self.saved)(end) {
-            // The `TIP` request fails if disaster recovery has discarded these entries.
+            // Ask for the commit index, which fails if disaster recovery discarded these entries.
             Some((last, saved)) => self.commit_position(last).map(|_| (last.term, saved)),
             None => fetch_log_entries(self.client, "ENTRIES", end, self.timeout),
         }
@@ -123,9 +124,9 @@ pub(crate) fn fetch_log_entries(
     }
 }
 
-/// Fails with [`LOG_DIVERGED_ERROR_CODE`] if the node's last non-empty entry up to `end` has a timestamp outside `written_ms`. This
-/// detects that all disks were rolled back to older copies, which terms do not show. Fails with [`NotYetApplied`] if the log
-/// is shorter.
+/// Detects that all of the cluster's disks were rolled back to older copies, which Raft terms do not reveal. Fails with
+/// [`LOG_DIVERGED_ERROR_CODE`] if the node's last non-empty entry up to `end` has a timestamp outside `written_ms`. Fails with
+/// [`NotYetApplied`] if the node's log does not reach `end`.
 pub(crate) fn check_log_not_rewritten(
     client: &mut Client,
     subcommand: &str,
@@ -134,7 +135,7 @@ pub(crate) fn check_log_not_rewritten(
 ) -> anyhow::Result<()> {
     for index in (end.index.saturating_sub(EMPTY_ENTRY_LOOKBACK_MAX)..end.index).rev() {
         let piece = match fetch_log_entries(client, subcommand, LogEnd { index, ..end }, timeout) {
-            // The node's log may be truncated up to this entry, which leaves nothing to compare.
+            // The node has compacted this entry away, so there is nothing to compare.
             Err(error) if has_code(&error, LOG_GONE_ERROR_CODE) => break,
             read => read?.1,
         };
@@ -152,8 +153,8 @@ pub(crate) fn check_log_not_rewritten(
     Ok(())
 }
 
-/// Fails with [`LOG_DIVERGED_ERROR_CODE`] if an unsplit cluster's range went through disaster recovery since `term`. A cluster with
-/// a node of an older release cannot have been recovered.
+/// Fails with [`LOG_DIVERGED_ERROR_CODE`] if the only range of a cluster has gone through disaster recovery since `term`. A node of an
+/// older release rejects the check with `ERR`. That counts as success, because a cluster with such a node cannot have been recovered.
 pub(crate) fn check_no_recovery_since_term(client: &mut Client, range: u64, term: u64) -> anyhow::Result<()> {
     match call_backup_subcommand(client, "LOG", &[range, u64::MAX, term]) {
         Err(error) if !has_code(&error, "ERR") => Err(error),

@@ -22,7 +22,8 @@ pub(crate) const FORMAT_MULTI_RANGE: u32 = 2;
 /// from overflowing.
 const NUMERIC_FIELD_MAX: u64 = 1 << 62;
 
-/// Separates a cluster's id from its epoch, the number of its disaster recoveries. Older releases accept only letters and digits in an id.
+/// Separates a cluster's id from its recovery epoch, which counts the cluster's disaster recoveries. The separator is a word because older
+/// releases accept only letters and digits in an id.
 const RECOVERY_EPOCH_SEPARATOR: &str = "epoch";
 
 /// The description of a backup: its ranges, with their log positions and chunks.
@@ -36,7 +37,8 @@ pub struct Manifest {
     pub cluster: String,
     /// The snapshots of the ranges, ordered by start key.
     pub ranges: Vec<RangeBackup>,
-    /// Whether `--follow` took the backup, to begin an archive or to go on after a gap. Older releases neither write nor read this field.
+    /// Whether the log archiver (`--follow`) took this backup, either to start an archive or to restart archiving after a gap. Older
+    /// releases neither write nor read this field.
     #[serde(default)]
     pub begins_archive: bool,
 }
@@ -66,7 +68,8 @@ pub struct RangeBackup {
     pub crc32c: u32,
     /// The chunks with the records, in order.
     pub chunks: Vec<ChunkId>,
-    /// The beginning of the first key of each chunk, in hexadecimal digits. Older releases neither write nor read it.
+    /// The first key of each chunk, truncated to `FIRST_KEY_BYTES_MAX` bytes and encoded in hexadecimal. Older releases neither write nor
+    /// read this field.
     #[serde(default)]
     pub starts: Vec<String>,
 }
@@ -124,8 +127,9 @@ impl Manifest {
         Ok(manifest.with_recovery_epoch())
     }
 
-    /// Appends the recovery epoch to the cluster's id. A recovered log reuses indexes, so it needs its own archive.
-    /// Multi-range archives store terms in their restore points instead.
+    /// Appends the number of disaster recoveries, if any, to the cluster id of a single-range backup. This gives a recovered log its own
+    /// archive, which it needs because it reuses log indexes. Multi-range archives instead detect a recovery from the Raft terms in their
+    /// restore points.
     pub(crate) fn with_recovery_epoch(mut self) -> Manifest {
         let epoch = self.ranges.first().map_or(0, |range| range.term / RECOVERY_TERM_LEAP);
         if epoch > 0 && !self.uses_restore_points() {

@@ -11,8 +11,8 @@ const THREADS: usize = 4;
 /// Interval at which the calling thread looks at the progress.
 const PROGRESS_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Does `work` for each item on some threads, and returns the results in order. Each thread has a state of its own. `watch` runs on the
-/// calling thread now and then.
+/// Calls `work` for each item on a small pool of threads, and returns the results in the order of the items. Each thread passes its own
+/// state `S` to `work`. Meanwhile the calling thread calls `watch` periodically.
 ///
 /// # Errors
 ///

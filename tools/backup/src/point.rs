@@ -7,7 +7,7 @@ use dstore_range::{Entry, LocalDescriptor, SplitMergePhase};
 /// The initial log index of a range that a split creates. Its first entry has the next index.
 pub(crate) const INITIAL_LOG_INDEX: u64 = 1;
 
-/// The last log entry of each range, by the range's id.
+/// Maps each range's id to the index of its last log entry.
 pub(crate) type LogIndexes = BTreeMap<u64, u64>;
 
 /// The term of a range's last entry.
@@ -27,7 +27,7 @@ pub struct RestorePoint {
     /// The restore point's time, in milliseconds since the Unix epoch. The point includes no write with a later
     /// timestamp.
     pub at_ms: u64,
-    /// The last log entry of each range, by the range's id.
+    /// Maps each range's id to the index of the last log entry that the restore point includes.
     pub indexes: BTreeMap<u64, u64>,
     /// The lagging ranges, each with the time until which it is archived. None for a complete restore point.
     pub behind: Option<BTreeMap<u64, u64>>,
@@ -79,13 +79,13 @@ impl RestorePoint {
         self.behind.is_none()
     }
 
-    /// Whether the two restore points lie on divergent histories, because a range was recovered between them and has
-    /// lost entries. Terms never fall along a log.
+    /// Whether the two restore points belong to different histories, because disaster recovery discarded entries of a range between them.
+    /// Raft terms never decrease along one log, so a higher term at the same or a lower index proves the divergence.
     pub(crate) fn diverges_from(&self, other: &RestorePoint) -> bool {
         self.supersedes_after_recovery(other) || other.supersedes_after_recovery(self)
     }
 
-    /// Whether this restore point follows disaster recovery that has discarded entries of the point `old`.
+    /// Whether this restore point was taken after a disaster recovery that discarded log entries included in the restore point `old`.
     pub(crate) fn supersedes_after_recovery(&self, old: &RestorePoint) -> bool {
         self.terms.iter().any(|(range, new)| {
             let old = old.terms.get(range).zip(old.indexes.get(range));
@@ -93,8 +93,8 @@ impl RestorePoint {
         })
     }
 
-    /// Whether no log index of this restore point exceeds the same range's index in `later`. A range that only one side
-    /// has needs no check: its split or merge also advances a range that both sides have.
+    /// Whether each range's log index in this restore point is at most its index in `later`. A range that appears in only one of the two is
+    /// skipped. That is safe because the split or merge that created or removed it also advanced a range that appears in both.
     pub(crate) fn is_at_or_before(&self, later: &LogIndexes) -> bool {
         self.indexes.iter().all(|(range, index)| later.get(range).is_none_or(|later| index <= later))
     }

@@ -37,13 +37,14 @@ pub struct LogPrefixes {
     first_late: LogIndexes,
 }
 
-/// One pass over the entries around the target time, which finds the late entries: those that the restore leaves out.
+/// The state of one scan over the log entries around the restore's target time. The scan finds the entries that the restore must leave out,
+/// which are called *late*.
 #[derive(Default)]
 struct CutoffScan {
     end: RestorePoint,
     first_late: LogIndexes,
-    /// The transactions that were evaluated by the target time, but have a Prepare that the restore excludes.
-    /// Transactions evaluated later need no tracking, since all their Prepares are excluded.
+    /// The transactions whose timestamp is at or before the target time, but which have a Prepare entry that the restore leaves out. Later
+    /// transactions need no tracking, because the restore leaves out all their Prepare entries.
     late_transactions: BTreeSet<Id>,
     /// The open transactions in the entries that the restore includes.
     transactions: TransactionTracker,
@@ -74,8 +75,7 @@ impl CutoffScan {
         self.first_late.entry(range).or_insert(index);
         self.first_late.extend(range_created_by(entry).map(|child| (child, INITIAL_LOG_INDEX)));
         for (id, Record { part, is_committed, .. }) in records {
-            // Transaction recovery rewrites the record of a prepared transaction. Such a rewrite does not count as a
-            // new Prepare.
+            // Transaction recovery rewrites a prepared transaction's record. Do not mistake that for a new Prepare.
             let is_prepared = self.transactions.prepared(range, id).is_some();
             if is_committed && is_prepared {
                 self.committed.insert(id);
@@ -88,8 +88,7 @@ impl CutoffScan {
 
     fn is_after_cutoff(&self, range: u64, entry: &Entry, records: &[(Id, Record)]) -> bool {
         let lacks_seal = |(right, seal)| self.first_late.get(&right).is_some_and(|first| *first <= seal);
-        // The entry that aborts a transaction may contain other commands' writes to its keys. These writes are not a
-        // commit.
+        // An entry that aborts a transaction may also hold other writes to the same keys. Do not mistake them for a commit.
         let is_aborted =
             |id| entry.ops.iter().any(|op| matches!(op, WriteOp::Delete { .. }) && transaction_of(op) == Some(id));
         let mut begun = entry.ops.iter().filter_map(|op| self.transactions.transaction_starting_with(range, op));
@@ -101,8 +100,8 @@ impl CutoffScan {
             || begun.any(|id| self.late_transactions.contains(&id) && !is_aborted(id))
     }
 
-    /// Resolves the transactions that are open at the target time. `whole` is the resolution at the end of the replay;
-    /// only its transactions and lagging ranges that affect the target time are kept.
+    /// Decides the outcome of the transactions that are open at the restore's target time. `whole` describes the transactions and lagging
+    /// ranges at the end of the replay, which is later. The result keeps only those that affect the state at the target time.
     fn resolve_open_transactions(&mut self, mut whole: TransactionResolution) -> TransactionResolution {
         for id in self.committed.difference(&self.late_transactions) {
             self.transactions.mark_committed(*id);
@@ -119,8 +118,8 @@ impl CutoffScan {
 }
 
 impl Store {
-    /// Computes the log prefixes for the time `at_ms`. `before` is the replay plan to the last restore point up to that
-    /// time.
+    /// Computes how much of each range's log to restore for a consistent state at the time `at_ms`. `before` is the replay plan that ends
+    /// at the last restore point at or before `at_ms`.
     ///
     /// Returns none if the restore should stop at the end of `before`: that is exactly the target time, or no restore
     /// point follows.
@@ -148,8 +147,8 @@ impl Store {
         Ok(Some(LogPrefixes { end: pass.end, settlement, route, first_late: pass.first_late }))
     }
 
-    /// Rescans the entries until no further transaction has to be excluded. One scan is not enough: the archive may
-    /// have a commit before another range's Prepare.
+    /// Repeats the scan of the log entries until it finds no more transactions to exclude from the restore. One scan is not enough, because
+    /// the archive may store a transaction's commit in one range before its Prepare in another range.
     fn scan_to_fixpoint(&self, (start, route): (&Manifest, &ReplayPlan), at_ms: u64) -> Result<CutoffScan, StoreError> {
         let mut late_transactions = BTreeSet::new();
         loop {

@@ -15,7 +15,7 @@ use crate::log_source::call_backup_subcommand;
 use crate::manifest::Manifest;
 use crate::take::SourceCluster;
 
-/// Time between two reports of the archive. Each costs the cluster one small log entry.
+/// The interval at which the archiver reports its progress to the cluster. Each report adds one small entry to the Raft log.
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 /// A report is retried for this time, which is enough for an election.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -52,7 +52,8 @@ impl<'a> BackupStatusReporter<'a> {
         self.spawn_report(None).recv_timeout(2 * REPORT_TIMEOUT).unwrap_or_else(|_| Err(anyhow!("no node answers")))
     }
 
-    /// Begins a report if one is due. Failures are ignored: the cluster then shows a growing age of the archive.
+    /// Starts reporting the archive's progress to the cluster in the background, if a report is due. A failed report is ignored; the
+    /// cluster then shows the archive as older than it is.
     pub(crate) fn report_archive_if_due(&mut self, archive_ms: u64) {
         let is_due = self.last.as_ref().is_none_or(|(began, result)| {
             began.elapsed() >= REPORT_INTERVAL && !matches!(result.try_recv(), Err(TryRecvError::Empty))
@@ -100,7 +101,7 @@ fn send_report_to_node(target: &Target, address: &str, cluster_id: &str, numbers
     for _ in 0..3 {
         match call_backup_subcommand(&mut client, "STORED", numbers) {
             Ok(Reply::Array(_)) => std::thread::sleep(RETRY_INTERVAL / 5),
-            // An older release accepts only the backup's and the archive's time, without gaps, or does not know `STORED`.
+            // Older releases reject the gaps, so retry with only the backup and archive times. Some do not know `STORED` at all.
             Err(error) if has_code(&error, "ERR") && numbers.len() > 2 => {
                 return send_report_to_node(target, address, cluster_id, &numbers[..2]);
             }

@@ -1,4 +1,5 @@
-//! [`Spool`]: saves the logs in a temporary file while a backup is taken, since the cluster does not keep them that long.
+//! [`Spool`] saves new Raft log entries in a temporary file while a backup runs, because the cluster may truncate its logs before the
+//! backup finishes.
 //!
 //! The entries cannot be archived yet: if the backup failed, they would follow a gap. After the backup, the archiver reads from the spool first, and
 //! fetches missing entries from a node. So a spool may miss entries, or stop at any time.
@@ -24,7 +25,7 @@ use crate::point::{INITIAL_LOG_INDEX, range_absorbed_by, range_created_by};
 const LOG_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Bounds the in-memory index of the spool file to about 100 MB.
 const BATCHES_MAX: usize = 1 << 20;
-/// A reply below this size means that the end of the log is reached.
+/// If a node returns fewer bytes of log entries than this, the spool assumes that it has reached the end of the log.
 const FULL_BATCH_BYTES: usize = 64 << 10;
 /// When an archiving round takes less than this time, the archiver has caught up and the spool is dropped.
 const CAUGHT_UP_ROUND_TIME_MAX: Duration = Duration::from_secs(5);
@@ -53,12 +54,12 @@ pub(crate) enum SpoolPositions {
 }
 
 impl Spool {
-    /// `create_file` returns a new temporary file and its size limit.
+    /// Creates an idle spool. When spooling starts, the spool calls `create_file` to get a new temporary file and that file's size limit.
     pub fn new(create_file: TempFileFactory) -> Spool {
         Spool { create_file: Some(create_file), ..Spool::default() }
     }
 
-    /// Forgets all entries, and saves the entries after `ends` from now on.
+    /// Discards any spooled entries, and starts a thread that copies the log entries after the positions `ends` into a new temporary file.
     pub(crate) fn start_spooling(
         &self,
         target: Target,
@@ -86,14 +87,14 @@ impl Spool {
         lock(self.file.borrow().as_ref()?).failure.take()
     }
 
-    /// Returns the spooled entries after `end` with their last position, if there are any. The caller must check that
-    /// disaster recovery has not discarded them since.
+    /// Returns spooled log entries that follow `end`, with the position of the last one returned; `None` if there are none. The caller must
+    /// check that no disaster recovery has removed these entries from the cluster's log since they were spooled.
     pub(crate) fn entries_after(&self, end: LogEnd) -> Option<(LogEnd, Bytes)> {
         lock(self.file.borrow().as_ref()?).read(end)
     }
 
-    /// Called when an archiving round has caught up to its start time. Drops the spool if the round was short, or if the spool is full and the round
-    /// has not read from it.
+    /// Drops the spool file once the archiver no longer needs it: the last polling round was short, or the file is full and that round did
+    /// not read from it. The archiver calls this after each round, when it has archived everything logged before the round began.
     pub(crate) fn discard_if_caught_up(&self, took: Duration) {
         self.file.borrow_mut().take_if(|file| {
             let mut file = lock(file);
@@ -108,13 +109,13 @@ fn has_room(file: &Weak<Mutex<SpoolFile>>) -> bool {
 }
 
 impl SpoolPositions {
-    /// The start positions for several ranges, from the log index of each.
+    /// Builds the positions at which spooling starts in a split cluster. `indexes` maps each range id to a log index.
     pub(crate) fn from_log_indexes(indexes: &BTreeMap<u64, u64>) -> SpoolPositions {
         let ends = indexes.iter().map(|(&range, &index)| (range, LogEnd { range, index, term: 0 })).collect();
         SpoolPositions::Ranges { ends, seals: BTreeMap::new() }
     }
 
-    /// Spools the logs from one node, until the connection fails, or the file is full or dropped.
+    /// Copies log entries from one node into the spool file. Stops when the connection fails, or when the file is full or has been dropped.
     fn spool_from_node(
         &mut self,
         mut client: Client,
@@ -191,7 +192,7 @@ struct SpoolFile {
     bytes_max: u64,
     is_full: bool,
     failure: Option<std::io::Error>,
-    /// Whether the archiver has read from the file in this round.
+    /// Whether the archiver has read from the file during its current round of polling the logs.
     was_read: bool,
 }
 

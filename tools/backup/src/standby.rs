@@ -18,7 +18,7 @@ use crate::files::lock;
 /// Interval at which a connection is tested, or opened again.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The connection to one node, if there is any. It is locked while it is in use.
+/// Holds the spare connection to one node, or `None` while disconnected. A thread keeps the mutex locked while it uses the connection.
 pub(crate) type ConnectionSlot = Mutex<Option<Client>>;
 
 /// A pool of authenticated spare connections. Each node has its own thread, so an unresponsive node delays no other. The thread ends when its slot is

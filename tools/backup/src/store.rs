@@ -54,7 +54,7 @@ impl Store {
                 return Err(StoreError::Format { path: files.display_path(""), found });
             }
             None => {
-                // A dedicated disk has the directory `lost+found`, and another process may just have written `FORMAT`.
+                // An empty store may hold a dedicated disk's `lost+found`, or a `FORMAT` that another process has just written.
                 let may_be = |listed: &DirEntry| [FORMAT_FILE, "lost+found"].contains(&&listed.name[..]);
                 if !adds || !files.list("")?.iter().all(may_be) {
                     return Err(StoreError::NotAStore { path: files.display_path("") });
@@ -67,7 +67,8 @@ impl Store {
         Ok(Store { place: place.clone(), files, claim })
     }
 
-    /// Fails if this process's lease has expired: another process may then have removed files that it relies on.
+    /// Fails if this process's lease on the backup store has expired. Without the lease, another process may have removed files that this
+    /// process needs.
     pub(crate) fn check_lock(&self) -> Result<(), StoreError> {
         if self.claim.is_held() { Ok(()) } else { Err(StoreError::LeaseExpired { path: self.files.display_path("") }) }
     }
@@ -122,7 +123,8 @@ impl Store {
         }))
     }
 
-    /// Reads a manifest's file. Above `READ_AHEAD_BYTES_MAX`, the read is limited to the size in the directory listing.
+    /// Reads a manifest file with a size limit of `READ_AHEAD_BYTES_MAX`. If the file is larger, retries with the size from the directory
+    /// listing as the limit, up to `MANIFEST_BYTES_MAX`.
     fn read_manifest_bytes(&self, name: &str) -> Result<Option<Vec<u8>>, StoreError> {
         match self.files.read(name, READ_AHEAD_BYTES_MAX) {
             Err(error) if error.is_too_large() => {
@@ -151,13 +153,13 @@ impl Store {
     ///
     /// The manifest cannot be written, or a chunk is missing.
     pub fn commit_backup(&self, name: &str, manifest: &Manifest) -> Result<(), StoreError> {
-        // Other processes may have written some of the chunks, and not have synced them yet.
+        // Sync all chunk directories: another process may have written some chunks without syncing them.
         let mut of_chunks = directory_name_set(manifest.chunks().map(|id| format!("{CHUNKS_DIR}/{}", id.directory())));
         if !of_chunks.is_empty() {
             of_chunks.insert(CHUNKS_DIR.to_owned());
         }
         self.files.sync(&of_chunks)?;
-        // A lifecycle rule may have removed a chunk meanwhile, or the service may have lost one.
+        // Check each chunk: an S3 lifecycle rule may have removed it, or the service may have lost it.
         for id in manifest.chunks() {
             // Some S3 services list new objects late, so try to read an unlisted chunk before failing.
             if !self.files.has(&id.file_path())? {
@@ -166,7 +168,7 @@ impl Store {
         }
         let (file, mut text) = (manifest_path(name), manifest.encode());
         if text.len() as u64 > MANIFEST_BYTES_MAX {
-            // The chunks' first keys are only an optimization, so they can be dropped to fit the limit.
+            // Shrink the manifest to fit by omitting each chunk's first key, which is only an optimization.
             let mut short = manifest.clone();
             for range in &mut short.ranges {
                 range.starts.clear();
@@ -182,7 +184,7 @@ impl Store {
         self.manifest(name).map(drop)
     }
 
-    /// Stores a chunk, unless it is there. Returns its id, and the bytes that were written.
+    /// Compresses and stores a chunk, unless the store already has it. Returns the chunk's id and the number of bytes written.
     ///
     /// # Errors
     ///

@@ -35,7 +35,7 @@ pub(crate) const PROGRESS_TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
 /// Interval at which `KV.BACKUP OPEN` is repeated, so that the nodes keep the snapshots of their ranges.
 const SNAPSHOT_RENEWAL_INTERVAL: Duration = Duration::from_secs(2);
-/// A cluster must differ from its archive in this many checks in a row before a backup is refused.
+/// The number of consecutive checks that must find the cluster's log diverged from the archived log before the backup fails.
 const DIVERGENCE_CHECK_ATTEMPTS: usize = 20;
 /// The error code with which a cluster of several ranges refuses the single-range subcommands.
 pub(crate) const SHARDED_ERROR_CODE: &str = "SHARDED";
@@ -48,7 +48,8 @@ pub struct SourceCluster<'a> {
     pub look: &'a dyn Fn(&str) -> anyhow::Result<ClusterMembers>,
     /// Bytes of records to read per second; 0 for no limit.
     pub bytes_per_second: u64,
-    /// The node addresses that the cluster has last reported. All seed nodes in `target` may be gone by now.
+    /// The node addresses that the cluster reported most recently. They let the tool reconnect even after all seed nodes in `target` are
+    /// gone.
     pub seen: RefCell<Vec<String>>,
     /// Buffers the cluster's logs during the backup, for [`run_log_archiver`](crate::run_log_archiver).
     pub spool: Spool,
@@ -72,21 +73,21 @@ pub enum Progress<'a> {
         node: &'a str,
         /// User keys read so far.
         keys: u64,
-        /// Total user keys of the ranges begun so far.
+        /// The total number of user keys in the ranges whose download has started.
         keys_total: u64,
         /// Bytes read, uncompressed.
         read_bytes: u64,
         /// Bytes written to the store.
         written_bytes: u64,
     },
-    /// The log is archived. Everything that was acknowledged until this time is stored, in milliseconds since the Unix epoch.
+    /// The archiver is following the log, and has stored every write acknowledged up to this time (in milliseconds since the Unix epoch).
     Following(u64),
-    /// The set of ranges whose logs cannot be read has changed. Holds these ranges, each with the time until which it is archived. All other ranges
-    /// are still archived.
+    /// The set of ranges whose logs the archiver cannot read has changed. The map gives, for each such range, the time up to which its log
+    /// is archived. Archiving continues for all other ranges.
     Behind(&'a BTreeMap<u64, u64>),
     /// No range lags any more: the logs of all ranges are being archived again.
     CaughtUp,
-    /// A resumed archiver has stored all writes that were made while no archiver ran.
+    /// The archiver has caught up after a restart: it has stored all writes made while no archiver was running.
     Resumed,
     /// A node or the bucket has failed, and another attempt follows.
     Failed(&'a str),
@@ -103,7 +104,7 @@ pub struct NewBackup {
     pub written_bytes: u64,
 }
 
-/// Stores all records of a cluster. The caller adds the manifest to the store.
+/// Copies a snapshot of the cluster's data into the backup store. The caller must commit the backup by storing the returned manifest.
 ///
 /// # Errors
 ///
@@ -136,8 +137,8 @@ pub fn take_backup(
     Ok(NewBackup { manifest, written_bytes: session.written_bytes })
 }
 
-/// Fails if the archive has entries after the new backup that the cluster lacks, as after a disk rollback. An
-/// unreadable archive passes the check.
+/// Checks that the cluster's history has not diverged from the log archive, as it can after a disk rollback. Fails if the cluster lacks
+/// archived entries that are newer than `backup`. An unreadable archive passes the check.
 fn check_archive_not_diverged(
     store: &Store,
     backup: &Manifest,
@@ -183,7 +184,8 @@ fn fetch_range_start_keys(client: &mut Client) -> anyhow::Result<Vec<(RangeId, B
     ranges.into_iter().map(range).collect()
 }
 
-/// Requests a complete restore point: consistent log positions of all ranges. Also returns the range ids by first key.
+/// Asks the cluster for a complete restore point: one log position for every range, which together form a consistent state. Also returns a
+/// map from each range's start key to its id.
 pub(crate) fn request_restore_point(client: &mut Client) -> anyhow::Result<(RestorePoint, BTreeMap<Bytes, RangeId>)> {
     let reply = client.call(&["KV.BACKUP", "POINT"]).context("it cannot confirm one moment of all ranges")?;
     let Reply::Array(parts) = reply else { bail!("a point is described by {reply:?}") };
@@ -275,7 +277,7 @@ impl<'a> BackupSession<'a> {
         Err(last.unwrap_or_else(|| anyhow::anyhow!("no address of a node is given")))
     }
 
-    /// Backs up the only range of a cluster that was never split. Other clusters answer [`SHARDED_ERROR_CODE`].
+    /// Backs up the only range of a cluster that was never split. On a split cluster, this fails with [`SHARDED_ERROR_CODE`].
     fn back_up_single_range(
         &mut self,
         (node, client): (&str, &mut Client),
@@ -344,7 +346,7 @@ impl<'a> BackupSession<'a> {
         }
     }
 
-    /// Counts an error in `result` as a failure of `node`, unless it comes from the store.
+    /// Increments the failure count of `node` if `result` is an error. Errors from the backup store do not count against the node.
     pub(crate) fn record_failure<T>(&mut self, node: &str, result: anyhow::Result<T>) -> anyhow::Result<T> {
         if let Err(error) = &result {
             if error.is::<StoreError>() {
@@ -375,7 +377,7 @@ impl<'a> BackupSession<'a> {
     }
 }
 
-/// Asks the node for a snapshot of a range with all acknowledged writes. Returns the position: index, term and
+/// Asks the node to take a snapshot of `range` that includes every acknowledged write. Returns the snapshot's log index, term and
 /// timestamp.
 fn begin_snapshot(client: &mut Client, range: RangeId) -> anyhow::Result<[u64; 3]> {
     let newest = client.call_text(&["KV.STAMP"])?;

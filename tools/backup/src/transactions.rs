@@ -1,5 +1,5 @@
-//! [`TransactionTracker`] tracks the cross-range transactions that are unresolved at the end of the archived logs, so that a
-//! restore can keep them atomic. It starts empty at a complete restore point.
+//! [`TransactionTracker`] tracks the cross-range transactions that are unresolved at the end of the archived logs, so that a restore can
+//! keep them atomic. The tracker starts empty at a complete restore point, which is a consistent set of log positions for all ranges.
 //!
 //! A *part* is a transaction's reads and writes in one range. Two-phase commit logs a Prepare and then a Finish for
 //! each part. Only a Finish proves a commit: a transaction can be aborted although all its parts were prepared. Every
@@ -16,8 +16,8 @@ use dstore_storage::{RangeId, WriteOp};
 use dstore_transaction::messages::{Id, Part, Record};
 use prost::Message as _;
 
-/// How a restore resolves the transactions that are open at a partial [restore point](crate::RestorePoint), one taken during an outage,
-/// and which data the restore lacks.
+/// Describes how a restore to a partial [restore point](crate::RestorePoint) resolves the open transactions, and which data the restore
+/// lacks. A restore point is partial if it was taken during an outage of some ranges.
 #[derive(Debug, Default)]
 pub struct TransactionResolution {
     /// The time of the last complete restore point before the partial point, in milliseconds since the Unix epoch.
@@ -50,8 +50,8 @@ pub(crate) struct TransactionTracker {
     open: BTreeMap<Id, TransactionState>,
     /// For each range, the committed transactions whose record has not yet appeared in its log.
     awaited: BTreeMap<u64, BTreeSet<Id>>,
-    /// For each range, the first keys that each prepared transaction will write. These keys are locked, so a write to
-    /// one shows that a commit spanning several log entries has begun.
+    /// For each range, maps the keys that a prepared transaction's commit may write first to that transaction. This detects the start of a
+    /// commit that spans several log entries: the keys are locked, so only the commit can write them.
     first_keys: BTreeMap<u64, BTreeMap<Bytes, Id>>,
 }
 
@@ -64,15 +64,15 @@ struct TransactionState {
     is_committed: bool,
 }
 
-/// The keys that a prepared transaction's commit may write first in a range: its database flushes, and the first key
-/// after them. A flush logs nothing if the range has no keys to remove.
+/// Returns the keys at which a prepared transaction's commit may begin writing in a range: the key prefix of each leading database flush,
+/// and the first key after the flushes. Any of these can come first, because a flush logs nothing if the range has no keys to remove.
 fn possible_first_write_keys(part: &Part) -> impl Iterator<Item = &Bytes> {
     let keys = part.changes.iter().map(|change| &change.key);
     let flushes = keys.clone().take_while(|key| key.len() <= 2).count();
     keys.take(flushes + 1)
 }
 
-/// The transaction whose record an operation writes or deletes.
+/// If `op` writes or deletes a transaction record, returns that transaction's id.
 pub(crate) fn transaction_of(op: &WriteOp) -> Option<Id> {
     let [node, incarnation, number] = local::decode_transaction(op.key()?)?;
     Some(Id { node: NodeId(node), incarnation: Incarnation(incarnation), number })
@@ -150,8 +150,8 @@ impl TransactionTracker {
     pub(crate) fn mark_committed(&mut self, id: Id) {
         let Some(parts) = self.open.get_mut(&id) else { return };
         parts.is_committed = true;
-        // Wait for the other ranges only if the transaction has writes. A read-only participant cannot break atomicity,
-        // and may stay prepared after a restore point that has all the writes.
+        // Await the other ranges only if a write of the transaction was seen. A read-only participant cannot break atomicity, and may still
+        // be prepared after a restore point that includes all the writes.
         for range in parts.unseen.iter().filter(|_| !parts.keys.is_empty()) {
             self.awaited.entry(*range).or_default().insert(id);
         }
@@ -165,7 +165,8 @@ impl TransactionTracker {
         }
     }
 
-    /// Whether the range's log must be read further, to find its record of a transaction that has committed elsewhere.
+    /// Whether the caller must read more of the log of `range`. That is the case while a transaction has committed in another range, but
+    /// its record has not yet appeared in this range's log.
     pub(crate) fn awaits_record_from(&self, range: u64) -> bool {
         self.awaited.get(&range).is_some_and(|ids| !ids.is_empty())
     }
@@ -175,7 +176,8 @@ impl TransactionTracker {
         self.awaited.keys().copied().filter(|range| self.awaits_record_from(*range))
     }
 
-    /// Stops waiting for a range whose log cannot be read further. Its transactions would otherwise pile up.
+    /// Stops waiting for transaction records from a range whose log cannot be read further. Otherwise the transactions that involve this
+    /// range would pile up in the tracker.
     pub(crate) fn stop_awaiting_range(&mut self, range: u64) {
         for id in self.awaited.remove(&range).unwrap_or_default() {
             if let Some(parts) = self.open.get_mut(&id) {

@@ -66,16 +66,16 @@ impl ConnectArgs {
         Ok(Target { addresses: or_local_node(addresses), login: Login::default(), dial: credentials.dialer() })
     }
 
-    /// Returns the configured cluster, or the local node. A connection is kept even if AUTH fails with LOADING: the node lacks a quorum to
-    /// confirm its ACL users. `dstore cluster` retries its request then.
+    /// Returns the configured cluster, or by default the local node, as a target that keeps a connection even if AUTH fails with LOADING.
+    /// That error means that the node lacks a quorum to confirm its ACL users. `dstore cluster` handles it by retrying its request.
     pub fn target_tolerating_loading(&self) -> anyhow::Result<Target> {
         let (addresses, credentials) = self.addresses_and_credentials()?;
         let dial = credentials.dialer_with(ignore_loading_error);
         Ok(Target { addresses: or_local_node(addresses), login: Login::default(), dial })
     }
 
-    /// The configured addresses, for use with the peer protocol. None if any is a Unix socket or a TLS port, where
-    /// nodes accept only RESP.
+    /// Returns the configured addresses for connecting with the node-to-node protocol. Returns `None` if any address is a Unix socket or
+    /// uses TLS, because nodes accept only RESP there.
     ///
     /// # Errors
     ///

@@ -8,18 +8,19 @@ use std::time::{Duration, Instant};
 /// A problem counts as persistent once every poll has found it for this duration.
 pub const PERSISTENT_AFTER: Duration = Duration::from_secs(2);
 
-/// A longer gap between two polls restarts a problem's age: the polls may have seen two separate transient problems.
+/// If two polls are further apart than this, a problem's age restarts from zero, because the polls may have seen two separate transient
+/// problems.
 const POLL_GAP_MAX: Duration = Duration::from_secs(5);
 
-/// A problem that survives this many long gaps between polls counts as continuous. Scripts and background browser tabs
-/// poll rarely.
+/// Once a problem has persisted across this many long gaps between polls, its age counts from the first poll that found it. Otherwise
+/// callers that poll rarely, such as scripts and background browser tabs, would never see a persistent problem.
 const POLL_GAPS_MIN: u32 = 2;
 
 /// A series of consecutive polls that have all found the same problem.
 #[derive(Clone, Copy)]
 struct ProblemStreak {
     first: Instant,
-    /// The time of the first poll after the last long gap between polls.
+    /// When polling resumed after the most recent long gap. Equals `first` if there has been no such gap.
     resumed: Instant,
     gaps: u32,
 }

@@ -15,7 +15,7 @@ pub struct ArchiveGaps {
     /// When the archive was read, in milliseconds since the Unix epoch.
     checked_ms: u64,
     count: u64,
-    /// The newest gaps, oldest first.
+    /// The most recent gaps in the archive, in chronological order.
     named: Vec<Gap>,
 }
 

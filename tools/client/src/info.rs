@@ -58,7 +58,7 @@ pub struct NodeInfo {
     pub upgrade: Option<UpgradeStatus>,
 }
 
-/// A node's replica of one of several ranges.
+/// The state of one range's replica on a node, as INFO reports it once the key space is split.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct RangeInfo {
     /// The range's id.
@@ -137,8 +137,7 @@ impl NodeInfo {
         match answers {
             Ok(text) => {
                 let mut info = NodeInfo::parse(&text)?;
-                // INFO contains no key names, so fetch them separately. Errors are ignored: the user's ACL may forbid
-                // the command.
+                // INFO omits the keys of cross-range commands, so fetch them. Ignore errors: the user's ACL may forbid the command.
                 if let Some(traffic) = info.placement.as_mut().map(|it| &mut it.traffic).filter(|it| it.crossing > 0) {
                     let reply = client.call(&["KV.SHARDING", "CROSSINGS"]);
                     traffic.crossings = reply.map(|reply| crate::crossings::parse(&reply)).unwrap_or_default();

@@ -45,7 +45,7 @@ impl ClusterConnection {
         let mut failures = Vec::new();
         while self.client.is_none() && failures.len() < self.target.addresses.len() {
             let address = self.target.addresses[0].clone();
-            // The next attempt begins with another node, also after this connection is lost.
+            // Rotate even on success, so that a later reconnect starts with another node.
             self.target.addresses.rotate_left(1);
             let connected = (self.target.dial)(&address, REPLY_TIMEOUT);
             match connected
@@ -63,8 +63,8 @@ impl ClusterConnection {
         self.client = None;
     }
 
-    /// Sends a command, and retries while nodes are unreachable or have no leader. `is_mutation` says that the command
-    /// changes the cluster, which the timeout's message then mentions.
+    /// Sends a command, and retries while nodes are unreachable or have no leader. Set `is_mutation` if the command changes the cluster:
+    /// the timeout error then warns that a change that has begun will continue.
     ///
     /// # Errors
     ///

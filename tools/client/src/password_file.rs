@@ -10,7 +10,8 @@ use anyhow::anyhow;
 use dstore_config::private::{read_private, reread_password};
 use dstore_import::{Client, Login};
 
-/// A tool's pause after its password was refused. A node delays all logins from an address that sends many wrong passwords.
+/// How long a tool waits after a node has rejected its password. The tool slows down because a node delays all logins from an address that
+/// sends many wrong passwords.
 const PAUSE_AFTER_AUTH_FAILURE: Duration = Duration::from_secs(1);
 
 /// The password file of a tool.
@@ -32,8 +33,8 @@ impl PasswordFile {
         PasswordFile { path, cached: Mutex::new(CachedPassword { password, was_accepted: false }) }
     }
 
-    /// Authenticates with the file's current password, or else with the last accepted one. So a rotation may update the
-    /// file and the server in either order.
+    /// Authenticates with the password that is now in the file, and falls back to the last password that a server accepted. An operator who
+    /// rotates the password can therefore update the file and the server in either order.
     ///
     /// # Errors
     ///

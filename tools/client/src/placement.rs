@@ -24,7 +24,7 @@ const LISTED_RANGES_MAX: usize = 12;
 pub struct PlacementSummary {
     /// Whether the placement planner, which splits, rebalances and repairs ranges, is paused.
     pub paused: bool,
-    /// The number of voters that each range should have with the current nodes.
+    /// The number of voters that each range should have, given how many nodes the cluster has now.
     pub copies: u64,
     /// The configured replication factor. It exceeds `copies` if the cluster has too few nodes.
     pub replicas: u64,

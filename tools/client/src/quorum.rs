@@ -27,10 +27,11 @@ pub(crate) type TermAndLeader = (u64, String);
 
 /// Whether a range has a leader with a majority, and how certain that is.
 pub(crate) enum QuorumStatus {
-    /// The leader and a majority that follows it have answered.
+    /// The leader has replied, and a majority of the voters, counting the leader itself, report it as their leader.
     Confirmed(TermAndLeader),
-    /// The reachable voters report a leader, and would form a majority together with the unreachable voters. The report
-    /// is credible, since a leader without a majority steps down within seconds.
+    /// Some voters report a leader that this tool cannot confirm, because the leader or the rest of its majority is unreachable. The
+    /// reporting and the unreachable voters together would form a majority. The report is credible, since a leader without a majority steps
+    /// down within seconds.
     Reported(TermAndLeader),
     /// A majority of the voters is running, but this tool cannot query them.
     Unknown,

@@ -23,7 +23,8 @@ pub struct UpgradeProgress {
     feature_level_max: u32,
     /// The time left until automatic finalization; none unless `--finalize-after` was given.
     finalizes_in_seconds: Option<u64>,
-    /// The addresses of the nodes that do not support the highest level.
+    /// The addresses of the nodes that still need a newer release, because they do not support the feature level (the cluster's feature
+    /// version) that the upgrade leads to.
     older_nodes: Vec<String>,
     /// The addresses of the nodes that do not answer.
     silent_nodes: Vec<String>,

@@ -23,7 +23,7 @@ use dstore_import::{
 use indicatif::{HumanBytes, HumanCount, HumanDuration, ProgressBar, ProgressDrawTarget, ProgressStyle};
 use signal_hook::consts::{SIGINT, SIGTERM, SIGUSR1};
 
-/// Interval of progress lines if there is no terminal.
+/// The interval between progress lines when there is no terminal to show a progress bar.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The arguments of `dstore import`.
@@ -150,12 +150,12 @@ impl Import {
     }
 }
 
-/// Prints the import's messages above the progress bar. While imported keys have postponed expiry times, defers the
-/// first SIGINT or SIGTERM, so that the real times can be restored.
+/// Prints the import's messages above the progress bar, and handles SIGINT and SIGTERM. While imported keys have their expiry times shifted
+/// into the far future, the observer defers the first signal, so that the import can restore the real times.
 struct ImportObserver {
     bar: ProgressBar,
     ends_at_once: Arc<AtomicBool>,
-    /// The signal that was delayed, or 0.
+    /// The number of the signal (SIGINT or SIGTERM) that the observer has deferred, or 0 if none has arrived.
     signal: Arc<AtomicUsize>,
 }
 
@@ -248,7 +248,7 @@ impl Operator for TerminalOperator {
     }
 }
 
-/// A line about the progress. `go_on` says how the operator asks for the next step.
+/// Formats the import's progress as one line. `go_on` is the text that tells the operator how to start the next phase.
 fn progress_text(progress: &Progress, since: Duration, go_on: &str) -> String {
     match progress {
         Progress::Waiting => "the source prepares its data".to_owned(),

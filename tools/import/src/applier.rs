@@ -36,14 +36,17 @@ const CHECKPOINT_CONFLICT_ERROR: &str = "another import writes to the same clust
     import may be missing or overwritten: run one import at a time, and begin anew";
 /// The checkpoint state while an RDB or a file is loaded. An import cannot resume from it.
 const STATE_LOADING: &str = "loading";
-/// The checkpoint state of an import with `--existing prefer`. It cannot be resumed, but every key that it has added is complete.
+/// The state that the checkpoint key holds during an import with `--existing prefer`. Such an import cannot be resumed, but it never leaves
+/// a key half written.
 const STATE_ADDING: &str = "adding";
-/// A transaction is sent when it reaches this size, so that no transaction blocks other clients for long.
+/// The applier sends its queued commands as one transaction once they reach this size. The limit keeps a transaction from blocking other
+/// clients for long.
 pub(crate) const BATCH_BYTES: usize = 512 << 10;
 /// The default of the nodes' `value_bytes_max`.
 const VALUE_BYTES_DEFAULT: usize = 64 << 20;
 
-/// Executes transactions, each exactly once, in order. Reports the commands that the cluster refuses.
+/// Writes the source's commands to the target cluster in transactions, in order and exactly once. Commands that the cluster refuses go into
+/// the import's report.
 pub(crate) struct Applier {
     target: Target,
     report: Report,
@@ -51,14 +54,16 @@ pub(crate) struct Applier {
     /// A separate connection for reads, so that they do not disturb the WATCH on `client`.
     reader: Connection,
     presence: ImportPresence,
-    /// The number of the last transaction.
+    /// The sequence number of the last transaction sent, which that transaction writes into the checkpoint key. The numbers start at a
+    /// random value.
     count: u64,
-    /// The value of [`CHECKPOINT_KEY`] after the last transaction, which the connection watches.
+    /// The value that [`CHECKPOINT_KEY`] had after the last transaction. `client` keeps a WATCH on that key.
     mark: Option<String>,
     databases: KnownDatabases,
     value_bytes_max: usize,
     keeps_keys: bool,
-    /// Whether this import or an earlier one may have left a value half written. The checkpoint key is then kept after a failure.
+    /// Whether this import or an earlier one may have left a value half written. If so, a failed import leaves the checkpoint key in the
+    /// cluster, as a sign that the data is incomplete.
     has_partial_key: bool,
     /// Whether this import was the last to write the checkpoint key.
     owns_checkpoint_key: bool,
@@ -73,7 +78,7 @@ pub(crate) struct Applier {
 enum TransactionOutcome {
     /// The transaction was executed; some commands may have failed.
     Executed(Vec<(usize, String)>),
-    /// Nothing was executed, because of these commands.
+    /// The cluster rejected the listed commands while queuing them, and so executed nothing.
     Invalid(Vec<(usize, String)>),
     /// Nothing was executed: the transaction is refused as a whole, for example for its size.
     Refused(String),
@@ -119,7 +124,7 @@ impl Applier {
         self.value_bytes_max
     }
 
-    /// The longest string that is read from a source. It bounds the memory of an import.
+    /// The maximum length of a string that the import accepts from a source. This limit bounds the import's memory use.
     pub(crate) fn string_bytes_max(&self) -> usize {
         self.value_bytes_max.max(VALUE_BYTES_DEFAULT)
     }
@@ -129,7 +134,7 @@ impl Applier {
         self.mark.as_deref()?.split(" #").next()
     }
 
-    /// Whether the cluster may have keys that are not from the source, and that must stay.
+    /// Whether the target cluster may have keys that did not come from the source. The import must not delete such keys.
     pub(crate) fn keeps_existing_keys(&self) -> bool {
         self.keeps_keys
     }
@@ -189,7 +194,8 @@ impl Applier {
         self.apply(Vec::new(), Some(if existing == ExistingDataPolicy::Prefer { STATE_ADDING } else { STATE_LOADING }))
     }
 
-    /// Whether the cluster has any key besides the checkpoint key, which an import may leave if it is interrupted at its very beginning.
+    /// Whether the cluster has any key other than the checkpoint key. That key does not count, because an import that was interrupted right
+    /// after its start may have left it in an otherwise empty cluster.
     fn cluster_has_keys(&mut self) -> anyhow::Result<bool> {
         let mut scan = Scan::of_cluster();
         while let Some((database, names)) = scan.next(&mut self.reader)? {
@@ -200,13 +206,13 @@ impl Applier {
         Ok(false)
     }
 
-    /// Fails if somebody else has changed the checkpoint key. Transactions check that themselves, but the keys of an RDB are written outside
-    /// transactions.
+    /// Fails if another client has changed the checkpoint key. Transactions detect such a change through WATCH. Loading an RDB needs this
+    /// explicit check, because it writes keys outside transactions.
     pub(crate) fn check_checkpoint_key(&mut self) -> anyhow::Result<()> {
         let mark = self
             .reader
             .run_with_retries(0, |client| parse_checkpoint_reply(&client.call(&["GET", CHECKPOINT_KEY])?))?;
-        // A cluster that evicts may also evict the checkpoint key.
+        // A missing checkpoint key is no conflict if it may have been evicted.
         if mark != self.mark && (mark.is_some() || !self.reader.has_eviction_enabled()?) {
             (self.owns_checkpoint_key, self.is_overtaken) = (false, true);
         }
@@ -214,7 +220,7 @@ impl Applier {
         Ok(())
     }
 
-    /// Executes a command, at the latest with the next [`Applier::flush`].
+    /// Queues a command for the next [`Applier::flush`]. Flushes immediately if the queue has reached `BATCH_BYTES`.
     pub(crate) fn queue_command(&mut self, command: Command) -> anyhow::Result<()> {
         self.queued_bytes += command.memory_bytes();
         self.queued.push(command);
@@ -227,12 +233,14 @@ impl Applier {
         if commands.is_empty() { Ok(()) } else { self.apply(commands, None) }
     }
 
-    /// Executes `commands` in one transaction, or in several if they are too large. The last one stores `state`, if there is a new one.
+    /// Executes `commands` in one transaction, or in several if they are too large for one. If `state` is given, the last transaction
+    /// stores it in the checkpoint key.
     pub(crate) fn apply(&mut self, commands: Vec<Command>, state: Option<&str>) -> anyhow::Result<()> {
         self.apply_tolerating_errors(commands, state, &|_| false)
     }
 
-    /// Executes `commands` in one or more transactions; the last stores `state`. Execution errors that `may_fail` allows are not reported.
+    /// Executes `commands` in one or more transactions, the last of which stores `state` in the checkpoint key. If `may_fail` returns true
+    /// for a command, an error from executing that command is left out of the report.
     pub(crate) fn apply_tolerating_errors(
         &mut self,
         mut commands: Vec<Command>,
@@ -284,7 +292,8 @@ impl Applier {
         }
     }
 
-    /// Sends one transaction until its outcome is known.
+    /// Executes `commands` as one transaction, and retries until the outcome is known. After a lost reply, the checkpoint key shows whether
+    /// the transaction ran.
     fn execute_transaction(&mut self, commands: &[Command], state: Option<&str>) -> anyhow::Result<TransactionOutcome> {
         ensure!(!self.is_overtaken, CHECKPOINT_CONFLICT_ERROR);
         self.count = self.count.wrapping_add(1);
@@ -301,7 +310,8 @@ impl Applier {
                             if !commands.is_empty() {
                                 self.report.record_lost_reply();
                             }
-                            // The comparison of keys cannot detect a refused index definition, so each counts as refused.
+                            // The reply is lost, and comparing keys cannot reveal a refused index definition. So report each one as
+                            // refused.
                             for command in commands.iter().filter(|command| is_search_definition(command)) {
                                 self.report.record_refused_command(command, "its reply was lost when a node failed");
                             }
@@ -330,7 +340,8 @@ impl Applier {
         }
     }
 
-    /// Runs `copy`, which may write a key piece by piece. If `copy` fails, deletes the pieces. The command queue must be empty on entry.
+    /// Runs `copy`, which may write `key` in several transactions. If `copy` fails, tries to delete the partly written key, and prints a
+    /// warning if that is not possible. The command queue must be empty before the call.
     pub(crate) fn write_key_or_clean_up<T>(
         &mut self,
         key: &Key,
@@ -343,7 +354,7 @@ impl Applier {
         }
         self.queued.clear();
         if self.count != count {
-            // If the cluster has not confirmed the last transaction, another one would wait for minutes too.
+            // Skip the DEL if the cluster never confirmed the last transaction: it would also hang for minutes.
             let is_confirmed = self.mark.as_ref().is_some_and(|mark| mark.ends_with(&format!(" #{}", self.count)));
             if is_confirmed
                 && matches!(self.execute_transaction(&[key.build_command("DEL", &[])], None), Ok(TransactionOutcome::Executed(errors)) if errors.is_empty())
@@ -377,18 +388,19 @@ impl Applier {
     }
 }
 
-/// Sends a transaction that sets the checkpoint key to `next`. Returns its outcome (none after a WATCH conflict), and the key's value afterwards.
+/// Sends one transaction that runs `commands` and sets the checkpoint key to `next`. Returns the transaction's outcome, which is `None`
+/// after a WATCH conflict, and the checkpoint key's value after the attempt.
 fn try_transaction(
     client: &mut Client,
     commands: &[Command],
     next: &str,
 ) -> anyhow::Result<(Option<TransactionOutcome>, Option<String>)> {
-    // For each queued command, its position among `commands`.
+    // Maps each command sent to its index in `commands`, if it has one.
     let (mut positions, mut database) = (Vec::new(), 0);
     client.queue_command(&["MULTI"]);
     for (at, command) in commands.iter().enumerate() {
         if command.has_name_in(&["SWAPDB"]) {
-            // SWAPDB could move the checkpoint key to another database, where it would stay.
+            // Delete the checkpoint key first, or SWAPDB could strand it in another database.
             client.queue_command(&["SELECT", "0"]);
             client.queue_command(&["DEL", CHECKPOINT_KEY]);
             positions.extend([None, None]);
@@ -446,7 +458,7 @@ fn watch_checkpoint_key(client: &mut Client) -> anyhow::Result<Option<String>> {
     read_watched_checkpoint(client)
 }
 
-/// Reads the replies to WATCH and GET.
+/// Reads the replies to a pipelined WATCH and GET of the checkpoint key, and returns the key's value.
 fn read_watched_checkpoint(client: &mut Client) -> anyhow::Result<Option<String>> {
     parse_string(&client.read_reply()?)?;
     parse_checkpoint_reply(&client.read_reply()?)

@@ -42,10 +42,11 @@ struct FullResync {
 #[derive(Default)]
 struct ReplicationLinks {
     continued: Vec<Upstream>,
-    /// For each link in `continued`, its index in the previous list of replication streams.
+    /// For each link in `continued`, the index that its replication stream had before the import reconnected to the primaries.
     numbers: Vec<usize>,
     transfers: Vec<FullResync>,
-    /// The saved replication positions that no link has resumed from, each with its index in the previous list of replication streams.
+    /// The saved replication cursors from which no link has resumed yet. Each comes with the index that its stream had before the import
+    /// reconnected to the primaries.
     unused: Vec<(usize, ReplicationCursor)>,
 }
 
@@ -80,14 +81,16 @@ impl ReplicationLinks {
         Ok(())
     }
 
-    /// Finds the unused cursor with this primary's replication id. A promoted replica also matches the id of its former primary.
+    /// Finds the saved cursor from which this primary can resume replication, and returns its index in `unused`. The cursor must match
+    /// `master_replid` or `master_replid2`, so a promoted replica can continue its former primary's stream.
     fn find_cursor(&self, primary: &mut Primary) -> anyhow::Result<Option<usize>> {
         let info = primary.connection.info("replication")?;
         let histories = ["master_replid", "master_replid2"].map(|name| info_field(&info, name));
         Ok(self.unused.iter().position(|(_, cursor)| histories.contains(&Some(&cursor.position.history[..]))))
     }
 
-    /// Whether the import can resume: some link continues, and no new primary appears together with the loss of an old one.
+    /// Whether the import can resume with these links. At least one link must be a partial resynchronization. Primaries may have joined or
+    /// left, but not both, because a new primary may then have replaced an old one without continuing its stream.
     fn can_resume_import(&self) -> bool {
         !self.continued.is_empty() && (self.transfers.is_empty() || self.unused.is_empty())
     }
@@ -129,7 +132,7 @@ pub(crate) fn start_replication<'a>(
     Ok((Follower::new(upstreams, unverified, false, applier, deadlines)?, Some(progress.keys)))
 }
 
-/// Loads a server's RDB, without applying its later writes. Returns the number of keys.
+/// Loads an RDB snapshot from each source primary, but does not replicate the writes that follow the snapshot. Returns the number of keys.
 pub(crate) fn load_without_following(
     options: &Options,
     source: &mut Primaries,
@@ -175,8 +178,8 @@ fn resume_replication<'a>(
     }
     let mut unverified = UnverifiedKeys::new(&options.directory, slot_move_tracker_for(source))?;
     if let Some(moves) = &mut unverified.moves {
-        // Compare the moved slots again, because the checkpoint stores neither the keys that await comparison nor the slots of a primary that has
-        // left.
+        // The checkpoint omits the keys that await comparison, so compare all moved slots again. If a primary has left, its slots are
+        // unknown, so compare every slot.
         moves.mark_suspect(if links.unused.is_empty() {
             earlier.moved.slots().clone()
         } else {
@@ -188,7 +191,8 @@ fn resume_replication<'a>(
     Ok(follower)
 }
 
-/// Updates the replication links to the current primaries of a Redis Cluster. The follower cannot be used after an error.
+/// Updates the replication links after the primaries of a source Redis Cluster have changed. If this fails, `follower` may have lost its
+/// links and must not be used again.
 pub(crate) fn relink_to_primaries(
     follower: &mut Follower<'_>,
     source: &mut Primaries,
@@ -237,7 +241,7 @@ fn attach_new_primaries(
         if let Some(moves) = &mut follower.unverified_keys().moves {
             moves.mark_suspect(source.slots_of(&transfer.id));
         }
-        // Checkpoint the new primary's slots first: an import that resumes after a partial load must compare them.
+        // Save the new primary's slots in the checkpoint first, so that a resumed import compares them if this load is interrupted.
         follower.apply_with_checkpoint(Vec::new())?;
         let at = follower.upstreams().len();
         let mut progress =
@@ -256,7 +260,7 @@ impl FullResync {
         if let RdbEnd::After(bytes) = self.end { Some(bytes) } else { None }
     }
 
-    /// Loads the RDB, and passes each of its keys to `note`.
+    /// Loads the link's RDB into the cluster, and calls `note` for each key. Returns the replication stream that follows the RDB.
     fn load_rdb(
         mut self,
         progress: &mut RdbLoadProgress,

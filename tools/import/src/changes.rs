@@ -8,7 +8,8 @@ use dstore_transfer::command::{Command, format_key_name, parse_number};
 /// A source transaction is split into several when its buffered commands reach this size.
 const TRANSACTION_BYTES_MAX: usize = 8 << 20;
 
-/// Commands that the source executed together.
+/// One unit of the source's command stream: a single command, or the commands of a MULTI transaction. A very large transaction is split
+/// into several changes.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Change {
     pub(crate) commands: Vec<Command>,
@@ -33,7 +34,8 @@ pub(crate) struct ChangeDecoder {
 }
 
 impl ChangeDecoder {
-    /// Begins at this offset, with this database selected. A longer argument than `string_bytes_max` is an error.
+    /// Creates a decoder for a stream that starts at `offset` with `database` selected. The decoder rejects arguments longer than
+    /// `string_bytes_max`.
     pub(crate) fn new(offset: u64, database: u64, string_bytes_max: usize) -> ChangeDecoder {
         let limits = Limits { bulk_bytes_max: string_bytes_max, request_bytes_max: 2 * string_bytes_max };
         let decoder = RequestDecoder::new(limits);
@@ -126,7 +128,7 @@ impl ChangeDecoder {
         self.offset += length as u64;
     }
 
-    /// Adds a command. Returns the commands of the change that it completes.
+    /// Processes one decoded command. If it completes a change, as EXEC or a write outside MULTI does, returns all commands of that change.
     fn add_command(&mut self, args: Vec<Bytes>) -> anyhow::Result<Option<Vec<Command>>> {
         let name = args.first().map(|name| name.to_ascii_uppercase()).unwrap_or_default();
         Ok(match &name[..] {

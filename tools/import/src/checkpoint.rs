@@ -15,11 +15,13 @@ use crate::source::ReplicationPosition;
 pub(crate) struct Checkpoint {
     /// The replication cursor of each source server.
     pub(crate) cursors: Vec<ReplicationCursor>,
-    /// Whether applications may have moved to the cluster. Then its keys may be newer than the source's.
+    /// Whether applications may already have switched from the source to the target cluster. If so, the cluster may hold newer data than
+    /// the source.
     pub(crate) is_switched: bool,
-    /// Whether the cluster has kept keys from before the import. `None` in the checkpoints of earlier releases.
+    /// Whether the target cluster has kept keys that existed before the import. `None` if the checkpoint was written by an older release,
+    /// which did not record this.
     pub(crate) keeps_keys: Option<bool>,
-    /// Number of refused commands whose effects a resumed import cannot repair.
+    /// The number of commands that the cluster has refused, and whose missing effects a resumed import cannot restore.
     pub(crate) lost: u64,
     pub(crate) moved: MovedSlots,
 }
@@ -31,7 +33,8 @@ pub(crate) struct ReplicationCursor {
     pub(crate) database: u64,
 }
 
-/// The slots of a Redis Cluster that have moved, and their text form, which is cached because each transaction stores it.
+/// The hash slots that have moved between the primaries of a source Redis Cluster. Their text form is cached, because every transaction
+/// writes it into the checkpoint.
 #[derive(Default)]
 pub(crate) struct MovedSlots {
     slots: Slots,
@@ -43,7 +46,8 @@ impl MovedSlots {
         &self.slots
     }
 
-    /// Replaces the set. `slots` must be a superset of the current set, since only the sizes are compared.
+    /// Replaces the set of moved slots with `slots`. The new set must contain the current one, because this method detects a change only by
+    /// comparing their sizes.
     pub(crate) fn update(&mut self, slots: &Slots) {
         if slots.len() != self.slots.len() {
             *self = MovedSlots { slots: slots.clone(), text: slots::format_ranges(slots) };

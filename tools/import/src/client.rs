@@ -47,7 +47,7 @@ pub struct Client {
 
 /// A connection to a server: plain, or with TLS.
 pub trait Stream: Read + Write + Send {
-    /// Sets the time after which reading fails.
+    /// Sets how long a read may wait for data before it fails.
     ///
     /// # Errors
     ///
@@ -231,7 +231,7 @@ impl Client {
         }
     }
 
-    /// Lowers the limit for the size of a reply. Nothing may be pending.
+    /// Lowers the size limit for replies. Call this only while no reply is outstanding, because it resets the decoder.
     pub(crate) fn set_reply_bytes_max(&mut self, reply_bytes_max: usize) {
         self.decoder = ReplyDecoder::new(ReplyLimits { reply_bytes_max });
     }

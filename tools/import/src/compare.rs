@@ -29,7 +29,8 @@ use crate::target::Target;
 
 /// Two expiry times that are computed from PTTL count as equal if they differ by at most this much.
 const TTL_TOLERANCE_MS: u64 = 2_000;
-/// A vector set with more elements is read from the cluster in pages, because DUMP would build an HNSW graph.
+/// The maximum number of elements in a vector set that the comparison reads from the cluster with DUMP. It reads larger sets in pages,
+/// because DUMP would have to build an HNSW graph.
 const DUMPED_VECTORS_MAX: u64 = 64;
 const UNSAVED_ATTRIBUTES_MESSAGE: &str =
     "the source does not save its attributes: add an element with SETATTR and without CAS there";
@@ -38,7 +39,8 @@ const UNSAVED_ATTRIBUTES_MESSAGE: &str =
 pub(crate) struct Comparer {
     pub(crate) source: Primaries,
     pub(crate) cluster: Connection,
-    /// Whether the source knows and allows PEXPIRETIME.
+    /// Whether the source supports PEXPIRETIME, and permits the import's user to call it. Otherwise the comparison estimates expiry times
+    /// from PTTL.
     has_exact_deadlines: bool,
     string_bytes_max: usize,
 }
@@ -75,7 +77,7 @@ enum ExpiryReply {
 pub(crate) struct KeyDigest {
     digest: Digest,
     deadline_ms: Option<i64>,
-    /// The error that DUMP was answered with.
+    /// The server's error reply, if DUMP failed for this key.
     refusal: Option<Reply>,
     has_unsaved_attributes: bool,
 }
@@ -148,7 +150,8 @@ impl Comparer {
         Ok(Comparison { differences, vector_sets })
     }
 
-    /// Writes the values of the source into `file`.
+    /// Downloads the DUMP payloads of the keys `names` from the source into `file`. Returns each key's byte range in the file, and its
+    /// expiry time.
     pub(crate) fn download_source_values(
         &mut self,
         database: u64,
@@ -185,7 +188,8 @@ impl Comparer {
     }
 }
 
-/// Reads keys in the cluster. The flag beside each name says whether to try DUMP; otherwise the value is read in pages.
+/// Reads the digests and expiry times of `keys` from the target cluster. A key whose flag is true is read with DUMP. If the flag is false
+/// or DUMP fails, the value is read in pages.
 pub(crate) fn read_cluster_digests(
     cluster: &mut Connection,
     database: u64,
@@ -225,7 +229,8 @@ impl KeyDigest {
         self.digest.kind_at(time_ms).filter(|_| self.deadline_ms.is_none_or(|ms| ms > time_ms))
     }
 
-    /// Describes how the cluster's key, `ours`, differs from `self` at `time_ms`. None if they are equal.
+    /// Describes how a key in the target cluster (`ours`) differs from the same key in the source (`self`), as of `time_ms`. Returns `None`
+    /// if they are equal.
     pub(crate) fn describe_difference(
         &self,
         ours: &KeyDigest,
@@ -252,13 +257,15 @@ impl KeyDigest {
     }
 }
 
-/// An RDB version in which a server's payload of this type can be read. The payload names its version only at its end.
+/// Chooses the RDB version with which to decode a DUMP payload, from the payload's type byte. A streaming decoder cannot use the real
+/// version, which comes only at the end of the payload.
 pub(crate) fn rdb_version_for_type(type_number: u8) -> u16 {
-    // Valkey's hash with field expiry has a type number that no release of Redis writes.
+    // Type 22 is Valkey's hash with field expiry. No Redis release writes that type.
     if type_number == 22 { 80 } else { 14 }
 }
 
-/// Asks for the deadlines and values of keys. Returns the deadlines; the replies to DUMP are still to be read.
+/// Pipelines the requests for the expiry times and DUMP payloads of keys, and returns the expiry times. The caller must then read the DUMP
+/// replies.
 fn request_expiries_and_dumps(
     client: &mut Client,
     lookup: KeyReadBatch<'_>,
@@ -271,7 +278,7 @@ fn request_expiries_and_dumps(
     lookup.names.iter().map(|_| Ok(next_integer(client, lookup)?.map_or(ExpiryReply::Redirected, deadline))).collect()
 }
 
-/// The integer reply for the next key; none if the key is redirected.
+/// Reads the integer reply for the next key. Returns `None` if the server answers with a MOVED or ASK redirection.
 fn next_integer(client: &mut Client, lookup: KeyReadBatch<'_>) -> anyhow::Result<Option<i64>> {
     lookup.skip_asking_reply(client)?;
     let reply = client.read_reply()?;
@@ -310,8 +317,8 @@ fn read_digests(
     Ok(seen)
 }
 
-/// Marks vector sets whose DUMP lacks their attributes, so that they are neither copied nor found equal. Redis 8.8 does not count the
-/// attributes of `VADD ... CAS`, and dumps no attributes while that count is 0.
+/// Finds and marks the vector sets whose DUMP payload omits their attributes, so that the import neither copies them nor reports them as
+/// equal. Redis 8.8 dumps attributes only if its count of them is not 0, and it fails to count those added by `VADD ... CAS`.
 fn find_undumped_vector_attrs(
     client: &mut Client,
     lookup: KeyReadBatch<'_>,
@@ -342,7 +349,7 @@ fn find_undumped_vector_attrs(
     }
     for seen in asked {
         lookup.skip_asking_reply(client)?;
-        // An error is ignored: either the key has changed and is compared again, or the user lacks the permission.
+        // Ignore an error reply. Either the key has changed and will be compared again, or the ACL user may not run VSIM.
         if matches!(parse_strings(&client.read_reply()?).as_deref(), Ok([_, attributes]) if !attributes.is_empty()) {
             seen.has_unsaved_attributes = true;
             seen.digest.set_unreadable();
@@ -403,7 +410,7 @@ fn digest_payload_chunk(
             None => digest.set_unreadable(),
         }
     } else if !module_value::matches_prefix(kept, string_bytes_max) {
-        // Only module values need their bytes. Keep one zero as the type byte, so that later bytes are not taken for a module value.
+        // Only module values need buffering. Leave a zero type byte, so that the next chunk is not mistaken for the start of one.
         *kept = vec![0];
     }
     Ok(is_over)

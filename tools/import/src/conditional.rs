@@ -80,7 +80,7 @@ pub(crate) fn add(cluster: &mut Connection, commands: &[Command]) -> anyhow::Res
     (0..commands.len()).map(|at| Attempt::of(replies.get(at))).collect()
 }
 
-/// Executes each command if its key still has the version at the same index in `seen`.
+/// Executes each command only if its key is unchanged. `seen[i]` is the version that the key of `commands[i]` must still have.
 pub(crate) fn change(cluster: &mut Connection, commands: &[Command], seen: &[u64]) -> anyhow::Result<Vec<Attempt>> {
     if commands.is_empty() {
         return Ok(Vec::new());

@@ -1,4 +1,5 @@
-//! [`Connection`]: reconnects and retries after failures, so its commands must be idempotent.
+//! [`Connection`] is a client connection that reconnects and retries after failures. A command may therefore run twice, so callers must
+//! send only idempotent commands.
 
 use std::time::{Duration, Instant};
 
@@ -34,7 +35,7 @@ pub(crate) struct Connection {
     side: FailedSide,
     open: Box<dyn Fn() -> anyhow::Result<Client> + Send>,
     patience: Duration,
-    /// The open connection and its selected database. No reply is pending.
+    /// The open connection, if any, and its selected database. A connection is stored here only after all its replies have been read.
     client: Option<(Client, u64)>,
 }
 
@@ -92,7 +93,7 @@ impl Connection {
             client.queue_command(args);
             match client.read_reply()? {
                 Reply::Error(text) if is_permanent_error_reply(&text) => Ok(None),
-                // A node of a Redis Cluster redirects only commands that it knows and allows.
+                // A redirection proves that the Redis Cluster node supports and permits the command.
                 reply if is_redirect(&reply) => Ok(Some(Reply::Null)),
                 Reply::Error(text) if text.starts_with(b"CLUSTERDOWN Hash slot not served") => Ok(Some(Reply::Null)),
                 reply @ Reply::Error(_) => Err(unexpected_reply_error(&reply)),
@@ -167,7 +168,7 @@ impl Scan {
         Scan::new(0..16)
     }
 
-    /// The next keys, and their database.
+    /// Fetches the next page of the scan, and returns its database and keys. Returns `None` once all databases are scanned.
     pub(crate) fn next(&mut self, connection: &mut Connection) -> anyhow::Result<Option<(u64, Vec<Bytes>)>> {
         let Some(&database) = self.databases.last() else { return Ok(None) };
         let command = [&b"SCAN"[..], &self.cursor, b"COUNT", b"500"];

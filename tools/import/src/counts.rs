@@ -4,10 +4,11 @@ use std::collections::BTreeSet;
 
 use crate::progress::Summary;
 
-/// Number of refused source transactions that are remembered, so that each counts once. It exceeds the number in one applied batch.
+/// How many refused source transactions the import remembers, so that a transaction with several refused commands counts only once. The
+/// limit is higher than the number of transactions in one applied batch.
 const RECENT_CHANGES_MAX: usize = 1 << 16;
 
-/// Why a key of an RDB is not loaded, although the cluster does not have it.
+/// The reason why the import skipped a key of an RDB. This does not cover keys that are skipped because the cluster already has them.
 #[derive(Clone, Copy)]
 pub(crate) enum SkipReason {
     /// The value, or a part of it, was refused.
@@ -44,7 +45,8 @@ impl Counts {
         self.last_change
     }
 
-    /// Notes that one of a change's commands was refused.
+    /// Counts the source's change (a command or transaction) with this sequence number as refused. A change counts once, even if several of
+    /// its commands are refused.
     pub(crate) fn count_refused_change(&mut self, number: u64) {
         self.refused_changes += u64::from(self.recent_changes.insert(number));
         if self.recent_changes.len() > RECENT_CHANGES_MAX {
@@ -56,7 +58,8 @@ impl Counts {
         self.last_change.saturating_sub(self.refused_changes)
     }
 
-    /// Subtracts the skipped keys from a summary that counts all keys read, and fills in the applied changes.
+    /// Corrects `summary` so that it reports only what reached the cluster. Subtracts the skipped keys from the number of keys read, and
+    /// sets the numbers of expired keys and applied changes.
     pub(crate) fn adjust_summary(&self, summary: Summary) -> Summary {
         Summary {
             keys: summary.keys.saturating_sub(self.refused_keys + self.expired_keys + self.empty_keys),

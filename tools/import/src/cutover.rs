@@ -1,4 +1,5 @@
-//! The last step of a live import: shows the result while the operator moves the applications, and keeps checking that the source accepts no writes.
+//! The cutover is the last step of a live import, in which the operator switches the applications to the target cluster. Meanwhile, this
+//! module shows the import's result, and keeps checking that the source accepts no writes.
 
 use std::io::{self, ErrorKind};
 use std::time::Instant;
@@ -22,7 +23,8 @@ struct PausedServer {
     offset: u64,
 }
 
-/// Waits until the operator ends the import. Returns whether the source still answers. The connections of `source` must fail fast.
+/// Keeps writes paused at the source until the operator ends the import or stops the source. Returns whether the source is still reachable.
+/// The connections in `source` must fail fast, because the write pause expires unless it is renewed in time.
 pub(crate) fn await_cutover(
     source: &mut Primaries,
     follower: &mut Follower<'_>,
@@ -41,7 +43,7 @@ pub(crate) fn await_cutover(
                 return Ok(true);
             }
             if is_complete && !follower.is_cut_over() {
-                // Writing the checkpoint may block on the cluster, so the source is checked again before the import reports that it is ready.
+                // Writing the checkpoint may take long, so check the source's write pause again before reporting that the import is ready.
                 follower.record_cutover()?;
                 continue;
             }
@@ -53,7 +55,7 @@ pub(crate) fn await_cutover(
         } else if !failures.iter().all(is_stopped) || confirmed_at.is_none_or(|at| at.elapsed() >= PAUSE_DURATION) {
             return Err(failures.swap_remove(0).context("the source may have accepted writes again"));
         } else if failures.len() == source.members().len() {
-            // The operator has stopped the source during the pause. A broken tunnel looks the same.
+            // The operator has probably stopped the source, but a broken network tunnel gives the same errors.
             report.print_message(&format!(
                 "warning: the source is unreachable. If it still runs, it accepts writes again within {} seconds, and they would not \
                  reach the cluster{}",
@@ -62,7 +64,7 @@ pub(crate) fn await_cutover(
             ));
             return Ok(false);
         } else {
-            // Either the operator stops the primaries one by one, or one has failed and a replica will take its place.
+            // Only some primaries are down: the operator is stopping them one by one, or one has failed and awaits failover.
             operator.show(&Progress::Blocked("some primaries of the source have stopped, and others run".to_owned()));
         }
         std::thread::sleep(POLL_INTERVAL);
@@ -71,7 +73,8 @@ pub(crate) fn await_cutover(
     }
 }
 
-/// Fails if the source may have accepted a write. Returns the errors of the servers that do not answer.
+/// Renews the write pause on every source primary, and fails if any of them may have accepted a write. On success, returns the errors from
+/// the primaries that did not answer.
 fn confirm(source: &mut Primaries, follower: &mut Follower<'_>, is_over: bool) -> anyhow::Result<Vec<anyhow::Error>> {
     let (is_cluster, mut views) = (source.is_cluster(), Vec::new());
     let mut ask = |primary: &mut Primary| renew_pause_and_poll(primary, is_over, is_cluster.then_some(&mut views));
@@ -92,7 +95,7 @@ fn confirm(source: &mut Primaries, follower: &mut Follower<'_>, is_over: bool) -
             Err(error) => failures.push(error),
         }
     }
-    // A write after the pause is not applied: it could undo a later write that an application has made in the cluster.
+    // Fail rather than apply a write made after the pause began: it could overwrite an application's newer write in the cluster.
     if let Some(write) = follower.find_unapplied_write(&offsets)? {
         bail!("the source has accepted writes again, and the cluster lacks them. The first one is {write}");
     }
@@ -121,7 +124,8 @@ fn renew_pause_and_poll(
     })
 }
 
-/// Whether a server, or a tunnel to it, has ended. A server that is only silent may still serve its clients.
+/// Whether `error` shows that the server, or a network tunnel to it, has shut down. A timeout does not count, because a server that does
+/// not answer the import may still serve other clients.
 fn is_stopped(error: &anyhow::Error) -> bool {
     match error.root_cause().downcast_ref::<io::Error>() {
         Some(error) => matches!(error.kind(), ErrorKind::ConnectionRefused | ErrorKind::ConnectionReset),

@@ -10,13 +10,14 @@ use dstore_rdb::{Dialect, RdbError, has_field_deadlines, rewrite_hash};
 
 use crate::report::Report;
 
-/// The offset that postpones a deadline: about 212 million years, and far from the round numbers that applications use for "never". Stored deadlines
-/// depend on it: do not change it.
+/// The offset that the import adds to an expiry time to postpone it: about 212 million years. The value is far from the round numbers that
+/// applications use for "never". Do not change it, because expiry times already stored in clusters depend on it.
 const POSTPONE_OFFSET_MS: i64 = 0x5D57 << 48;
-/// Deadlines from this time on, after the year 10,000, are not postponed. Redis allows none of them for fields.
+/// The import postpones only expiry times below this limit, which lies after the year 10,000. Redis accepts no later expiry time for a hash
+/// field.
 const POSTPONABLE_DEADLINE_MS_MAX: i64 = 1 << 48;
 
-/// Which expiry times in the cluster may still be postponed.
+/// The kinds of expiry times that the import may have shifted into the far future and not yet restored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum PostponedScope {
     Nothing,
@@ -32,7 +33,7 @@ pub(crate) struct DeadlinePostponer {
 }
 
 impl DeadlinePostponer {
-    /// Starts with expiry times passed through unchanged.
+    /// Creates a postponer that shifts no expiry time until `set_postponing` turns that on.
     pub(crate) fn new(report: &Report) -> DeadlinePostponer {
         DeadlinePostponer { report: report.clone(), postpones: false.into(), postponed: PostponedScope::Nothing.into() }
     }
@@ -74,7 +75,8 @@ impl DeadlinePostponer {
         to_storable_deadline(ms) + POSTPONE_OFFSET_MS
     }
 
-    /// A DUMP payload with the deadlines of its fields postponed. None if it needs no change.
+    /// Rewrites a hash's DUMP payload so that the expiry times of its fields are shifted into the far future. Returns `None` if postponing
+    /// is off, or if the payload has no such expiry times.
     pub(crate) fn postpone_in_payload(&self, payload: &[u8], bytes_max: usize) -> Result<Option<Vec<u8>>, RdbError> {
         if !self.is_postponing() || !has_field_deadlines(payload) {
             return Ok(None);
@@ -91,7 +93,8 @@ pub(crate) fn original_deadline_ms(stored_ms: i64) -> Option<i64> {
     stored_ms.checked_sub(POSTPONE_OFFSET_MS).filter(|ms| (0..POSTPONABLE_DEADLINE_MS_MAX).contains(ms))
 }
 
-/// Adjusts a deadline so that it is positive, and cannot be mistaken for a postponed deadline.
+/// Adjusts an expiry time so that the import can store it. A time below 1 becomes 1. A time in the interval used for postponed times moves
+/// just past that interval, so that it is not mistaken for one of them.
 pub(crate) fn to_storable_deadline(ms: i64) -> i64 {
     if original_deadline_ms(ms).is_some() { POSTPONE_OFFSET_MS + POSTPONABLE_DEADLINE_MS_MAX } else { ms.max(1) }
 }

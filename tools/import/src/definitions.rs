@@ -6,7 +6,8 @@
 use bytes::Bytes;
 use dstore_transfer::command::{Command, equals_any_ignore_case};
 
-/// Each definition command of DSTORE, with the other names under which a source replicates it.
+/// The DSTORE commands that change search definitions, such as indexes and aliases. Each is listed with the other names that it may have in
+/// a source's replication stream.
 const DEFINITION_COMMAND_ALIASES: [(&str, &[&str]); 8] = [
     ("FT.CREATE", &["FT._CREATEIFNX"]),
     ("FT.ALTER", &["FT._ALTERIFNX"]),
@@ -18,7 +19,8 @@ const DEFINITION_COMMAND_ALIASES: [(&str, &[&str]); 8] = [
     ("FT.DICTDEL", &[]),
 ];
 
-/// Translates a search definition into idempotent commands for the cluster. None for any other command.
+/// Translates a source command that changes a search definition, such as `FT.CREATE`, into idempotent commands for the cluster. Returns
+/// `None` for any other command.
 pub(crate) fn translate(command: &Command) -> Option<Vec<Command>> {
     let [verb, name, args @ ..] = &command.args[..] else { return None };
     // Between the nodes of a Redis Cluster, these command names begin with an underscore.
@@ -33,7 +35,7 @@ pub(crate) fn translate(command: &Command) -> Option<Vec<Command>> {
         change: command.change,
     };
     Some(match (ours, args) {
-        // Without FT.ALIASDEL, FT.DROPINDEX would follow an alias of this name, and drop another index.
+        // Delete any alias with this name first, or `FT.DROPINDEX` would drop the index that it points to.
         ("FT.CREATE", _) => vec![with("FT.ALIASDEL", &[]), with("FT.DROPINDEX", &[]), with(ours, args)],
         // The source has sent a DEL for each document that it deleted.
         ("FT.DROPINDEX", [option]) if equals_any_ignore_case(option, &["_FORCEKEEPDOCS", "KEEPDOCS"]) => {

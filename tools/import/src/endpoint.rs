@@ -67,7 +67,7 @@ fn parse_host_port(text: &str) -> anyhow::Result<String> {
         Some((host, port)) => (host, port.parse().ok().context(ADDRESS_SYNTAX_ERROR)?),
         None => (text, DEFAULT_PORT),
     };
-    // A port alone would be looked up as a numeric address.
+    // Reject a bare port, which would be resolved as an IP address.
     ensure!(!host.bytes().all(|byte| byte.is_ascii_digit()) && !host.contains(['@', '/', ' ']), ADDRESS_SYNTAX_ERROR);
     let is_bare_v6 = host.parse::<Ipv6Addr>().is_ok();
     ensure!(is_bare_v6 || host.contains(':') == host.starts_with('['), "write an IPv6 address as [ADDRESS]:PORT");

@@ -34,7 +34,8 @@ const AUX_BYTES_MAX: u64 = 256;
 /// Size limit of an AOF manifest, which normally has a few lines.
 const MANIFEST_BYTES_MAX: u64 = 1 << 20;
 
-/// Maximum zero padding that is searched for the end of an RDB. With more, commands are assumed to follow, and deadlines are postponed needlessly.
+/// The number of bytes at the end of a file that are searched for the RDB's end marker, to allow for zero padding. If the padding is
+/// longer, the import assumes that AOF commands follow, and postpones expiry times needlessly.
 const PADDING_BYTES_MAX: u64 = 64 << 10;
 
 /// Unpacks all members of a gzip file. Like gzip itself, it ignores zeros after them.
@@ -210,7 +211,7 @@ fn find_data_file(directory: &Path) -> anyhow::Result<PathBuf> {
     found.sort();
     match &found[..] {
         [] => bail!("it has no dump and no append-only file"),
-        // An AOF part without its manifest must be named explicitly, so that the user gets the warning about it.
+        // Make the user name an AOF part explicitly, so that the import warns about the missing manifest.
         [one] if parse_aof_part_name(one).is_none() => Ok(one.clone()),
         _ => bail!(
             "name the one to import: {}",

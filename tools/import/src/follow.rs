@@ -22,9 +22,11 @@ use crate::upstream::Upstream;
 const BATCH_COMMANDS: usize = 256;
 /// Interval at which the operator's input is polled.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// Maximum replication lag at which the cluster counts as close to the source. A comparison then finds few differences.
+/// The cluster counts as nearly caught up while no replication stream has more than this many unread bytes. At such a lag, a comparison
+/// with the source finds few differences.
 const CAUGHT_UP_LAG_BYTES_MAX: u64 = 64 << 10;
-/// A primary of a Redis Cluster that has unsent changes and is silent for this time may have been replaced.
+/// How long the import waits for outstanding changes from a silent Redis Cluster primary. After this time, the import suspects that a
+/// failover has replaced the primary.
 const PRIMARY_SILENCE_MAX: Duration = Duration::from_secs(10);
 
 /// Applies the replication streams of all source servers to the cluster, and checkpoints their offsets.
@@ -43,7 +45,8 @@ pub(crate) struct Follower<'a> {
 }
 
 impl<'a> Follower<'a> {
-    /// Starts at the upstreams' cursors, and checkpoints them. `is_switched` says whether applications may have moved to the cluster.
+    /// Creates a follower that starts at the current position of each replication stream, and writes these positions to the checkpoint in
+    /// the cluster. `is_switched` says whether applications may already be using the cluster.
     pub(crate) fn new(
         upstreams: Vec<Upstream>,
         unverified: UnverifiedKeys,
@@ -97,7 +100,8 @@ impl<'a> Follower<'a> {
         self.checkpoint.is_switched
     }
 
-    /// Records in the checkpoint that applications may move to the cluster (the *switch*, or cutover).
+    /// Records in the checkpoint that the import has reached the cutover (also called the *switch*). From now on, applications may be using
+    /// the cluster.
     pub(crate) fn record_cutover(&mut self) -> anyhow::Result<()> {
         self.checkpoint.is_switched = true;
         self.apply_with_checkpoint(Vec::new())
@@ -159,7 +163,8 @@ impl<'a> Follower<'a> {
     /// Applies each server's stream up to its entry in `offsets`. Returns those of `keys` that no applied command has written.
     pub(crate) fn catch_up(&mut self, offsets: &[u64], keys: BTreeSet<Key>) -> anyhow::Result<BTreeSet<Key>> {
         self.unwritten = keys;
-        // A primary whose offset is below ours has lost writes, and its link ends soon. Until then, no repair may copy from it.
+        // A primary behind the offset we received has lost writes, and its link will soon close. Fail now, so that no repair copies from
+        // it.
         if self.unverified.moves.is_some()
             && self.upstreams.iter().zip(offsets).any(|(upstream, sent)| upstream.offset() > *sent)
         {
@@ -179,7 +184,8 @@ impl<'a> Follower<'a> {
         Ok(std::mem::take(&mut self.unwritten))
     }
 
-    /// Returns the first write that is not applied yet, without applying it. Searches all received data, and at least up to `offsets`.
+    /// Returns the first replicated write that the cluster has not applied, without applying it. Searches all data received so far, and
+    /// waits for more until each stream has reached its entry in `offsets`.
     pub(crate) fn find_unapplied_write(&mut self, offsets: &[u64]) -> anyhow::Result<Option<Command>> {
         for (upstream, offset) in self.upstreams.iter_mut().zip(offsets) {
             while upstream.offset() < *offset || upstream.unread_bytes() > 0 {
@@ -201,7 +207,7 @@ impl<'a> Follower<'a> {
             }
             return Ok(translate(command, self.deadlines, self.applier));
         };
-        // After the cutover, a write is unsafe to apply: its key may be migrating, and repairs are no longer allowed.
+        // Refuse source writes after the cutover: a migrating key could end up wrong, and the import may no longer repair keys.
         ensure!(
             !self.checkpoint.is_switched,
             "the source has accepted writes since an earlier import was ready, and applications may have moved to the cluster. The \
@@ -247,13 +253,13 @@ impl<'a> Follower<'a> {
         if let Some(moves) = &unverified.moves {
             self.checkpoint.moved.update(moves.moved_slots());
         }
-        // Commands on a migrating key may fail, since it can be missing or outdated for a while. It is compared later anyway.
+        // Tolerate errors on a migrating key, which can be missing or stale for a while. A later comparison checks the key.
         let may_fail = |command: &Command| {
             let has_moved = |keys: Vec<Key>| keys.iter().any(|key| unverified.is_key_in_moved_slot(key));
             unverified.moves.is_some() && (fails_if_repeated(command) || command.written_keys().is_some_and(has_moved))
         };
         self.applier.apply_tolerating_errors(batch, Some(&self.checkpoint.to_text()), &may_fail)?;
-        // Refusals are known only after the transaction, so their count needs another checkpoint.
+        // If the cluster refused commands of this batch, write another checkpoint with the new count.
         if self.checkpoint.lost != self.applier.report().unrepairable_count() {
             return self.apply_with_checkpoint(Vec::new());
         }

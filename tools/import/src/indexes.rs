@@ -27,8 +27,8 @@ pub(crate) struct UndecodedIndexes {
     strings: BTreeSet<Bytes>,
 }
 
-/// Copies or reports a module's auxiliary data; `data` is none if it was too long. Returns indexes in an unknown encoding, which the caller must
-/// query from the source or report.
+/// Copies a module's auxiliary RDB data to the cluster, or reports it as not copied; `data` is `None` if it was too long. Returns `Some`
+/// for search indexes in an unknown encoding. The caller must then fetch their definitions from the source, or report them as not copied.
 pub(crate) fn copy_module_aux_data(
     name: ModuleName,
     data: Option<&[u8]>,
@@ -44,7 +44,7 @@ pub(crate) fn copy_module_aux_data(
         _ => format!("what the module {name} keeps beside the keys"),
     };
     match parts.and_then(UndecodedIndexes::from_module_parts) {
-        // Indexes and dictionaries have names, so data without strings defines none.
+        // Data without strings holds no names, so it defines no index or dictionary.
         Some(unread) if unread.strings.is_empty() && matches!(name, ModuleName::INDEXES | ModuleName::DICTIONARIES) => {
         }
         Some(unread) if unread.strings.is_empty() => {

@@ -14,7 +14,8 @@ const KEY_OVERHEAD_BYTES: usize = 96;
 /// Number of keys that are read from a server in one batch.
 pub(crate) const BATCH_KEYS: usize = 100;
 
-/// A set of keys. A key that is inserted again after it has moved to disk is there twice.
+/// A set of keys that spills to disk. Only the keys in memory are deduplicated, so a key that is inserted again after a spill appears
+/// twice.
 pub(crate) struct KeySet {
     directory: PathBuf,
     recent: BTreeSet<Key>,

@@ -115,7 +115,7 @@ pub fn import(options: &Options, operator: &mut dyn Operator, observer: Arc<dyn 
         report.print_message(&format!("{count} keys of the cluster were overwritten so far"));
     }
     if deadlines.postponed_scope() != PostponedScope::Nothing {
-        // Restore the expiry times despite the failure: the source may be lost for good, and the cluster used as it is.
+        // Restore expiry times even on failure: if the source is gone for good, the operator may use the partial import.
         let restored = options.target.connect_within(FIRST_CONNECT_TIMEOUT).and_then(|_| {
             expiry::restore_postponed_expiries(&options.target, deadlines.postponed_scope(), &mut applier, operator)
         });

@@ -166,7 +166,7 @@ impl LiveImport<'_> {
         }
     }
 
-    /// Waits until all primaries answer, and follows them. Returns whether the set of primaries has changed.
+    /// Waits until all source primaries answer, and resumes replication from them. Returns whether the set of primaries has changed.
     fn reconnect_to_primaries(&mut self, error: anyhow::Error, until: Instant) -> anyhow::Result<bool> {
         let mut found = self.sides.source.rediscover();
         while let Err(why) = &found {
@@ -231,7 +231,8 @@ impl LiveImport<'_> {
         }
     }
 
-    /// Loads the function libraries that the cluster lacks both before and after catching up, which rules out replication lag.
+    /// Loads the source's function libraries that the cluster lacks. To rule out replication lag, this loads a library only if it is
+    /// missing both before and after catching up with the source.
     fn load_missing_functions(&mut self) -> anyhow::Result<()> {
         let functions = self.missing_functions()?;
         self.catch_up()?;
@@ -272,7 +273,7 @@ impl LiveImport<'_> {
 
     /// Restores expiry times and compares keys. This is the slow part of the cutover, so it runs while the source still accepts writes.
     fn prepare_cutover(&mut self, compares_all: bool) -> anyhow::Result<()> {
-        // Wait while the cluster's clock is ahead of the source's: it would expire keys early, and no later write would repair them.
+        // Wait while the cluster's clock is too far ahead of the source's: keys would expire early, and no later write would restore them.
         while let Some(obstacle) = self.describe_clock_lead()? {
             self.wait_on_blocked_cutover(obstacle)?;
         }
@@ -391,7 +392,7 @@ impl LiveImport<'_> {
         }
         let mut different = self.run_comparison_round(true)?;
         if different.count > 0 {
-            // The leader may have expired a key that still lives by the clock of the node that was asked.
+            // Retry: a key may have expired by the leader's clock, but not yet by the queried node's.
             std::thread::sleep(CUTOVER_RETRY_INTERVAL);
             different = self.run_comparison_round(true)?;
         }

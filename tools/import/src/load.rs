@@ -19,14 +19,14 @@ use crate::preflight::cluster_time_ms;
 use crate::report::Report;
 use crate::target::{KnownDatabases, RETRY_INTERVAL, RETRY_TIMEOUT, Target, is_permanent_error_reply};
 
-/// Maximum number and size of the commands that a connection sends at once.
+/// The limits on the number and the total size of the commands that a connection sends in one pipeline.
 const BATCH_KEYS: usize = 128;
 const BATCH_BYTES: usize = 1 << 20;
 /// Capacity of the workers' command queue. A longer queue would only cost memory.
 const COMMAND_QUEUE_CAPACITY: usize = 32;
 /// Maximum size of a command, so that the queue is bounded in bytes.
 pub(crate) const COMMAND_BYTES_MAX: usize = 2 << 20;
-/// A node works on a command for no longer than this after its connection was lost.
+/// The longest time for which a node may keep executing a command after the client's connection is lost.
 const IN_FLIGHT_TIME_MAX: Duration = Duration::from_secs(15);
 /// The error of a RESTORE without REPLACE if the key exists.
 const BUSYKEY_ERROR_PREFIX: &[u8] = b"BUSYKEY ";
@@ -105,7 +105,7 @@ impl Loader {
         while let Some(worker) = self.workers.pop() {
             worker.join().map_err(|_| anyhow!("a thread has panicked"))??;
         }
-        // A command of a lost connection may still be in flight. It must not come after the changes that follow.
+        // Wait out commands still in flight from a lost connection, so that they cannot overwrite later changes.
         let lost_at = *self.shared.lost_at.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(lost_at) = lost_at {
             std::thread::sleep(IN_FLIGHT_TIME_MAX.saturating_sub(lost_at.elapsed()));
@@ -209,7 +209,8 @@ impl Worker {
     }
 }
 
-/// Opens a connection with `KV.ORDER KEY`, so that its pipelined commands run in all ranges concurrently.
+/// Opens a connection and sends `KV.ORDER KEY`, which makes the cluster keep pipelined commands in order only per key. Commands for
+/// different ranges can then run concurrently.
 fn connect_with_per_key_order(target: &Target) -> anyhow::Result<Client> {
     let mut client = target.connect()?;
     // Only an optimization: an older cluster or a missing permission may refuse it. A lost connection shows with the next command.

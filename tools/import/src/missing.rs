@@ -25,13 +25,15 @@ use crate::value::{LargeValueSink, PendingRdbValue, RdbFeeder};
 
 /// The names of the temporary keys of an import begin with this.
 pub const STAGING_PREFIX: &str = "dstore:import:";
-/// Maximum attempts to build a large value while nodes fail.
+/// The maximum number of attempts to build a large value under a temporary key. A node failure or the eviction of that key forces a new
+/// attempt.
 const STAGING_ATTEMPTS_MAX: usize = 10;
 
 pub(crate) const AOF_UNSUPPORTED_ERROR: &str = "--existing prefer cannot replay the commands of an append-only file, because they would change \
     the cluster's own keys. Start a Redis on the file, and import that server or its dump";
 
-/// Keeps the commands for a large value on disk. The source sends the value once, but it may have to be built again.
+/// Buffers on disk the commands that build a large value, so that the import can replay them after a failed attempt. The source sends the
+/// value only once.
 struct SpooledValue<'a> {
     applier: &'a mut Applier,
     directory: &'a Path,
@@ -65,7 +67,7 @@ pub(crate) fn copy_value_if_absent(
     let bytes_max = COMMAND_BYTES_MAX.min(applier.value_bytes_max());
     let deadline_ms = value.deadline_ms.map(|ms| value.deadlines.map_key_deadline(ms));
     let mut recording = SpooledValue { applier, directory: value.directory, commands: None };
-    // Copy without the deadline: a large value is built under a temporary key, which has its own TTL.
+    // Leave out the expiry time for now: a large value is built under a temporary key with its own TTL.
     if let Some(restore) = (PendingRdbValue { deadline_ms: None, ..*value }).copy(reader, feed, &mut recording)? {
         let mut add = value.key.build_command("RESTORE", &[deadline_ms.unwrap_or(0).to_string().as_bytes()]);
         add.args.extend([restore.args[3].clone(), Bytes::from("ABSTTL")]);
@@ -130,7 +132,8 @@ fn create_large_key_if_absent(
     bail!("nodes have failed or evicted its pieces {STAGING_ATTEMPTS_MAX} times: run the import again")
 }
 
-/// Reduces the commands for one definition to those that replace no index or alias of the cluster.
+/// Given the commands for one search definition, returns a single command that adds the definition without replacing an existing index or
+/// alias. Returns `None` if the definition refers to an index that the cluster had before the import.
 pub(crate) fn non_replacing_definition(mut commands: Vec<Command>, applier: &Applier) -> Option<Command> {
     let mut command = commands.pop()?;
     let is_alias = command.has_name_in(&["FT.ALIASUPDATE"]);

@@ -1,4 +1,5 @@
-//! [`SlotMigrations`]: the slots of a Redis Cluster in which replaying the primaries' commands may give wrong keys.
+//! [`SlotMigrations`] tracks the hash slots that move between the source's primaries. In these slots, replaying the replication streams may
+//! leave keys missing or outdated.
 //!
 //! The commands of different primaries have no common order. That is harmless while each slot has one writer. When a key moves, the old
 //! primary sends its last writes and a DEL, and the new one a RESTORE and further writes, and they arrive in any order. So a slot counts as
@@ -15,16 +16,19 @@ use dstore_transfer::command::{Command, equals_any_ignore_case, parse_number};
 
 use crate::slots::Slots;
 
-/// Delay from a slot migration to the comparison of its keys. The delay doubles while no slot moves, so hot keys are rarely reread.
+/// The initial delay between a slot migration and the comparison of the slot's keys with the source. The interval between comparisons
+/// doubles while no slot moves, so that the import rarely rereads frequently written keys.
 const COMPARE_INTERVAL_MIN: Duration = Duration::from_millis(500);
 const COMPARE_INTERVAL_MAX: Duration = Duration::from_secs(600);
 
 pub(crate) struct SlotMigrations {
     /// For each slot, the primary that wrote to it last.
     writers: Vec<Option<usize>>,
-    /// The slots whose written keys must be compared: those with a second writer, and those ever marked as suspect. The set only grows.
+    /// The slots in which every written key must be compared with the source. A slot is added when a second primary writes to it or when it
+    /// enters `doubted`, and is never removed.
     moved: Slots,
-    /// The subset of `moved` in which the source may have deleted keys unnoticed. All the cluster's keys there must be compared.
+    /// The slots of `moved` in which the source may have deleted keys without replicating each deletion. Every key that the target cluster
+    /// has in these slots must be compared with the source.
     doubted: Slots,
     check_at: Option<Instant>,
     check_interval: Duration,
@@ -72,7 +76,8 @@ impl SlotMigrations {
         std::mem::take(&mut self.doubted)
     }
 
-    /// Gives the primaries new numbers: `before` has the old number of each. The slots of primaries that have left are marked for a full comparison.
+    /// Updates the primaries' indexes after their list has changed: `before[i]` is the old index of the primary that is now at `i`. Marks a
+    /// slot for a full comparison if the primary that last wrote to it has left.
     pub(crate) fn renumber_primaries(&mut self, before: &[usize]) {
         let mut left = Slots::new();
         for (slot, writer) in (0..HASH_SLOTS).zip(&mut self.writers) {
@@ -139,7 +144,8 @@ pub(crate) fn fails_if_repeated(command: &Command) -> bool {
     has_subcommand(command, "FUNCTION", "DELETE")
 }
 
-/// Adds REPLACE to a command whose object another primary may have sent already: a migrating key, or a function library.
+/// Adds REPLACE to RESTORE, FUNCTION LOAD and FUNCTION RESTORE commands, because another primary may already have sent the same migrating
+/// key or function library.
 pub(crate) fn add_replace_option(command: &mut Command) {
     let has_option =
         |from: usize, word: &str| command.args.iter().skip(from).any(|arg| equals_any_ignore_case(arg, &[word]));

@@ -8,7 +8,8 @@ use crate::target::Target;
 /// The server or file that an import reads.
 #[derive(Clone)]
 pub enum Source {
-    /// A server that applications still use. A node of a Redis Cluster stands for all its primaries.
+    /// A running server that applications are using. If the server is a node of a Redis Cluster, the import copies from all primaries of
+    /// that Redis Cluster.
     Server(Server),
     /// An `.rdb` file, an append-only file, a manifest or its directory; `-` for standard input.
     File(PathBuf),

@@ -19,7 +19,7 @@ use crate::connection::Connection;
 use crate::definitions::is_search_definition;
 use crate::target::is_permanent_error_reply;
 
-/// Hashes in a bucket of [`WrittenKeys`], and buckets in its first table.
+/// The number of hashes in each bucket of [`WrittenKeys`]. The next constant is the number of buckets in the first hash table.
 const HASHES_PER_BUCKET: usize = 64;
 const FIRST_TABLE_BUCKETS: u64 = 1 << 10;
 /// Size of each overflow table, as a multiple of the previous table.

@@ -16,7 +16,8 @@ pub(crate) const SENTINEL_CHANNEL: &str = "__sentinel__:hello";
 /// Why Sentinel blocks the cutover: a write pause also blocks Sentinel's PUBLISH and the following PING, so the source seems down.
 pub(crate) const SENTINEL_WATCHES: &str = "Sentinel watches the source, and would promote a replica while writes are held back. \
     For the switch, stop all Sentinels, or send SENTINEL REMOVE to each";
-/// Maximum lead of the cluster's clock over the source's. Keys expire early by the lead.
+/// How far the cluster's clock may be ahead of the source's, in milliseconds. Imported keys expire early by the difference between the
+/// clocks.
 const CLOCK_LEAD_MS_MAX: i64 = 2_000;
 /// Maximum number of users that a message lists.
 const USERS_SHOWN_MAX: usize = 20;
@@ -27,7 +28,8 @@ pub(crate) fn offset(source: &mut Connection) -> anyhow::Result<u64> {
     offset.context("the source does not say how much it has sent")
 }
 
-/// A message if pausing this source would not stop all writes: it is a replica, or Sentinel would promote one.
+/// Returns a message for the operator if pausing this source would not stop all writes. That happens if the source is a replica, or if
+/// Sentinel monitors the source and would fail over during the pause.
 pub(crate) fn other_primary(source: &mut Connection) -> anyhow::Result<Option<String>> {
     let info = source.info("replication")?;
     if let (Some(host), Some(port)) = (info_field(&info, "master_host"), info_field(&info, "master_port")) {

@@ -13,10 +13,11 @@ use crate::client::Client;
 use crate::target::{RETRY_INTERVAL, Target};
 
 const CHANNEL: &str = "dstore:import";
-/// Time for the nodes to notice that an import has ended.
+/// How long a new import waits for another import's Pub/Sub subscription to disappear, since the nodes need time to notice that an import
+/// has ended.
 const UNSUBSCRIBE_DELAY: Duration = Duration::from_secs(3);
 
-/// A subscription that shows this import to other imports until it is dropped.
+/// A Pub/Sub subscription by which other imports detect that this import is running. Dropping this value ends the subscription.
 pub(crate) struct ImportPresence {
     subscriber: Option<Client>,
 }

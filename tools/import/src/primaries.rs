@@ -17,9 +17,10 @@ use crate::slots::Slots;
 use crate::source::Server;
 use crate::target::{RETRY_INTERVAL, RETRY_TIMEOUT};
 
-/// Retry time for a failing primary of a Redis Cluster. Then the import looks for its replacement.
+/// How long the import retries a failing Redis Cluster primary before it looks for the primary's replacement.
 const PRIMARY_RETRY_TIMEOUT: Duration = Duration::from_secs(2);
-/// Maximum attempts to read a redirected key. The first two retries need no pause: they follow a MOVED and an ASK.
+/// The maximum number of attempts to read a key that the source keeps redirecting. The first two retries run without a delay, since a slot
+/// migration can cause one MOVED and one ASK.
 const REDIRECTS_MAX: usize = 50;
 
 /// The source servers that an import replicates from. `Follower` holds their replication streams in the same order.
@@ -84,9 +85,9 @@ impl Primary {
 }
 
 impl Primaries {
-    /// Finds all primaries if `named` is any node of a Redis Cluster.
+    /// Finds the servers to copy from: all primaries if `named` is a node of a Redis Cluster, or else only `named` itself.
     pub(crate) fn from_seed_server(named: &Server) -> anyhow::Result<Primaries> {
-        // Fail at once on a wrong address or password, without retries.
+        // Do not retry here, so that a wrong address or password fails fast.
         named.connect()?.call(&["PING"]).with_context(|| format!("the source {}", named.address))?;
         let mut single = Primary::new("", named, RETRY_TIMEOUT);
         if info_field(&single.connection.info("default")?, "cluster_enabled") != Some("1") {
@@ -231,7 +232,8 @@ impl Primaries {
         Ok(())
     }
 
-    /// Runs `dialogue` for each key at the primary that has it, and follows redirections. `dialogue` returns none for a redirected key.
+    /// Reads each key from the primary that has it, following redirections. The callback `dialogue` reads a batch of keys from one primary,
+    /// and returns one result per key, with `None` for a key that was redirected.
     pub(crate) fn read_keys_with_redirects<T>(
         &mut self,
         database: u64,
@@ -271,7 +273,8 @@ impl Primaries {
         }
     }
 
-    /// Chooses the primary for the next read of a key. The target of a moving slot is asked only after its owner: both may have the key.
+    /// Chooses the primary for the next attempt to read a key. During a slot migration both nodes may have the key, so the migration's
+    /// target is chosen only after the slot's owner has redirected the read.
     fn route(&self, name: &[u8], redirected_by: Option<Route>) -> Option<Route> {
         let Some(layout) = &self.layout else { return Some(Route { member: 0, is_asking: false }) };
         let slot = hash_slot(name);

@@ -10,8 +10,8 @@ pub trait Observer: Send + Sync {
     /// Prints a permanent message, as opposed to a progress update.
     fn tell(&self, line: &str);
 
-    /// Reports whether expiry times in the cluster may be shifted into the far future. While they are, stop the import only through
-    /// [`Observer::is_interrupted`], so that they are restored.
+    /// Tells the observer whether the cluster may hold expiry times that the import has shifted into the far future. While that is true,
+    /// stop the import only through [`Observer::is_interrupted`], which lets the import restore the original times.
     fn set_postponing(&self, is_postponing: bool);
 
     /// Whether the import should restore the original expiry times, and end with an error.
@@ -32,7 +32,7 @@ pub trait Operator {
 pub enum Progress {
     /// The source prepares its RDB.
     Waiting,
-    /// An interrupted import goes on where it ended. No keys are deleted or loaded.
+    /// The import is resuming from the checkpoint of an interrupted run, so it neither deletes existing keys nor loads an RDB.
     Continuing,
     /// The keys of the RDB are being loaded into the cluster.
     Loading(RdbLoadProgress),
@@ -50,7 +50,7 @@ pub enum Progress {
         /// Keys scanned so far.
         keys: u64,
     },
-    /// The cutover is unsafe for the given reason. It continues when the reason is gone.
+    /// The cutover is on hold because it is unsafe for the given reason. The import resumes the cutover once the problem is resolved.
     Blocked(String),
     /// The source's writes are paused, and the cluster has all data: applications can switch to the cluster.
     Ready {
@@ -97,7 +97,7 @@ pub struct Summary {
     pub keys: u64,
     /// Keys that were left out, because they had expired or were empty.
     pub expired: u64,
-    /// Changes after the RDB that were applied without any refused command.
+    /// The number of source commands and transactions after the RDB that the cluster applied in full. A transaction counts as one change.
     pub changes: u64,
     /// Commands that the cluster refused, unless their keys were repaired.
     pub refused: CappedListing,
@@ -113,9 +113,9 @@ pub struct Summary {
     pub is_compared: bool,
     /// Whether the cluster has kept keys from before the import.
     pub keeps_keys: bool,
-    /// A line about users of the source that the cluster lacks.
+    /// A message for the operator about ACL users that the source has, or may have, and the cluster lacks.
     pub missing_users: Option<String>,
-    /// Whether the source runs, and will accept writes again.
+    /// Whether the source is still running when the import ends, and so will accept writes again after the write pause.
     pub source_goes_on: bool,
 }
 

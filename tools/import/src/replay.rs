@@ -19,7 +19,7 @@ use crate::progress::{Operator, Progress, RdbLoadProgress, Summary};
 use crate::snapshot::{READ_BYTES, load};
 use crate::translate::translate;
 
-/// Imports the files that `path` stands for.
+/// Imports the RDB or append-only data at `path`, which may be a single file, an AOF manifest or a directory.
 pub(crate) fn import(
     options: &Options,
     path: &Path,

@@ -27,7 +27,7 @@ pub(crate) struct Report {
 
 #[derive(Default)]
 struct State {
-    /// Refused commands that change only keys. A comparison finds their effect.
+    /// The refused commands that affect only keys. A comparison with the source finds the differences that their refusal has caused.
     repairable: CappedListing,
     /// Refused commands and skipped data that a comparison of keys cannot repair.
     lost: CappedListing,
@@ -106,18 +106,19 @@ impl Report {
         self.print_and_list_refusal(command, why);
     }
 
-    /// The number of refused commands, without those of [`Report::record_refused_key`], which other threads add at any time.
+    /// Returns the number of refused commands. The count excludes refusals recorded by [`Report::record_refused_key`], because other
+    /// threads may add those at any time.
     pub(crate) fn refused_command_count(&self) -> u64 {
         self.state().refusals
     }
 
-    /// Notes that the only command for a key of an RDB was not executed.
+    /// Records that a key from an RDB was not loaded, because the single command that creates the key was refused.
     pub(crate) fn record_refused_key(&self, command: &Command, why: &str) {
         self.record_skipped_key(SkipReason::Refused);
         self.print_and_list_refusal(command, why);
     }
 
-    /// Notes a key of an RDB that is not loaded.
+    /// Records that the import has skipped a key from an RDB, for the reason `why`.
     pub(crate) fn record_skipped_key(&self, why: SkipReason) {
         self.state().counts.count_skipped_key(why);
     }
@@ -126,7 +127,8 @@ impl Report {
         self.state().counts.empty_keys
     }
 
-    /// Counts one source transaction, and tags its commands with its number, so that it can be uncounted if a command is refused.
+    /// Counts one source transaction as applied, and tags `commands` with the transaction's number. If the cluster later refuses one of the
+    /// commands, the tag lets the report remove the transaction from the count.
     pub(crate) fn assign_change_number(&self, commands: &mut [Command]) {
         let number = self.state().counts.next_change_number();
         for command in commands {
@@ -221,7 +223,8 @@ impl Report {
         self.overwrites.get_or_init(|| overwrites);
     }
 
-    /// Checks which keys of `commands` exist before the import first writes them, for [`Report::record_overwritten_keys`].
+    /// For each key that the import writes for the first time in `commands`, checks whether the cluster already has the key. Call this
+    /// before sending the commands, and pass the result to [`Report::record_overwritten_keys`].
     pub(crate) fn probe_preexisting_keys(
         &self,
         commands: &[Command],
@@ -251,7 +254,8 @@ impl Report {
         Ok(())
     }
 
-    /// Notes a key that was left out because the cluster has it. If its command `is_repeated`, the first attempt may have created it.
+    /// Records that a key was not imported because it already exists in the cluster. `is_repeated` means that the command was a retry. Such
+    /// a key is counted separately, since the first attempt may have created it.
     pub(crate) fn note_kept_key(&self, key: &Key, is_repeated: bool) {
         if is_repeated {
             self.state().loaded_or_kept += 1;
@@ -260,7 +264,8 @@ impl Report {
         }
     }
 
-    /// Adds the report's counters to a summary, and subtracts the skipped and kept keys from its count of keys read.
+    /// Returns `summary` with this report's counters filled in. Reduces `summary.keys` from the keys read to the keys loaded, by
+    /// subtracting those that were skipped or already existed in the cluster.
     pub(crate) fn complete_summary(&self, summary: Summary) -> Summary {
         let State { overwritten, kept, loaded_or_kept, counts, .. } = &*self.state();
         let summary = counts.adjust_summary(summary);
@@ -288,7 +293,7 @@ impl Report {
         self.state().retry_lines.print_throttled(1, &*self.observer, &format!("waiting for the cluster: {error:#}"));
     }
 
-    /// Notes that a primary of the source does not serve at the moment.
+    /// Prints a rate-limited message that a source primary is temporarily unavailable.
     pub(crate) fn report_source_unavailable(&self, error: &anyhow::Error) {
         self.state().source_lines.print_throttled(
             1,

@@ -1,4 +1,4 @@
-//! [`Slots`]: a set of a Redis Cluster's hash slots, and its text.
+//! [`Slots`]: a set of Redis Cluster hash slots, and the text format for such a set.
 //!
 //! ```text
 //! 0-99,200

@@ -1,4 +1,5 @@
-//! The server that is copied: [`Server`], and a replication link to it that puts everything it sends into a queue.
+//! Connects to the source of an import. [`Server`] describes the source, and a replication link writes everything that the source sends to
+//! a queue on disk.
 //!
 //! ```text
 //! us                                      source
@@ -41,15 +42,17 @@ const READ_TIMEOUT: Duration = Duration::from_millis(200);
 /// How long reconnecting is tried after a link is lost.
 const RECONNECT_TIMEOUT: Duration = Duration::from_secs(300);
 const READ_BYTES: usize = 256 << 10;
-/// Maximum size of a reply: a SCAN of the longest keys. Values are read in pieces, and have no limit.
+/// The maximum size of a reply from the source, chosen to fit a SCAN page of the longest keys. Values are read in pieces, so this does not
+/// limit their size.
 const REPLY_BYTES_MAX: usize = 64 << 20;
 /// Length of the delimiter after an RDB of unknown length.
 pub(crate) const RDB_EOF_MARK_BYTES: usize = 40;
 
 /// The REPLCONF options of the first attempt to synchronize.
 const REPLCONF_DEFAULT: &[[&str; 2]] = &[["capa", "psync2"]];
-/// The REPLCONF options for a diskless source. Valkey then writes the RDB for the replica's version, and cannot write field expiry for an unknown
-/// version. So this names the newest version whose RDB the import reads.
+/// The REPLCONF options for diskless replication. In this mode, Valkey writes the RDB for the version that the replica announces, and
+/// cannot write the expiry times of hash fields if that version is unknown. The import therefore announces the newest version whose RDB
+/// format it can read.
 const REPLCONF_DISKLESS: &[[&str; 2]] = &[["capa", "psync2"], ["capa", "eof"], ["version", "9.2.0"]];
 
 /// A Redis or Valkey server.
@@ -129,7 +132,8 @@ pub(crate) enum RdbEnd {
 impl RdbEnd {
     const REACHED: RdbEnd = RdbEnd::After(0);
 
-    /// Advances over received bytes. Returns how many of them follow the RDB.
+    /// Tracks the progress towards the end of the RDB as `bytes` arrive. Returns how many of these bytes come after the RDB, and so belong
+    /// to the command stream.
     fn advance_over(&mut self, bytes: &[u8]) -> u64 {
         match self {
             RdbEnd::After(left) => {
@@ -251,7 +255,8 @@ impl ReplicationReceiver {
         writer.close_with_error(why);
     }
 
-    /// Receives until the link is dropped. Fails if the connection is lost, or the queue cannot be written.
+    /// Copies the replication stream to the disk queue and sends acknowledgements, until the `ReplicationLink` value is dropped. Fails if
+    /// the connection is lost or the queue cannot be written.
     fn receive(&mut self, writer: &mut Writer) -> anyhow::Result<()> {
         let mut chunk = vec![0; READ_BYTES];
         self.connection.get_ref().set_read_timeout(READ_TIMEOUT)?;
@@ -315,7 +320,8 @@ impl std::fmt::Display for SpoolWriteError {
     }
 }
 
-/// Becomes a replica. Afterwards the connection is at the first byte of the RDB or of the commands.
+/// Connects to `server` as a replica, using REPLCONF and PSYNC. The next byte on the returned connection starts the RDB or, after a partial
+/// resynchronization, the command stream.
 fn psync_handshake(
     server: &Server,
     from: Option<&ReplicationPosition>,

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// Size of each file of the queue. Its space is free again when the reader is done with it.
+/// The size of each file of the disk queue. A file's disk space is freed once the reader has read the whole file.
 const FILE_BYTES: u64 = 64 << 20;
 
 #[derive(Debug)]
@@ -24,7 +24,7 @@ struct SharedSpool {
 struct State {
     /// The files that the reader has not opened yet.
     files: VecDeque<Arc<File>>,
-    /// Bytes that were ever written. The reader is never ahead of them.
+    /// The total number of bytes written to the queue. The reader's position never exceeds this number.
     written: u64,
     /// Why the writer has closed the queue; none while it is open.
     end: Option<String>,

@@ -15,7 +15,7 @@ use crate::connection::Connection;
 
 /// A temporary key expires this many seconds after the last write to it.
 const TEMPORARY_KEY_TTL_S: &[u8] = b"3600";
-/// Maximum attempts at the rename while its replies are lost.
+/// The maximum number of attempts to rename the temporary key. The rename is retried only if its outcome is unknown, as after a lost reply.
 const RENAME_ATTEMPTS_MAX: usize = 10;
 /// The size of one transaction, unless a single command is larger.
 const TRANSACTION_BYTES_MAX: usize = 256 << 10;
@@ -43,7 +43,8 @@ pub(crate) struct StagedWrite<'a> {
     failure: Option<Attempt>,
 }
 
-/// The refusal of a command that is too long to be sent: a node would close the connection.
+/// Returns a refusal if an argument of `command` is longer than `value_bytes_max`. Such a command must not be sent, because the node would
+/// close the connection.
 pub(crate) fn refuse_if_oversized(command: &Command, value_bytes_max: usize) -> Option<Attempt> {
     let is_too_long = command.args.iter().any(|arg| arg.len() > value_bytes_max);
     is_too_long.then(|| Attempt::Refused("a part of it needs nodes with a larger --value-bytes-max".to_owned()))
@@ -70,8 +71,8 @@ impl<'a> StagedWrite<'a> {
         }
     }
 
-    /// Runs the commands that `pieces` emits for the temporary key, and renames that key. `None` if the value ends up empty, as when all
-    /// its fields have expired.
+    /// Builds the value under the temporary key with the commands that `pieces` emits, then renames that key to the destination. Returns
+    /// `None` if the value ends up empty, for example because all its fields have expired.
     pub(crate) fn write(
         mut self,
         pieces: impl FnOnce(&Key, &mut CommandSink<'_>) -> anyhow::Result<()>,
@@ -138,7 +139,7 @@ impl<'a> StagedWrite<'a> {
         };
         let (rename, watched) = if seen == 0 { ("RENAMENX", 0) } else { ("RENAME", 1) };
         let commands = [deadline, temporary.build_command(rename, &[name]), temporary.build_command("DEL", &[])];
-        // The rename is safe to retry, because it removes the temporary key. Building the value again would take much longer.
+        // Retry only the rename, which is much faster than a rebuild. It cannot succeed twice, since it removes the temporary key.
         for attempt in 0..RENAME_ATTEMPTS_MAX {
             let replies = transaction(self.cluster, (&[name][..watched], &[seen][..watched]), &commands)?;
             match replies.map_or_else(Ok, |replies| Attempt::of(replies.get(1)))? {

@@ -30,7 +30,7 @@ pub struct Target {
 }
 
 impl Target {
-    /// Opens a connection to a node that answers, and tries for some minutes.
+    /// Connects to the first node that answers. If none answers, retries for up to `RETRY_TIMEOUT`.
     ///
     /// # Errors
     ///
@@ -68,7 +68,8 @@ impl Target {
 pub(crate) struct KnownDatabases(BTreeSet<u64>);
 
 impl KnownDatabases {
-    /// Refuses a command for a database that the cluster lacks. Otherwise the command would run in the wrong database.
+    /// Fails if the cluster lacks the database that `command` uses. Without this check, SELECT would fail and the command would run in the
+    /// previously selected database.
     pub(crate) fn check_database_exists(&mut self, target: &Target, command: &Command) -> anyhow::Result<()> {
         let (database, until) = (command.database, Instant::now() + RETRY_TIMEOUT);
         // Database 0 always exists.

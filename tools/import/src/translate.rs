@@ -55,7 +55,7 @@ fn rewrite_restore_payload(
     if command.has_name_in(&["RESTORE"])
         && let Some(payload) = command.args.get_mut(3)
     {
-        // An atomic slot migration leaves the checksum out, which only a replica accepts.
+        // Add the checksum that atomic slot migration omits: only replicas accept its absence.
         if let Some((value, [low, high, 0, 0, 0, 0, 0, 0, 0, 0])) = payload.split_last_chunk::<10>() {
             let mut sealed = value.to_vec();
             seal_payload(&mut sealed, u16::from_le_bytes([*low, *high]));
@@ -115,7 +115,8 @@ fn rewrite_expiry_option(options: &mut [Bytes], choose: &dyn Fn(i64) -> i64) -> 
     rewrite_expiry_time(options, at, at + 1, choose)
 }
 
-/// Maps the expiry time at `args[time_at]` through `choose`, in milliseconds. `args[unit_at]` is the command or option that gives its unit.
+/// Converts the expiry time at `args[time_at]` to milliseconds, and replaces it with the result of `choose`. `args[unit_at]` is the command
+/// name or option that sets the unit, and is changed to its millisecond form, such as EX to PX.
 fn rewrite_expiry_time(args: &mut [Bytes], unit_at: usize, time_at: usize, choose: &dyn Fn(i64) -> i64) -> Option<()> {
     const MILLISECOND_VARIANTS: [(&str, &str); 7] = [
         ("EX", "PX"),
@@ -137,7 +138,8 @@ fn rewrite_expiry_time(args: &mut [Bytes], unit_at: usize, time_at: usize, choos
     Some(())
 }
 
-/// Moves `FIELDS n ...` to the end, since Redis also accepts options after it. A field has `each` arguments. Returns the new position of `FIELDS`.
+/// Moves the `FIELDS n ...` clause to the end of `args`, since Redis also accepts options after that clause. `each` is the number of
+/// arguments per field. Returns the new index of `FIELDS`.
 fn move_fields_last(args: &mut [Bytes], each: usize) -> Option<usize> {
     let at = (2..args.len()).find(|at| equals_any_ignore_case(&args[*at], &["FIELDS"]))?;
     let length = 2 + each * parse_number::<u32>(args.get(at + 1)?)? as usize;
@@ -146,7 +148,8 @@ fn move_fields_last(args: &mut [Bytes], each: usize) -> Option<usize> {
     Some(at + options)
 }
 
-/// Rewrites two forms that a source replicates but refuses from clients: LIMIT without `~`, which means nothing, and an idempotent XADD with an id.
+/// Rewrites two forms of stream commands that a source sends to replicas but refuses from clients. Drops LIMIT, which has no effect without
+/// `~`, and adds `REPLAYED` to an idempotent XADD, which is replicated with an explicit id.
 fn rewrite_stream_options(args: &mut Vec<Bytes>) -> Option<()> {
     let mut at = 2;
     loop {

@@ -8,7 +8,8 @@ use dstore_transfer::command::Key;
 use crate::key_set::KeySet;
 use crate::moves::SlotMigrations;
 
-/// The keys for the next comparison of source and cluster. Until the cutover begins, only the keys of migrated slots are collected.
+/// The keys that the import must compare between the source and the cluster in its next round. Before the cutover begins, the set collects
+/// only keys whose hash slots have moved between source primaries.
 pub(crate) struct UnverifiedKeys {
     pub(crate) keys: KeySet,
     /// Whether all keys must be compared.
@@ -40,7 +41,7 @@ impl UnverifiedKeys {
         self.moves.as_ref().is_some_and(|moves| !moves.moved_slots().is_empty())
     }
 
-    /// Notes a key that a primary has sent or written.
+    /// Records that a source primary has sent this key in its RDB or replicated a write to it, so the key may need to be compared.
     pub(crate) fn record_key_write(&mut self, primary: usize, key: &Key) -> io::Result<()> {
         if let Some(moves) = &mut self.moves {
             moves.record_key_write(primary, &key.name);
@@ -61,7 +62,8 @@ impl UnverifiedKeys {
         }
     }
 
-    /// Whether a round of comparisons is due before the cutover.
+    /// Whether the import should compare keys now, without waiting for the cutover. Returns true if all keys are unverified, or if the
+    /// timer for migrated slots has expired; an expired timer is restarted.
     pub(crate) fn take_due_comparison(&mut self) -> bool {
         self.moves.as_mut().is_some_and(SlotMigrations::take_due_comparison) || self.is_all
     }

@@ -26,7 +26,8 @@ pub(crate) struct Upstream {
 }
 
 impl Upstream {
-    /// Begins at `cursor`. `received` are bytes after it that were already read from the link.
+    /// Creates an `Upstream` that decodes the replication stream from `cursor` on. `received` holds the bytes after `cursor` that the
+    /// caller has already read from the link.
     pub(crate) fn new(
         id: String,
         link: ReplicationLink,
@@ -55,7 +56,7 @@ impl Upstream {
         self.link.stream.unread_bytes()
     }
 
-    /// Fails if everything is read and the link is lost for good.
+    /// Returns an error if the replication link has failed permanently and its disk queue has no unread data left.
     pub(crate) fn check_link(&self) -> anyhow::Result<()> {
         self.link.stream.wait_for_data(Duration::ZERO)?;
         Ok(())
@@ -102,7 +103,7 @@ impl Upstream {
                 _ => return Ok(Some(change)),
             }
         }
-        // Advance over an idle server's PINGs too: after a failover, the new primary's backlog may not reach back to the last change.
+        // Move the cursor past PINGs too, so that PSYNC works after a failover: the new primary's backlog may start after the last write.
         if !self.changes.has_partial_change() {
             (self.cursor.position.offset, self.cursor.database) = (self.changes.offset(), self.changes.database());
         }

@@ -59,8 +59,8 @@ pub(crate) struct PendingRdbValue<'a> {
 }
 
 impl PendingRdbValue<'_> {
-    /// Reads the value, whose raw bytes `reader` must retain. Returns the RESTORE for a small value; sends the commands for a large value
-    /// to `output`.
+    /// Reads the value from `reader`, which must be set to retain the value's raw bytes. For a small value, returns a RESTORE command. For
+    /// a large value, sends the commands that build it to `output` instead.
     pub(crate) fn copy(
         &self,
         reader: &mut FileReader,
@@ -177,7 +177,7 @@ impl PendingRdbValue<'_> {
             match batch.get_or_insert_with(|| Batch::new(header, output.applier().value_bytes_max())).add(element) {
                 Some(payload) if is_created => output.put(self.key.build_command("KV.VRESTORE", &[&payload]))?,
                 Some(payload) => {
-                    // If RESTORE fails, the other elements must not go into an older set.
+                    // Delete first, so that a failed RESTORE leaves no old set to append to.
                     output.put(self.key.build_command("DEL", &[]))?;
                     output.put(self.key.build_command("RESTORE", &[b"0", &payload]))?;
                     is_created = true;
@@ -208,7 +208,8 @@ impl PendingRdbValue<'_> {
         command
     }
 
-    /// Skips a value that is not copied, and reports `why`. If the remaining bytes name a module, the reason names that module's type instead.
+    /// Reads past a value that cannot be copied, and reports it with the reason `why`. If the value turns out to belong to a module,
+    /// reports the unsupported module type as the reason instead.
     fn skip(
         &self,
         mut why: String,
@@ -229,7 +230,8 @@ impl PendingRdbValue<'_> {
         Ok(None)
     }
 
-    /// Turns the bytes that `reader` has buffered of a large collection into commands for `output`. A second reader decodes those bytes.
+    /// Converts the part of a large collection that `reader` has buffered into write commands for `output`. A second reader decodes the
+    /// buffered bytes. Returns that reader and the command builder, to pass as `begun` in the next call.
     fn emit_buffered_elements(
         &self,
         begun: Option<(FileReader, CommandBuilder)>,

@@ -73,7 +73,8 @@ impl VerifyRound<'_, '_> {
         Ok(different)
     }
 
-    /// Marks the cluster's keys as unverified in the suspect slots, where the source may have deleted keys without naming them.
+    /// Queues for comparison all keys that the target cluster has in suspect hash slots. A slot is suspect if the source may have deleted
+    /// keys in it without replicating each deletion.
     fn unverify_maybe_stale_slots(&mut self) -> anyhow::Result<()> {
         let slots =
             self.follower.unverified_keys().moves.as_mut().map(SlotMigrations::take_suspect_slots).unwrap_or_default();
@@ -81,7 +82,7 @@ impl VerifyRound<'_, '_> {
             return Ok(());
         }
         if self.follower.applier().keeps_existing_keys() {
-            // Keys that the source has deleted cannot be told from the cluster's own keys.
+            // A key that the source deleted looks like one that the cluster had before the import.
             self.follower.applier().report().print_message_once(
                 "warning: with --existing keep, a key that the source has deleted while its slot moved may remain in the cluster",
             );
@@ -135,7 +136,8 @@ impl VerifyRound<'_, '_> {
         Ok(())
     }
 
-    /// Compares and repairs keys that the source has or has written. Those that still differ stay unverified.
+    /// Compares keys between the source and the cluster, and repairs the differences if repairs are allowed now. `names` are keys that
+    /// exist in the source or that the source has written earlier. Keys that differ afterwards stay queued for the next comparison.
     fn compare_and_repair_keys(&mut self, database: u64, names: &[Bytes]) -> anyhow::Result<CappedListing> {
         self.follower.apply_next_chunks(Duration::ZERO)?;
         let Comparison { mut differences, vector_sets } =
@@ -152,10 +154,10 @@ impl VerifyRound<'_, '_> {
             for was in differences.extract_if(.., |was| copied.contains(&was.key.name)) {
                 let has_moved = self.follower.unverified_keys().is_key_in_moved_slot(&was.key);
                 if has_moved {
-                    // A primary answers reads until it hears that it has lost a slot. The next round reads the key once more.
+                    // Recheck the key next round: the copy may be from a primary that did not yet know it had lost the slot.
                     self.follower.unverified_keys().add(&was.key)?;
                 }
-                // Copying a migrated key again is expected, and not reported. A deletion is always reported.
+                // Do not report the repair of a migrated key, which is routine, unless the repair deleted the key.
                 let is_expected = has_moved && was.kind.is_some();
                 if !is_expected && remaining.iter().all(|difference| difference.key != was.key) {
                     self.follower.applier().report().record_repaired_key(&was.to_string());

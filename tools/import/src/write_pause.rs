@@ -10,13 +10,15 @@ use anyhow::anyhow;
 use crate::connection::Connection;
 use crate::primaries::Primaries;
 
-/// Duration of one `CLIENT PAUSE`. It is renewed before it ends, so the source accepts writes again if this program dies.
+/// The duration of one `CLIENT PAUSE`. The import keeps renewing the pause before it ends. If the import dies, the source accepts writes
+/// again within this time.
 pub(crate) const PAUSE_DURATION: Duration = Duration::from_secs(20);
-/// A primary that does not confirm its pause within this time is assumed to be blocked by a paused primary. The time doubles with each attempt.
+/// How long the import waits for a primary to confirm `CLIENT PAUSE`. After that, it assumes that the primary is stuck in a MIGRATE to a
+/// paused primary, and unpauses the others. The timeout doubles each time it expires.
 const CONFIRMATION: Duration = Duration::from_millis(250);
 
-/// A pause of writes, which threads renew until it is dropped. It lapses if this process is stopped, so only the replication links tell
-/// whether the source has accepted a write.
+/// Keeps writes paused on the source servers: background threads renew `CLIENT PAUSE` until this value is dropped. The pause can expire
+/// while this process is suspended, so only the replication streams show whether the source has accepted a write.
 pub(crate) struct WritePause {
     since: Instant,
     /// A renewal thread for each server. Dropping the sender ends the thread.
@@ -46,7 +48,7 @@ impl WritePause {
         self.since.elapsed()
     }
 
-    /// Lets the source accept writes at once.
+    /// Ends the pause immediately with `CLIENT UNPAUSE`, instead of letting it expire.
     pub(crate) fn lift(self) {
         for (sender, thread) in self.renewers {
             drop(sender);

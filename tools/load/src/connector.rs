@@ -1,5 +1,5 @@
-//! Connects to the servers of a [`Target`], also again after a connection broke, on a thread of its own: connecting may take a
-//! second, and the other connections must not wait.
+//! Connects to the servers of a [`Target`], and reconnects when a connection breaks. This runs on a separate thread, because connecting may
+//! take a second and must not stall the other connections.
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -13,7 +13,7 @@ use crate::stream::Stream;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Pause after no server could be reached.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
-/// A server that did not answer is not tried again for this long, if there are others.
+/// How long new connections skip a server that failed to answer, provided that there are other servers to try.
 const SERVER_BACKOFF: Duration = Duration::from_secs(5);
 
 /// The servers under load, and the handshake for a new connection.
@@ -97,11 +97,12 @@ impl Reconnector {
 
     /// Asks the thread to reopen connection `at`.
     pub(crate) fn request_reconnect(&self, at: usize) {
-        // The thread ends before the `Reconnector` only if it panics; then the run ends without the connection.
+        // The send fails only if the thread has panicked. The run then finishes without this connection.
         let _ = self.lost.send(at);
     }
 
-    /// The next connection that is open again.
+    /// Returns the next connection that the thread has reopened, with its number. Returns `None` without blocking if no connection is
+    /// ready.
     pub(crate) fn next_reconnected(&self) -> Option<(usize, Stream)> {
         self.opened.try_recv().ok()
     }

@@ -10,7 +10,7 @@ use crate::connector::{ConnectionOpener, Reconnector, Target};
 use crate::replies::ReplyCounter;
 use crate::stream::Stream;
 
-/// Bytes that are read at once.
+/// The maximum number of bytes in one read from a socket.
 const READ_BYTES: usize = 256 << 10;
 
 /// The longest wait between two calls of [`LoadGenerator::should_continue`].
@@ -18,29 +18,31 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Generates the requests of a benchmark, and receives their outcomes.
 pub trait LoadGenerator {
-    /// Appends up to `most` requests for one connection, and returns their number. After 0, the connection is
-    /// not used any more.
+    /// Appends up to `most` requests for one connection to `output`, and returns how many it appended. If it returns 0, that connection
+    /// gets no further requests.
     fn next_requests(&mut self, output: &mut Vec<u8>, most: usize) -> usize;
 
     /// Called when a pipelined batch of `requests` is fully answered. `took` is the latency of the batch.
     fn on_replies(&mut self, took: Duration, requests: usize);
 
-    /// Called for each reply that is an error, or [`NULL_REPLY`](crate::NULL_REPLY). It also counts as answered.
+    /// Called with the text of each error reply, and with [`NULL_REPLY`](crate::NULL_REPLY) for each null reply. The request still counts
+    /// as answered.
     ///
     /// # Errors
     ///
     /// The failure invalidates the benchmark. The run ends with this error.
     fn on_error_reply(&mut self, reply: &str) -> anyhow::Result<()>;
 
-    /// Called for requests that get no reply: their connection broke and is opened again, or the run has ended.
+    /// Called for requests that will never get a reply, because their connection broke or the run has ended. A broken connection is
+    /// reopened afterwards.
     ///
     /// # Errors
     ///
     /// The failure invalidates the benchmark. The run ends with this error.
     fn on_requests_lost(&mut self, why: anyhow::Error, requests: usize) -> anyhow::Result<()>;
 
-    /// Polled many times a second, even if no server answers. After `false`, the run ends at once, and requests without a
-    /// reply are [lost](LoadGenerator::on_requests_lost).
+    /// Whether the run should continue. The event loop calls this many times a second, even if no server answers. On `false`, the run ends
+    /// immediately, and unanswered requests are reported as [lost](LoadGenerator::on_requests_lost).
     fn should_continue(&mut self) -> bool;
 }
 
@@ -162,7 +164,7 @@ impl LoadRun {
         }
     }
 
-    /// Drops a broken connection, and has it opened again.
+    /// Drops a broken connection. If it had requests in flight, reports them as lost and asks the background thread to reconnect.
     fn reconnect(&mut self, at: usize, why: anyhow::Error, generator: &mut impl LoadGenerator) -> anyhow::Result<()> {
         let pending = self.connections[at].take().map_or(0, |connection| connection.pending);
         if pending == 0 {

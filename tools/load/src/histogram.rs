@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-/// Two decimal digits give 128 buckets for each doubling.
+/// The histogram's precision, in significant decimal digits. Two digits give 128 buckets for each power of two.
 const SIGNIFICANT_DIGITS: u8 = 2;
 
 /// An HDR histogram of durations.

@@ -11,7 +11,7 @@ const LINE_BYTES_MAX: usize = 512;
 /// An incremental RESP parser that counts one connection's replies.
 #[derive(Debug, Default)]
 pub struct ReplyCounter {
-    /// The beginning of a line whose end has not come.
+    /// The bytes received so far of an incomplete RESP line.
     line: Vec<u8>,
     /// The bytes still to skip of the current bulk string, including its CRLF.
     skip: usize,
@@ -20,8 +20,8 @@ pub struct ReplyCounter {
 }
 
 impl ReplyCounter {
-    /// Takes the next bytes, and tells how many replies ended with them. `on_error` gets the text of each reply that is an error, or
-    /// [`NULL_REPLY`]; these count too.
+    /// Parses the next bytes from the connection, and returns how many replies they complete, including error and null replies. Calls
+    /// `on_error` with the text of each error reply, and with [`NULL_REPLY`] for each null reply.
     ///
     /// # Errors
     ///

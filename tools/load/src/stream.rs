@@ -26,7 +26,8 @@ pub(crate) struct Stream {
 }
 
 impl Stream {
-    /// Connects to `host:port` or `unix:path`, completes the handshake, and sends a greeting, which may be empty. Blocks.
+    /// Connects to `host:port` or `unix:path`, and blocks until the connection is ready. This includes the TLS handshake, if any, and
+    /// `greeting`: an initial request such as AUTH, which may be empty.
     pub(crate) fn connect(
         address: &str,
         tls: Option<&Arc<ClientConfig>>,
@@ -60,7 +61,7 @@ impl Stream {
         Ok(Stream { socket: Box::new(mio::net::TcpStream::from_std(socket)), tls })
     }
 
-    /// Whether a read that returns less than was asked for has emptied the socket.
+    /// Whether a short read proves that the socket has no more data. This holds only without TLS.
     pub(crate) fn short_read_means_drained(&self) -> bool {
         self.tls.is_none()
     }

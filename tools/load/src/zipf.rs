@@ -1,7 +1,7 @@
 //! [`Zipf`]: a skewed key distribution, with a few hot keys and many cold ones.
 
-/// An approximate Zipf distribution with exponent 1: a rank is the exponential of a uniform draw. Ranks are scattered over the keys, so
-/// that hot keys are not adjacent.
+/// An approximate Zipf distribution with exponent 1. A sample's popularity rank is the key count raised to a uniform random power between 0
+/// and 1. The rank is then hashed to a key index, so that hot keys are not adjacent.
 #[derive(Clone, Copy, Debug)]
 pub struct Zipf {
     keys: usize,
@@ -14,7 +14,7 @@ impl Zipf {
         Zipf { keys, log_keys: (keys as f64).ln() }
     }
 
-    /// The number of a key, from 64 random bits.
+    /// Maps 64 uniformly random bits to a key index that follows the distribution.
     pub fn sample_key_index(&self, random: u64) -> usize {
         let uniform = (random >> 11) as f64 / (1u64 << 53) as f64;
         let rank = (uniform * self.log_keys).exp() as u64;

@@ -15,7 +15,7 @@ pub struct Command {
     pub database: u64,
     /// The command's name and arguments. Never empty.
     pub args: Vec<Bytes>,
-    /// The sequence number of the source's change (command or transaction) that this command belongs to, if any.
+    /// In an import, the sequence number of the source server's command or transaction that this command belongs to, if any.
     pub change: Option<u64>,
 }
 
@@ -62,7 +62,7 @@ impl Command {
                 let written = spec.key_uses(&self.args).filter(|(_, flags)| !flags.has(KeyFlags::RO));
                 written.map(|(at, _)| key(self.database, &self.args[at])).collect()
             }
-            // The commands that only newer servers have take one key, as their first argument.
+            // An unknown command is from a newer server; its only key is its first argument.
             (None, args) => args.first().map(|name| key(self.database, name)).into_iter().collect(),
         })
     }

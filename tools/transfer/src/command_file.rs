@@ -41,7 +41,8 @@ impl CommandFile {
         })
     }
 
-    /// Another handle of the complete list. The handles share their position, so read one at a time.
+    /// Returns a second handle to the list, which must be completely written. Both handles share one file offset, so only one of them may
+    /// be read at a time.
     pub fn duplicate(&mut self) -> io::Result<CommandFile> {
         self.file.flush()?;
         Ok(CommandFile { file: BufWriter::new(self.file.get_ref().try_clone()?), count: self.count })

@@ -49,8 +49,8 @@ const BATCH_REFUSALS_MAX: u32 = 5;
 /// After this many failed try-locks, a request is forwarded to the leader of the contended key's range.
 const LOCK_CONFLICTS_MAX: u32 = 3;
 
-/// The classes of requests that are batched separately: reads need no log entry, and only writes with CLIENT TRACKING
-/// delay their reply until every range has applied the commit.
+/// The kinds of requests that never share a batch. Reads are kept apart because they need no log entry. Writes with CLIENT TRACKING are
+/// kept apart because their replies must wait until every range has applied the commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum BatchKind {
     Reads,
@@ -74,7 +74,8 @@ impl BatchKind {
 #[derive(Debug, Default)]
 pub(super) struct Batches {
     gathered: BTreeMap<BatchKind, VecDeque<BatchMember>>,
-    /// How far the size limit for batches from `gathered` is below `BATCH_REQUESTS_MAX`. Smaller batches meet fewer conflicts.
+    /// A batch taken from `gathered` holds at most `BATCH_REQUESTS_MAX` minus this many requests. Failed batches raise the value, because
+    /// smaller batches conflict less often.
     size_reduction: usize,
     conflicts: ConflictStats,
     queues: BTreeMap<QueueId, BatchQueue>,
@@ -104,9 +105,9 @@ impl Batches {
         self.gathered.entry(kind).or_default().push_back(member);
     }
 
-    /// Queues a request that was forwarded to the range `home`, or redirects it if it uses a contended key of a range
-    /// with a lower id. Otherwise the queues of both ranges would lock the key alternately, without a conflict, and the
-    /// client's node would never learn to use only one.
+    /// Queues a request that was forwarded to the range `home`. If the request uses a contended key of a range with a lower id, it is
+    /// redirected to that range instead. Without this rule, the two ranges' queues would take turns locking the key, and no conflict would
+    /// tell the client's node to use just one queue.
     pub(super) fn enqueue_or_redirect(
         &mut self,
         now: Time,
@@ -232,8 +233,8 @@ impl Batches {
         self.queues.retain(|_, queue| !queue.is_unused(now));
     }
 
-    /// Lets the queue that `batch` came from start its next batch, because `batch` has ended or is slow. The queued
-    /// requests may not need the range that delays it.
+    /// Lets the queue that `batch` came from start its next batch, once `batch` has ended or is slow. A slow batch should not hold up the
+    /// queue, because it may be waiting for a range that the queued requests do not need.
     pub(super) fn unblock_queue(&mut self, name: TransactionName, batch: &BatchClient) {
         if let Some(id) = batch.queue {
             self.schedule_queue(id).running.take_if(|running| *running == name);
@@ -267,7 +268,7 @@ impl Batches {
         batch.postponed.retain(|member| !member.has_left);
         self.handle_failed_try_locks(now, &mut batch, outbox);
         if members.extract_if(.., |member| member.has_left).count() > 0 {
-            // Cancelled requests were just removed. They may have caused the failure, and its request indices are now invalid.
+            // Discard the old failure: the cancelled requests may have caused it, and removing them has shifted the indices in it.
             batch.failure = Some(BatchFailure::Regroup(Regroup::Outdated));
         }
         match batch.failure.take() {
@@ -359,8 +360,8 @@ impl Batches {
         }
     }
 
-    /// Takes a request out of batching, to run as its own transaction. Forwarded requests and pipelines are returned to
-    /// their gateway instead.
+    /// Schedules a request to run as its own transaction. A forwarded request or a pipeline is instead refused with `Refused::Unbatched`,
+    /// which hands it back to the node that the client is connected to.
     fn run_unbatched(&mut self, member: BatchMember, outbox: &mut Outbox<'_>) {
         mark!(MemberLeaves);
         if member.inner.ticket.is_none() && member.inner.request.batch.items.len() == 1 {
@@ -417,8 +418,8 @@ impl Batches {
         staying
     }
 
-    /// After a leader has refused a queue's batch, updates the keys that the next batch locks. Returns false only for a
-    /// first conflict.
+    /// Updates the keys that a queue's next batch will lock, after a leader has refused `batch`. Returns false only if the refusal is a new
+    /// conflict: neither the previous batch nor any of `keys` has conflicted recently.
     fn update_locks_after_refusal(
         &mut self,
         now: Time,
@@ -439,8 +440,8 @@ impl Batches {
         keys.iter().fold(was_last, |is_repeated, key| queue.record_conflict(now, key, outbox) | is_repeated)
     }
 
-    /// Moves a request to the queue of a contended key's range: at that range's leader if the request can be forwarded,
-    /// else on this node.
+    /// Moves a request to the queue for the range that owns a contended key. If the request can be forwarded, it is refused with a hint to
+    /// resend it to that range's leader. Otherwise it joins this node's queue for that range.
     fn forward_to_contended_range(
         &mut self,
         now: Time,
@@ -477,9 +478,9 @@ fn take_batch(waiting: &mut VecDeque<BatchMember>, members_max: usize) -> Vec<Ba
     members
 }
 
-/// For each request of a batch, the one of the conflicting `keys` that it declares, with the key's range; the lowest
-/// range id wins. A key that no request declares is blamed on all requests that may use undeclared keys, such as
-/// scripts.
+/// Finds the requests that caused a batch's conflict: returns, for each request, one of the conflicting `keys` that it declares, with the
+/// key's range. If a request declares several, the key with the lowest range id is chosen. A key that no request declares is blamed on all
+/// requests that may use undeclared keys, such as scripts.
 fn conflicting_key_per_member(
     members: &[BatchMember],
     keys: &[Bytes],

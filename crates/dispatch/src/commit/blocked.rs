@@ -1,5 +1,5 @@
-//! [`BlockedRequests`]: blocking commands, such as BLPOP, on keys of several ranges. They wait at this node because it
-//! leads the range that they were forwarded to (their *home*).
+//! [`BlockedRequests`]: tracks blocking commands, such as BLPOP, whose keys lie in several ranges. Each command was forwarded to one range
+//! (its *home*), and waits at this node because this node leads that range.
 //!
 //! Each command is a transaction that is registered as a blocked client in all these ranges, so any of their leaders
 //! can wake it. But that takes several commits, so the leaders redirect writes of these keys here. The batch that
@@ -30,9 +30,9 @@ const BATCHING_DELAY: Duration = Duration::from_millis(20);
 /// The transactions of forwarded blocking commands, indexed by key and by connection.
 #[derive(Debug, Default)]
 pub(super) struct BlockedRequests {
-    /// The blocked commands in arrival order, indexed by the range that forwarded them and by the awaited key.
+    /// The blocked commands in arrival order, indexed by the range that they were forwarded to, and then by the key that they wait for.
     by_key: BTreeMap<RangeId, BTreeMap<Bytes, BTreeSet<(Time, TransactionName)>>>,
-    /// The latest transaction of each client connection, by its node and request stream.
+    /// The latest transaction of each client connection. A connection is identified by its node and the id of its request stream.
     by_lane: BTreeMap<(NodeId, LaneId), TransactionName>,
     /// The transactions that are suspended while a batch commits their pops, keyed by that batch.
     suspended: BTreeMap<TransactionName, Vec<(TransactionName, ActiveTransaction)>>,
@@ -91,8 +91,8 @@ impl Coordinator {
 
     /// The forwarded commands that are blocked on an encoded key, if there are any.
     pub(crate) fn waiters(&self, home: RangeId, data_key: &[u8]) -> Option<Waiters> {
-        // Skip a client that a leader has already woken and that is popping its element. If it held up the clients
-        // behind it, the leader would have to wake each of them individually too.
+        // Skip a woken client that is already popping its element. Otherwise a batch could not serve the clients behind it, and the leader
+        // would have to wake them one by one.
         let is_queued =
             |name: &TransactionName| !self.transactions.get(name).is_some_and(ActiveTransaction::is_popping);
         let queue = self.blocked.by_key.get(&home)?.get(data_key)?.iter().map(|(_, name)| *name).filter(is_queued);
@@ -106,7 +106,8 @@ impl Coordinator {
         (own == home).then_some(Waiter { member, transaction: Some(name) })
     }
 
-    /// Ends each forwarded blocking command that its range's leader no longer permits to commit.
+    /// Cancels the forwarded blocking commands that may no longer commit. Each needs permission from the leader that it was forwarded to,
+    /// and `is_valid` says whether that permission still holds.
     pub(crate) fn cancel_unpermitted_commands(
         &mut self,
         now: Time,
@@ -136,7 +137,8 @@ impl Coordinator {
         }
     }
 
-    /// Suspends the transactions of the blocked clients that a batch has served. The caller has checked that they still wait.
+    /// Suspends the transactions of the blocked clients for which `batch` has popped elements, until the batch's outcome is known. The
+    /// caller must have checked that these clients are still blocked.
     pub(super) fn suspend_served_waiters(&mut self, batch: TransactionName, woken: &[Waiter]) {
         for name in woken.iter().filter_map(|woken| woken.transaction) {
             if let Some(transaction) = self.transactions.remove(&name) {
@@ -147,7 +149,8 @@ impl Coordinator {
         }
     }
 
-    /// After a batch, ends or resumes the transactions suspended for it. The batch's blocking commands that found no data begin to wait.
+    /// Updates the blocked clients after a batch has ended. The transactions that were suspended for the batch end if it answered their
+    /// clients, and are otherwise resumed or cancelled. The batch's own blocking commands that found no data begin to wait.
     pub(super) fn resolve_blocked_after_batch(
         &mut self,
         now: Time,

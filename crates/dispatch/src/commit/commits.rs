@@ -50,16 +50,16 @@ struct Commit {
     sent_at: Time,
     /// When the transaction began, or a pending participant last answered.
     advanced_at: Time,
-    /// Whether the participants may delete their transaction records: the original coordinator can no longer mistake a
-    /// missing record for a No vote.
+    /// Whether the participants may delete their transaction records after the commit. Deleting is safe only if the original coordinator
+    /// can no longer mistake a missing record for a No vote.
     may_forget: bool,
     /// Whether the client is answered only after all participants have applied the commit.
     is_awaited: bool,
     is_batch: bool,
     /// The time within which a healthy range votes. None if this node may not abort the transaction for a late vote.
     vote_time: Option<Duration>,
-    /// Whether all participants must log a Confirm before the commit, because the original coordinator may still abort
-    /// the transaction.
+    /// Whether all participants must log a `Confirm` message before this node decides to commit. Recovery sets this if the original
+    /// coordinator could otherwise still abort the transaction.
     must_confirm: bool,
     /// A range whose leader has said that it cannot vote now.
     stalled: Option<RangeId>,
@@ -88,8 +88,8 @@ impl Commit {
         }
     }
 
-    /// A range whose vote is so late that the transaction should abort. A range that is stalled or has no leader gets
-    /// only `vote_time`. Any other gets half a request timeout more.
+    /// Returns a range whose vote is so late that the transaction should abort. A range that is stalled or has no leader must vote within
+    /// `vote_time`. Any other range must vote within `vote_time` plus half of `request_timeout`.
     fn unresponsive_range(&self, now: Time, request_timeout: Duration, outbox: &Outbox<'_>) -> Option<RangeId> {
         let late = now.since(self.advanced_at).checked_sub(self.vote_time.filter(|_| self.phase == Phase::Voting)?)?;
         self.pending.iter().map(|participant| participant.range).find(|range| {

@@ -6,23 +6,25 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 use bytes::Bytes;
 
-/// Batches try-lock their keys while more than one request in N would abort for another request's conflict.
-/// `NEEDLESS_ABORTS_BURST_MAX` tolerates random bursts.
+/// Batches try-lock their keys while needless aborts affect more than one in this many requests. An abort is needless if only other
+/// requests in the batch had a conflict. `NEEDLESS_ABORTS_BURST_MAX` sets how large a random burst of such aborts is tolerated.
 const NEEDLESS_ABORTS_ONE_IN: usize = 4;
 const NEEDLESS_ABORTS_BURST_MAX: usize = 12;
 
-/// Contention counts as widespread if more than one write in N conflicts, each on a different key. All writes to the
-/// affected ranges are then forwarded to one leader.
+/// Contention counts as widespread if more than one in this many writes has a conflict, not counting repeated conflicts on the same key.
+/// All writes to the affected ranges are then forwarded to one leader.
 const CONTENTION_ONE_IN: usize = 10;
 const CONTENTION_BURST_MAX: usize = 7;
 
-/// The number of conflicting keys remembered. A key that recurs is a hot key, which does not count towards widespread contention.
+/// How many keys of recent conflicts are remembered. Another conflict on one of them indicates a single hot key, so it does not count
+/// towards widespread contention.
 const RECENT_CONFLICT_KEYS_MAX: usize = 16;
 
 /// Leaky-bucket counters of the conflicts of this node's write batches.
 #[derive(Debug, Default)]
 pub(super) struct ConflictStats {
-    /// Each counter grows while its rate (`NEEDLESS_ABORTS_ONE_IN`, `CONTENTION_ONE_IN`) is exceeded, and shrinks otherwise.
+    /// `waste` grows while needless aborts exceed the rate set by `NEEDLESS_ABORTS_ONE_IN`, and shrinks otherwise. `contention` does the
+    /// same for conflicts and `CONTENTION_ONE_IN`.
     waste: usize,
     contention: usize,
     /// The hashes of the keys of the last conflicts.
@@ -46,7 +48,7 @@ impl ConflictStats {
             }
         }
         self.contention = self.contention.saturating_sub(members).min(2 * CONTENTION_BURST_MAX * CONTENTION_ONE_IN);
-        // The cap is high, because several large batches in a row may avoid conflicts by chance.
+        // The cap is high, so that a few large batches that avoid conflicts by chance do not end try-locking.
         self.waste = (self.waste + spared * NEEDLESS_ABORTS_ONE_IN)
             .saturating_sub(members)
             .min(10 * NEEDLESS_ABORTS_BURST_MAX * NEEDLESS_ABORTS_ONE_IN);

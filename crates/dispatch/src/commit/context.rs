@@ -17,7 +17,8 @@ use crate::status::TransactionCounts;
 #[derive(Debug, Default)]
 pub(super) struct CoordinatorState {
     pub(super) request_timeout: Duration,
-    /// After this time without a message, leaders end locks and begin recovery.
+    /// If a leader hears nothing about a transaction for this long, it releases the transaction's locks, or begins recovery if the
+    /// transaction is prepared.
     pub(super) election_timeout: Duration,
     pub(super) has_isolation: bool,
     pub(super) last_id: Id,

@@ -1,4 +1,5 @@
-//! [`CrossRangeCounts`]: counts the commands that need several ranges, by the ranges of their lowest and their highest key.
+//! [`CrossRangeCounts`]: counts the commands that need several ranges. Each command is counted under a pair of ranges: the one with its
+//! lowest key and the one with its highest key.
 
 use std::collections::BTreeMap;
 
@@ -23,8 +24,8 @@ pub(super) struct CrossRangeCounts {
 }
 
 impl CrossRangeCounts {
-    /// Counts the cross-range requests of one transaction. `first` and `last` are the lowest and highest key of one
-    /// request, which stands for all. `keys` is the number of keys that the transaction used, or 0 if unknown.
+    /// Counts the cross-range requests of one transaction. All are counted under the ranges of `first` and `last`, the lowest and highest
+    /// key of one sample request. `keys` is the number of keys that the transaction used, or 0 if unknown.
     pub(super) fn record_requests<'a>(
         &mut self,
         (first, last): (&[u8], &[u8]),
@@ -56,8 +57,8 @@ impl CrossRangeCounts {
     }
 }
 
-/// Truncates an encoded key for reporting: to `KEY_BYTES_MAX`, and before the first zero byte of its name, which begins
-/// an escape or the terminator.
+/// Shortens an encoded key to at most `KEY_BYTES_MAX` bytes for reporting. The result also stops before the first zero byte in the key's
+/// name, because that byte begins an escape sequence or the name's terminator.
 fn truncate_key_for_report(head: &[u8]) -> Bytes {
     let name = &head[..head.len().min(KEY_BYTES_MAX)];
     let end = name.iter().skip(2).position(|byte| *byte == 0).map_or(name.len(), |at| at + 2);

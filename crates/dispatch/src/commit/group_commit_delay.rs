@@ -1,4 +1,4 @@
-//! [`GroupCommitDelay`]: the group commit delay of a request queue with few clients.
+//! [`GroupCommitDelay`]: briefly delays the next batch of a queue with few clients, so that their writes share one commit.
 //!
 //! Clients that were just answered mostly write again at once. Without a pause, a few clients alternate: each has a batch of its own, and also waits
 //! for another client's batch. So the next batch waits briefly for all their next requests. A single client never waits.
@@ -13,7 +13,8 @@ pub(super) const DELAYED_WRITERS_MAX: usize = 8;
 /// The group commit delay is at most this long, and at most as long as the last batch took.
 const GROUP_COMMIT_DELAY_MAX: Duration = Duration::from_millis(2);
 
-/// Each pause that ends without the expected writers doubles the number of batches that skip the pause, up to this limit.
+/// The maximum number of consecutive batches that skip the group commit delay. The number of skips doubles each time that a delay ends
+/// before the expected writers arrive.
 const BACKOFF_BATCHES_MAX: u32 = 32;
 
 /// Decides whether a queue's next batch waits for more writers, and for how long.
@@ -23,7 +24,8 @@ pub(super) struct GroupCommitDelay {
     last: (Time, usize),
     /// The number of writers that the next batch waits for, and until when.
     expected: Option<(usize, Time)>,
-    /// How many batches will skip the delay after the next delay that times out. `skipped` counts down the current skips.
+    /// The number of batches that will skip the delay if the next delay ends before the expected writers arrive. `skipped` is the number of
+    /// batches that still skip it now.
     backoff: u32,
     skipped: u32,
 }
@@ -42,7 +44,8 @@ impl GroupCommitDelay {
         self.last = (now, writers);
     }
 
-    /// Plans the next pause after a batch has answered its clients. `waiting` is the number of writers already queued.
+    /// Decides whether and how long to delay the next batch, after a batch has answered its clients. `waiting` is the number of writers
+    /// already queued.
     pub(super) fn record_batch_end(&mut self, now: Time, waiting: usize) {
         let (began, answered) = self.last;
         let pauses = self.skipped == 0 && (2..=DELAYED_WRITERS_MAX).contains(&(answered + waiting));

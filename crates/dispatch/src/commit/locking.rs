@@ -19,11 +19,12 @@ use crate::evaluation::Evaluation;
 /// A transaction whose lock set has grown this many times locks all keys.
 const LOCK_SET_GROWTHS_MAX: u32 = 4;
 
-/// This many lock grants must fit into the request timeout. Each may take a round trip, so further grants extend the timeout.
+/// The number of lock grants that a transaction must get within its original timeout. Each further grant extends the timeout, because each
+/// may take a round trip.
 const GRANTS_PER_TIMEOUT: usize = 2;
 
-/// How many times a transaction releases its other locks as soon as one range stalls. After that it tolerates twice as
-/// many stalls each time, so it cannot starve.
+/// A transaction whose lock request stalls in one range releases its locks in the other ranges. After more than this many releases, each
+/// further release requires twice as many stalls as the last, so that the transaction cannot starve.
 const EAGER_RELEASES_MAX: u32 = 4;
 
 /// A leader that has not answered for this many renewals counts as stalled.
@@ -55,9 +56,11 @@ pub(super) struct TransactionLocks {
     /// Identifies the lock requests in `asked`.
     id: Id,
     asked: BTreeMap<RangeId, (Participant, Option<(Grant, Time)>)>,
-    /// Whether locks were still missing at a renewal, so that the transaction requests all remaining ones at once.
+    /// Whether some locks were still not granted when the transaction renewed its locks. The transaction then requests the remaining locks
+    /// in parallel.
     is_slow: bool,
-    /// Whether the transaction asks all ranges at once from the start, because its locks block many writers.
+    /// Whether the transaction requests its locks from all ranges in parallel from the start. This shortens the time for which it holds
+    /// locks that block many writers.
     is_parallel: bool,
     /// The last range that has queued this transaction's lock request behind another holder.
     queued_in: Option<RangeId>,
@@ -71,23 +74,25 @@ pub(super) struct TransactionLocks {
     stalls: u32,
     /// The ranges that refused a lock request for overload. The next renewal repeats the request.
     busy: BTreeSet<RangeId>,
-    /// The range that has woken this blocked client with a lock for the next evaluation.
+    /// The range whose leader has woken this blocked client, and has granted it a lock under which to run its command again.
     offered: Option<RangeId>,
-    /// The leader at which a woken client keeps its priority over other blocked clients. The priority lasts across attempts.
+    /// The leader that keeps this woken client first in its wait queues, and the id of the message that asked for this. The client stays
+    /// first even if an attempt fails.
     turn: Option<(Participant, Id)>,
     /// The lock options, if the transaction is a batch.
     batch: Option<BatchLocks>,
 }
 
-/// The locks and applied timestamps that a batch needs before its evaluation.
+/// What a batch needs before its commands execute: the locks to take, and the timestamps that the local replicas must have applied.
 #[derive(Debug, Default)]
 pub(super) struct BatchLocks {
     /// The keys to lock.
     pub(super) wanted: BTreeMap<RangeId, Locks>,
-    /// The range whose leader should send single-range writes of the locked keys into the next batch, instead of making
-    /// them wait.
+    /// The range whose leader is asked to redirect conflicting writes. A single-range write to a locked key then joins the next batch
+    /// instead of waiting for the lock.
     pub(super) inviting: Option<RangeId>,
-    /// Whether the locks are try-locks, which take only the free keys. They never wait, so all ranges are asked at once.
+    /// Whether the locks are try-locks, which skip the keys that other transactions hold. A try-lock never waits and so cannot deadlock,
+    /// which lets the batch ask all ranges in parallel.
     pub(super) is_reservation: bool,
     /// The timestamps that this node's replicas must apply first, so that they include the previous batch's Prepare.
     pub(super) after: BTreeMap<RangeId, u64>,
@@ -136,7 +141,7 @@ impl TransactionLocks {
         self.batch.as_ref().is_some_and(|batch| batch.is_reservation)
     }
 
-    /// The number in the id of the current lock requests; 0 if there are none.
+    /// Returns the sequence number that identifies the current lock requests, or 0 if no lock is requested.
     pub(super) fn lock_request_number(&self) -> u64 {
         if self.asked.is_empty() { 0 } else { self.id.number }
     }
@@ -154,13 +159,13 @@ impl TransactionLocks {
         self.wanted.contains_key(&range) || self.asked.contains_key(&range)
     }
 
-    /// Reassigns the keys to lock to their current ranges, after splits and merges. Otherwise a slow transaction might
-    /// never run under its locks. Fails with the id of an outdated range while the range cache has a gap.
+    /// Regroups the keys to lock by the ranges that own them now, after splits and merges. Without this, a slow transaction might never
+    /// hold the right locks. If the range cache has a gap that prevents regrouping, returns the id of an outdated range as the error.
     fn reassign_keys_to_ranges(&mut self, outbox: &Outbox<'_>) -> Result<(), RangeId> {
         self.batch
             .iter_mut()
             .for_each(|batch| batch.after.retain(|range, _| outbox.ranges.read_state(*range).is_some()));
-        // A metadata change needs the same lock in every live range. If those ranges changed, the next evaluation rebuilds `wanted`.
+        // A metadata change locks every live range. If the set of live ranges has changed, clear `wanted`; the next evaluation refills it.
         if self.wanted.values().any(|locks| locks.writes == KeySet::everything()) {
             let needed = outbox
                 .ranges
@@ -278,7 +283,7 @@ impl TransactionLocks {
         if let Some(range) = self.wanted.keys().find(|range| outbox.ranges.participant(**range).is_none()) {
             return Some(LockWait::Leader(*range));
         }
-        // Transactions on the same keys queue for their first lock, so only one of them requests its remaining locks in parallel.
+        // A slow transaction asks in parallel only after it has its first lock, where rivals for the same keys queue behind it.
         let asks_ahead = match self.is_parallel {
             true => self.queued_in < Some(range),
             false => self.is_slow && self.queued_in != Some(range) && self.wanted.keys().next() != Some(&range),
@@ -308,10 +313,10 @@ impl TransactionLocks {
         }
     }
 
-    /// Counts a queued, refused or unanswered lock request in `range`. After enough of them, releases all other locks,
-    /// so that they block nobody meanwhile.
+    /// Records a stall: the lock request in `range` is queued, refused or unanswered. After enough stalls, the transaction releases its
+    /// locks in all other ranges, so that it blocks nobody while it waits.
     pub(super) fn handle_lock_stalled(&mut self, range: RangeId, outbox: &mut Outbox<'_>) {
-        // Leaders also report short waits of parallel locks, so ignore reports before the first renewal.
+        // For parallel lock requests, leaders report even short waits. Count no stalls before the first renewal.
         let is_early = self.is_parallel && !self.is_slow;
         if self.awaited_range() != Some(range) || self.asked.len() < 2 || is_early || self.batch.is_some() {
             return;
@@ -341,7 +346,8 @@ impl TransactionLocks {
         }
     }
 
-    /// Records that an overloaded range has refused the lock. The next renewal requests it again.
+    /// Records that the leader of `range` has refused a lock request because it is overloaded. The transaction repeats the request when it
+    /// next renews its locks.
     pub(super) fn handle_range_busy(&mut self, range: RangeId, outbox: &mut Outbox<'_>) {
         self.busy.insert(range);
         self.handle_lock_queued(range, outbox);
@@ -377,9 +383,9 @@ impl TransactionLocks {
         self.grants().map(|(_, grant, at)| grant.date_ms.saturating_add(now.since(at).as_millis() as u64)).max()
     }
 
-    /// Counts one retry interval of waiting for a lagging local replica. Returns true if the transaction should release
-    /// its locks: after 2, 4, 8 ... intervals, or from 8 on if this node leads the range. An interval does not count if
-    /// the wait has moved on to a later range.
+    /// Records that the transaction has waited one more retry interval for the local replica of `range`, and returns whether it should
+    /// release its locks. It should whenever the count reaches a power of two, starting at 2, or at 8 if this node leads the range. An
+    /// interval is not counted if the transaction has meanwhile moved on to a range with a higher id.
     pub(super) fn has_lagged_too_long(&mut self, range: RangeId, outbox: &mut Outbox<'_>) -> bool {
         let is_led_here = outbox.ranges.leader(range) == Some(outbox.last_id.node);
         if self.lagging.replace(range).is_some_and(|before| before < range) {
@@ -428,8 +434,9 @@ impl TransactionLocks {
         (self.wanted, self.growths, self.offered) = (BTreeMap::new(), 0, Some(range));
     }
 
-    /// Asks the leader to keep a woken client first in its keys' wait queues until [`TransactionLocks::release_wait_queue_priority`]. The lock that
-    /// woke it ends with this attempt, which may still fail.
+    /// Asks the leader to keep a woken client first in its keys' wait queues until [`TransactionLocks::release_wait_queue_priority`] is
+    /// called. The lock granted with the wake-up lasts for only one attempt, so the client would otherwise lose its place if that attempt
+    /// failed.
     pub(super) fn keep_wait_queue_priority(&mut self, evaluation: &Evaluation, outbox: &mut Outbox<'_>) {
         if let Some(range) = self.offered.take()
             && let (Some((participant, _)), Some((locks, _))) = (self.asked.get(&range), evaluation.parts.get(&range))

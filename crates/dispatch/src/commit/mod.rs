@@ -153,7 +153,7 @@ impl Coordinator {
 
     fn begin_transaction(&mut self, now: Time, ranges: &mut RangeCache, active: ActiveTransaction) {
         let name = active.transaction.name();
-        // The transaction name may be taken: the client may have abandoned this request and sent another.
+        // Drop the transaction if its name is in use: the client may have abandoned this request and sent another.
         if let Entry::Vacant(place) = self.transactions.entry(name) {
             place.insert(active);
             self.drive_transaction(now, ranges, name, |active, context| active.transaction.begin_attempt(context));
@@ -275,7 +275,8 @@ impl Coordinator {
         self.drive_transaction(now, ranges, name, |active, context| active.unblock(with_error, context));
     }
 
-    /// Recovers a transaction whose record is overdue in a range that this node leads. `is_orphan` if its coordinator's process is gone for good.
+    /// Begins to recover a transaction whose record has stayed for too long in a range that this node leads. `is_orphan` is true if the
+    /// process that coordinated the transaction is permanently gone.
     pub(crate) fn recover_transaction(
         &mut self,
         now: Time,

@@ -19,16 +19,17 @@ pub(crate) enum Output {
     /// Ask a node's snapshot rate limiter for permission to block writers, or report that they are unblocked. The node
     /// may be this one, and the message may be lost.
     Pause(NodeId, Pause),
-    /// Evaluate a batch; then call [`Coordinator::handle_evaluated`](super::Coordinator::handle_evaluated).
+    /// Execute a transaction's commands without committing them, then pass the result to
+    /// [`Coordinator::handle_evaluated`](super::Coordinator::handle_evaluated).
     Evaluate(EvaluationRequest),
-    /// The evaluation for this transaction is no longer needed. Its result must not be passed in.
+    /// Stop executing this transaction's commands. The dispatcher must not pass their result to `Coordinator::handle_evaluated`.
     CancelEvaluation(TransactionName),
     /// Read the next chunk of a large value from its temporary file on another thread, then call
     /// [`Coordinator::handle_chunk_loaded`](super::Coordinator::handle_chunk_loaded) with this name.
     Load(TransactionName, dstore_transaction::PortionLoad),
     /// Pass the result of a request to the gateway.
     Outcome(Outcome),
-    /// Give a blocked client back to the range that it came from: the batch that would have served it has failed.
+    /// Return a blocked client to the range where it was waiting, because the batch that tried to pop an element for it has failed.
     Return(RangeId, Member),
     /// Give the gateway a Pub/Sub message, or details that accompany the next result, such as a routing hint.
     Tell(Told),
@@ -61,7 +62,7 @@ impl Outbox<'_> {
         self.outputs.push_back(Output::Outcome(request.outcome(result)));
     }
 
-    /// Refuses a request, and tells its gateway how to go on.
+    /// Refuses a request, and sends the client's node a `hint` on how to route the retry.
     pub(super) fn refuse(&mut self, request: Request, why: Refused, hint: Hint) {
         self.outputs.push_back(Output::Tell(Told::Hint(request.reply_to, hint.into())));
         self.answer(request, Err(why));

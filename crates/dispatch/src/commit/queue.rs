@@ -37,8 +37,8 @@ const CONTENDED_KEY_TTL: Duration = Duration::from_secs(1);
 /// The most contended keys that a queue remembers.
 const CONTENDED_KEYS_MAX: usize = 64;
 
-/// After this many single-range batches in a row, the leader stops forwarding single-range writes to the queue.
-/// Executing them directly is cheaper.
+/// After this many consecutive batches have each used only one range, the leader stops redirecting single-range writes to the queue. It is
+/// then cheaper for the leader to execute these writes directly.
 const SINGLE_RANGE_BATCHES_MAX: u32 = 4;
 
 /// A queue of contending requests, with the conflict history that decides which keys its next batch locks.
@@ -49,7 +49,8 @@ pub(super) struct BatchQueue {
     pub(super) running: Option<TransactionName>,
     /// Whether the last batch has met a conflict.
     pub(super) has_conflicted: bool,
-    /// Subtracted from the maximum batch size. On a saturated node, a large batch times out and its requests run alone.
+    /// This queue's batches hold at most `BATCH_REQUESTS_MAX` minus this many requests. The limit shrinks because a large batch can time
+    /// out on a saturated node, and each of its requests must then run as its own transaction.
     pub(super) size_reduction: usize,
     /// Additional keys for the next batch to lock, learned from conflicts.
     wanted: BTreeMap<RangeId, Locks>,
@@ -108,7 +109,8 @@ impl BatchQueue {
         is_repeated
     }
 
-    /// A repeatedly contended key of the request, with its range, if that range has a lower id than `home`.
+    /// Looks for a range to redirect the request to: one that has a lower id than `home`, and owns a key of the request that has conflicted
+    /// repeatedly. Returns the range and the key.
     pub(super) fn lower_contended_range(
         &self,
         now: Time,
@@ -137,9 +139,9 @@ impl BatchQueue {
         locks.iter().for_each(|(range, locks)| self.wanted.entry(*range).or_default().join(locks));
     }
 
-    /// The locks and applied timestamps that a batch needs before it executes. It locks its keys in the queue's own
-    /// range, which is usually led here. Otherwise a single-range write of a hot key would always come between its
-    /// reads and its Prepare.
+    /// Returns the locks that a batch must take, and the timestamps that local replicas must apply, before the batch executes. The batch
+    /// locks its keys in the queue's own range, which this node usually leads. Without these locks, single-range writes would keep changing
+    /// a hot key between the batch's reads and its Prepare.
     pub(super) fn locks_for_batch(
         &mut self,
         now: Time,

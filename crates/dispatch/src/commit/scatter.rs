@@ -19,8 +19,8 @@ use super::outbox::Outbox;
 use crate::cache::RangeCache;
 use crate::divide::{self, DividedCommand, ReplyMerge, split_read_by_range};
 
-/// After this many scatter attempts, the coordinator evaluates a read itself. The first attempt may use a timestamp
-/// that is long outdated.
+/// After this many failed scatter-gather attempts, the coordinator executes a read itself. Several attempts are allowed because the first
+/// may use a long-outdated timestamp.
 const SCATTER_ATTEMPTS_MAX: u32 = 3;
 
 /// The outcome of one scatter-gather read.
@@ -37,7 +37,7 @@ impl ScatterOutcome {
         member.inner.request.batch.stopwatch.note_answer(period, leader, &[]);
     }
 
-    /// The request's work, if the read has succeeded.
+    /// Returns the request's commands if the read has succeeded.
     pub(super) fn succeeded_batch(&self) -> Option<&Batch> {
         if let ScatterOutcome::Done(member, _) = self { Some(&member.inner.request.batch) } else { None }
     }
@@ -47,8 +47,8 @@ impl ScatterOutcome {
 #[derive(Debug)]
 struct PendingRead {
     member: BatchMember,
-    /// For each command of the request: how its per-range replies merge, their positions in [`PendingRead::shares`], and the
-    /// order of its keys.
+    /// One entry for each command of the request. It holds the rule for merging the command's per-range replies, the positions of these
+    /// replies in [`PendingRead::shares`], and the order of the command's keys.
     items: Vec<(ReplyMerge, Range<usize>, Vec<usize>)>,
     /// For each per-range command, the positions of its reply fragments in [`ScatterGatherRound::pieces`].
     shares: Vec<Range<usize>>,
@@ -74,7 +74,7 @@ pub(super) struct ScatterGatherRound {
     pub(super) began: Time,
     /// The requests of this round. An entry becomes none when its request ends.
     readers: Vec<Option<PendingRead>>,
-    /// The ranges with a leader, in the order of their ids.
+    /// The commands to send to each range that has a leader, sorted by range id.
     ranges: Vec<RangeRequest>,
     pieces: Vec<Bytes>,
 }
@@ -150,7 +150,8 @@ impl ScatterGatherRound {
         self.ranges.is_empty()
     }
 
-    /// The requests without a result, each with a range that it may wait for.
+    /// Returns the requests that have no result yet. Each is paired with the first entry of `ranges`, as a guess at the range that it waits
+    /// for.
     pub(super) fn pending_requests(&self) -> impl Iterator<Item = (Option<RangeId>, &BatchMember)> {
         let range = self.ranges.first().map(|asked| asked.participant.range);
         self.readers.iter().flatten().map(move |reader| (range, &reader.member))

@@ -1,5 +1,5 @@
-//! [`LargeValueStaging`]: replicates the values that are too large for a Prepare ([`StagedRecords`]) ahead of it, under the
-//! transaction's locks.
+//! [`LargeValueStaging`]: replicates values that do not fit in a Prepare message ([`StagedRecords`]). They are sent before the Prepare,
+//! while the transaction holds its locks.
 //!
 //! The values are sent in chunks of one log entry each (*portions*). The next is sent when the previous one is
 //! committed. A chunk that was spilled to a file is loaded first.

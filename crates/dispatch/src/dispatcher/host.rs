@@ -69,8 +69,10 @@ pub enum Event {
     Told(Told),
     /// A lock request was just passed to this local range. The node should process the range's outputs now.
     Asked(RangeId),
-    /// This local client's `KV.BACKUP POINT` was just evaluated. If it takes a backup, the node must snapshot the engine now.
+    /// The dispatcher has just evaluated `KV.BACKUP POINT` for this local client. If the client is taking a backup, the node must snapshot
+    /// the storage engine now.
     Point(Origin),
-    /// A range that is led here was just read for the `KV.BACKUP POINT` of a client whose node has no replica of it.
+    /// The dispatcher has just read a range that this node leads, for a client's `KV.BACKUP POINT`. The client is connected to a node that
+    /// has no replica of that range.
     PointOf(Origin, RangeId),
 }

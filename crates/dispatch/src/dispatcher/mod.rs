@@ -35,7 +35,7 @@ use crate::status::{OpenTransaction, TransactionCounts};
 ///
 /// A `NodeError` from any method means that the engine has failed: the node must stop.
 pub struct Dispatcher {
-    /// The queues of the sessions, and the range cache.
+    /// Queues each session's commands and routes them to their ranges. It also owns the range cache.
     pub sender: Sender,
     coordinator: Coordinator,
     evaluations: Evaluations,
@@ -67,8 +67,8 @@ impl Dispatcher {
         }
     }
 
-    /// Sends a sub-batch (a connection's next commands for one target) to its leader or to the coordinator. Returns the request instead if
-    /// a range on this node must execute it.
+    /// Sends a sub-batch (a connection's next commands for one target) to a remote range leader or to the transaction coordinator. If the
+    /// target is a range on this node, returns the request for the caller to deliver.
     #[inline]
     pub fn send_sub_batch(&mut self, now: Time, lane: SessionLane) -> Option<(RangeId, Request)> {
         match self.sender.route_sub_batch(now, lane)? {
@@ -138,7 +138,8 @@ impl Dispatcher {
         }
     }
 
-    /// Forgets a range of which this node no longer has a replica or a span.
+    /// Removes a range's read state from the range cache. Call it when this node has neither a replica of the range nor a known key span
+    /// for it.
     pub fn forget_range(&mut self, now: Time, range: RangeId) {
         let cache = self.sender.ranges_mut();
         if cache.remove_read_state(range) {
@@ -146,8 +147,8 @@ impl Dispatcher {
         }
     }
 
-    /// Sets whether all nodes can work around unavailable ranges (feature level 11), and whether this node hears from a
-    /// majority of nodes.
+    /// Updates the coordinator's view of the cluster. `has_isolation` means that all nodes support working around unavailable ranges
+    /// (feature level 11). `hears_majority` means that this node is in contact with a majority of nodes.
     pub fn set_isolation_and_quorum(&mut self, has_isolation: bool, hears_majority: bool) {
         self.coordinator.set_isolation_and_quorum(has_isolation, hears_majority);
     }

@@ -25,7 +25,8 @@ impl Dispatcher {
         self.sender.has_output()
     }
 
-    /// Delivers the sender's outputs: messages and calls to `out`, and notices to the local ranges and the coordinator.
+    /// Drains the outputs of the `Sender`. Network messages and calls are appended to `out`. Notices about clients, such as a disconnect,
+    /// go to the local ranges and the coordinator.
     pub fn flush_sender_output(
         &mut self,
         now: Now,
@@ -49,8 +50,8 @@ impl Dispatcher {
         Ok(())
     }
 
-    /// Passes a node's notice that clients have left or were unblocked to a local range, and to the coordinator, which
-    /// may hold their forwarded requests.
+    /// Handles a notice from node `from` that clients have disconnected or were unblocked. The notice goes to the local replica of `range`,
+    /// and also to the coordinator, which may hold requests forwarded for those clients.
     pub fn handle_notice(
         &mut self,
         now: Now,
@@ -111,7 +112,7 @@ impl Dispatcher {
             self.pacers.handle_writer_pause(now.mono, pause);
         }
         for step in envelope.steps {
-            // This node lacks the range, so it does not vote. The coordinator's own node answers for merged ranges.
+            // Without a replica, this node cannot vote. If the range was merged away, the coordinator's node infers the answer.
             if ranges.replica(step.subject.range).is_none() {
                 self.route_answer_to_coordinator(from, Answer::new(step.subject, Verdict::NotLeader(())), out);
             }
@@ -120,8 +121,8 @@ impl Dispatcher {
         Ok(())
     }
 
-    /// Handles the result of a background job. [`Dispatcher::poll`] must have run since the last input: the coordinator
-    /// may have cancelled the job.
+    /// Handles the result of a background job. The caller must have run [`Dispatcher::poll`] since the dispatcher's last input, so that any
+    /// pending cancellation of the job has taken effect.
     pub fn handle_job_done(&mut self, now: Now, done: JobDone, ranges: &mut impl LocalRanges) -> Result<(), NodeError> {
         match done.0? {
             JobResult::Page(page) => {
@@ -167,7 +168,7 @@ impl Dispatcher {
         self.coordinator.handle_evaluated(now.mono, self.sender.ranges_mut(), name, evaluated);
     }
 
-    /// Passes the answer of a range that is led here to the coordinator on a node.
+    /// Routes a local range's answer to the transaction coordinator on node `to`, which may be this node.
     pub fn route_answer_to_coordinator(&mut self, to: NodeId, answer: Answer, out: &mut VecDeque<impl From<Output>>) {
         if to == self.me.node {
             return self.answers.push_back(answer);
@@ -192,15 +193,16 @@ impl Dispatcher {
         self.answers.len()
     }
 
-    /// Gives the coordinator all buffered answers but the first `count`. Used for answers that were just produced on this node.
+    /// Delivers the buffered answers to the coordinator, except for the first `count`, which stay buffered. The node uses this to deliver
+    /// only the answers that its own ranges have just produced.
     pub fn deliver_answers_after(&mut self, now: Time, count: usize) {
         for answer in self.answers.drain(count..) {
             self.coordinator.handle_answer(now, self.sender.ranges_mut(), answer);
         }
     }
 
-    /// Renews the leaders' permissions to commit forwarded blocking commands, and ends the commands that have lost
-    /// theirs. Called once a second.
+    /// A forwarded blocking command may commit only with a permit from the range leader that forwarded it. This method renews those
+    /// permits, and cancels each command whose permit is no longer valid. The node calls it once a second.
     pub fn renew_commit_permits(&mut self, now: Now, ranges: &mut impl LocalRanges) {
         let is_valid =
             |home, forwarded: &_| ranges.replica(home).is_some_and(|home| home.renew_commit_ticket(now, forwarded));
@@ -259,8 +261,8 @@ impl Dispatcher {
             FromCoordinator::Outcome(outcome) => return Ok(Some(Event::Outcome(outcome))),
             FromCoordinator::Tell(told) => return Ok(Some(Event::Told(told))),
             FromCoordinator::Step(_, step) if ranges.is_merged(step.subject.range) => {
-                // Only a cluster member may infer the answer: the range may have deleted the transaction records of a
-                // removed node.
+                // Infer the merged range's answer only while this node is a cluster member: ranges may delete a removed node's transaction
+                // records.
                 if ranges.is_member() {
                     self.coordinator.handle_answer(now.mono, self.sender.ranges_mut(), step.answer_of_gone_range());
                 }
@@ -268,7 +270,7 @@ impl Dispatcher {
             FromCoordinator::Step(to, step) if to == self.me.node => {
                 let (range, is_lock) = (step.subject.range, matches!(step.action, Some(Action::Lock(_))));
                 deliver_step_to_range(now, to, step, ranges)?;
-                // If the lock is granted at once, this batch's Prepare shares a log entry with the previous batch's commit.
+                // If the lock is granted immediately, this batch's Prepare shares a log entry with the previous batch's commit.
                 return Ok(is_lock.then_some(Event::Asked(range)));
             }
             FromCoordinator::Step(to, step) => {
@@ -349,7 +351,7 @@ impl Dispatcher {
 }
 
 fn deliver_step_to_range(now: Now, from: NodeId, step: Step, ranges: &mut impl LocalRanges) -> Result<(), NodeError> {
-    // Requests that are queued in the sender do not count as overload: they may be waiting for this very message.
+    // Only log or engine lag counts as overload. Requests queued in the `Sender` may be waiting for this message.
     let is_congested = ranges.lags();
     ranges
         .replica(step.subject.range)

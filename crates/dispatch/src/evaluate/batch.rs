@@ -68,7 +68,8 @@ struct BatchPass<'a, 'b> {
     results: Vec<MemberResult>,
     /// The keys that some command of the batch has deleted.
     deleted: Vec<Bytes>,
-    /// Set if a client tracks keys with NOLOOP. Maps each changed key to its writer, if it has only one and that client uses NOLOOP.
+    /// Maps each changed key to the client that wrote it, if that client is the key's only writer and uses `CLIENT TRACKING ... NOLOOP`.
+    /// The map exists only if some client in the batch uses NOLOOP.
     writers: Option<BTreeMap<Bytes, Option<Origin>>>,
 }
 
@@ -119,8 +120,8 @@ impl EvaluationInputs {
         Ok(self.with_participants(evaluation, shares, &assumptions, metadata.lock_scope(), data))
     }
 
-    /// Adds two key lists to each range's Prepare: the keys that blocked clients may wait for, and the keys written by
-    /// a single client with NOLOOP tracking.
+    /// Adds to each range's Prepare the written keys that blocked clients may be waiting for. Also adds the keys whose only writer uses
+    /// `CLIENT TRACKING ... NOLOOP`, since that client must not get invalidations for its own writes.
     fn add_key_lists_to_prepares(
         &self,
         shares: &mut [(Locks, Part)],
@@ -132,7 +133,7 @@ impl EvaluationInputs {
         for key in reused {
             shares[self.owner_position(&key).expect(SOURCES_COVER_ALL_KEYS)].1.reused.push(key);
         }
-        // The range that queued the batch needs no such list: the evaluation has seen all its blocked clients.
+        // The range that queued the batch needs no `served` list: the evaluation saw all clients blocked there.
         for (at, key) in served.into_iter().map(|key| (self.owner_position(&key).expect(SOURCES_COVER_ALL_KEYS), key)) {
             if self.all[at].range() != home {
                 shares[at].1.served.push(key);
@@ -182,7 +183,8 @@ impl<'a, 'b> BatchPass<'a, 'b> {
         self.block.bytes_len() + self.reply_bytes
     }
 
-    /// Runs requests until the budget is spent. Breaks if the evaluation must be repeated with fewer.
+    /// Evaluates the batch's requests in order until the batch's budget is spent. Returns `Break` if the batch must be evaluated again with
+    /// fewer requests.
     fn evaluate_members(
         &mut self,
         members: &[Member],
@@ -238,7 +240,7 @@ impl<'a, 'b> BatchPass<'a, 'b> {
                     result.blocks = true;
                 }
                 Some(item_result) => has_changed |= self.merge_item_result(member, item_result, &mut result),
-                // The batch runs again once the remote records are fetched. Go on, to find those that later commands need too.
+                // The batch will rerun after the fetch. Continue, to learn which remote records the later commands need.
                 None if self.data.has_unfetched_reads() => result.done.push(Done::Block(None)),
                 None => return Ok(Err(ExclusionReason::Unbatchable)),
             }
@@ -342,7 +344,8 @@ impl<'a, 'b> BatchPass<'a, 'b> {
         }
     }
 
-    /// Serves the known clients that are blocked on keys which the last command has written, as the range's leader would.
+    /// Serves the clients that are blocked on keys which the last command wrote, as the range's leader would. Only the clients listed in
+    /// `sources.waiters` are considered.
     fn serve_ready_keys(&mut self) -> Result<(), ViewError> {
         let mut ready = VecDeque::from(self.filled.take_ready_keys());
         while let Some(key) = ready.pop_front() {
@@ -386,7 +389,8 @@ impl<'a, 'b> BatchPass<'a, 'b> {
         result
     }
 
-    /// Serves the clients that are blocked on a key. False if the key may still have data for a client that this batch cannot serve.
+    /// Serves the clients that are blocked on a key. Returns false if data may remain in the key while a client that this batch cannot
+    /// serve is still waiting for it.
     fn serve_clients_blocked_on(&mut self, data_key: &Bytes) -> Result<bool, ViewError> {
         let waiters = &self.sources.waiters[data_key];
         for waiter in &waiters.first {
@@ -418,7 +422,8 @@ fn split_into_pairs(work: &Work) -> Work {
     Work::Block { watched: Vec::new(), commands: pairs.collect() }
 }
 
-/// Adds a change for each key that the batch has created and then deleted. WATCH, `KV.WATCH` and client caches must notice that.
+/// Adds a deletion to `changes` for each key that the batch created and then deleted. Such a key has no net change, but WATCH, `KV.WATCH`
+/// and client-side caches must still see it as modified.
 fn add_transient_keys(changes: &mut Changes, deleted: Vec<Bytes>) {
     for key in deleted {
         let place = changes.binary_search_by(|change| match change {

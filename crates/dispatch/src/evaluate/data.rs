@@ -27,12 +27,12 @@ use crate::evaluation::EvaluationStatus;
 
 /// A view of the whole key space for one run of the commands, made of local replicas and records fetched from other nodes.
 pub(super) struct ClusterView<'a> {
-    /// The node's engine, in the state that `sources` describe.
+    /// A view of this node's storage engine, at the applied states recorded in `sources`.
     local: &'a dyn View,
     sources: &'a EvaluationInputs,
     misses: RefCell<Misses>,
-    /// The unreachable range that caused the first miss, if any. Later misses may only follow from treating unfetched
-    /// records as absent.
+    /// Set if the first read of an unfetched record was in an unreachable range. Later such reads are not recorded here, because the
+    /// commands may have made them only after treating an earlier unfetched record as absent.
     lacking: Cell<Option<&'a RangeSource>>,
     /// The size of `misses` at the last call of [`ClusterView::should_continue`].
     seen: Cell<u64>,
@@ -116,15 +116,15 @@ impl<'a> ClusterView<'a> {
         self.lacking.take().is_some()
     }
 
-    /// Whether a long execution pass should go on. False if it lacks remote records but has found no further ones since
-    /// the last call: a record that is treated as absent may make a script loop.
+    /// Whether long-running commands should keep executing. Returns false if they need unfetched remote records and have asked for no new
+    /// ones since the last call. Unfetched records read as absent, which could make a script loop forever.
     pub(super) fn should_continue(&self) -> bool {
         let bytes = self.misses.borrow().bytes();
         self.seen.replace(bytes) < bytes || bytes == 0
     }
 
-    /// Classifies the outcome of the execution pass: a result, missing records, or an exceeded limit. `spent` is its
-    /// metered cost.
+    /// Decides whether one run of the commands produced a result, needs remote records to be fetched, or exceeded a limit. `spent` is the
+    /// metered cost of that run.
     pub(super) fn classify_pass(
         &self,
         evaluated: Result<EvaluationStatus, ViewError>,
@@ -251,9 +251,9 @@ impl RemoteRanges for ClusterView<'_> {
             .collect()
     }
 
-    /// Looks up the fetched result of a search on a remote range. The request is the lookup key, so it must not contain a time that changes
-    /// when the commands run again. The first request therefore assumes that nothing has expired. If that is wrong, the evaluation restarts
-    /// on a snapshot, with a fixed time.
+    /// Returns a remote range's response to a search request, or `None` if the response must still be fetched. Responses are keyed by the
+    /// encoded request, which must stay the same when the commands run again, so the request initially uses time 0, at which nothing has
+    /// expired. If the response shows that something has expired, the evaluation restarts on a snapshot with a fixed time.
     fn ask(&self, start: &[u8], shard_request: ShardRequest) -> Result<Option<ShardResponse>, ViewError> {
         let source = &self.sources.all[self.sources.owner_position(start).expect(SOURCES_COVER_ALL_KEYS)];
         let now_ms = Stamp::from_u64(self.sources.assumptions().stamp).ms();
@@ -301,7 +301,7 @@ impl SourceView<'_, '_> {
             let Some(stub) = Stub::decode(key, record) else { return visit(key, record) };
             match self.all.placeholder_for(stub).map_or_else(|| self.get(key), |record| Ok(Some(record))) {
                 Ok(Some(record)) => visit(key, &record),
-                // The value will be fetched. Visit its header meanwhile, so that a scan with a limit stops at the right record.
+                // The value is not fetched yet. Visit the header alone, so that a scan with a limit stops at the right record.
                 Ok(None) => visit(key, stub.head),
                 Err(error) => {
                     result = Err(error);
@@ -312,7 +312,8 @@ impl SourceView<'_, '_> {
         result.map(|()| gap)
     }
 
-    /// Scans the records that are local or already fetched. If the visitor wants more, requests the rest and returns false.
+    /// Scans the records that are local or already fetched. If the scan reaches unfetched records before `visit` stops it, marks the rest
+    /// of the span for fetching and returns false.
     fn scan_available(
         &self,
         span: Range<&[u8]>,
@@ -367,7 +368,8 @@ impl View for SourceView<'_, '_> {
         Ok(known.flatten())
     }
 
-    /// Treats the unfetched rest of a change feed as empty, so that one run of the command finds what to fetch from all ranges.
+    /// Scans the available records, and treats the unfetched part of the span as empty. One run of `KV.WATCH` can thus discover what it
+    /// must fetch from the change feeds of all ranges.
     fn scan(&self, span: Range<&[u8]>, direction: Direction, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
         self.scan_available(span, direction, visit).map(drop)
     }

@@ -27,7 +27,8 @@ pub(super) struct MergedFeeds<'b, 'a> {
     sources: &'a [RangeSource],
     /// The FROM version of a standalone `KV.WATCH`. Such a read is not validated, so it sees changes only up to `resolved_version`.
     cursor: Option<u64>,
-    /// The key prefixes whose change feeds were looked up. A prefix's position is the id of its merged change feed.
+    /// The key prefixes whose change feeds the commands have looked up. This view presents a prefix's per-range feeds as one feed, whose id
+    /// is the prefix's index in this list.
     prefixes: RefCell<Vec<Bytes>>,
     #[cfg(feature = "planted")]
     planted: Option<dstore_wire::Planted>,
@@ -81,7 +82,8 @@ impl<'b, 'a> MergedFeeds<'b, 'a> {
         }
     }
 
-    /// The prefix and the range states that a standalone `KV.WATCH ... FROM` has read; none for other work.
+    /// Returns the watched prefix and the applied state of each range that a standalone `KV.WATCH ... FROM` has read. Returns `None` for
+    /// any other request.
     pub(super) fn feed_read(&self) -> Option<FeedRead> {
         let (cursor, prefix) = (self.cursor?, self.prefixes.borrow().first()?.clone());
         let ranges = self
@@ -91,7 +93,7 @@ impl<'b, 'a> MergedFeeds<'b, 'a> {
         Some(FeedRead { complete_to: self.resolved_version(&prefix), prefix, cursor, ranges })
     }
 
-    /// The encoded keys of all prefixes that were looked up. They count as read.
+    /// Returns the span of encoded keys for each prefix whose change feed was looked up. These spans belong to the transaction's read set.
     pub(super) fn read_spans(&self) -> Vec<Range<Bytes>> {
         self.prefixes.borrow().iter().map(prefix_span).collect()
     }
@@ -115,7 +117,7 @@ impl<'b, 'a> MergedFeeds<'b, 'a> {
         Ok(self.sources_of_prefix(prefix).map(share).collect::<Result<Vec<_>, ViewError>>()?.into_iter().collect())
     }
 
-    /// Reads the change feed of `prefix` that is stored under the id `range`.
+    /// Reads from `source` the change feed that `range` keeps for `prefix`, if there is one.
     fn load_feed(&self, source: &'a RangeSource, range: RangeId, prefix: &[u8]) -> Result<Option<Feed>, ViewError> {
         LocalFeeds { view: &self.data.source_view(source), range }.feed_for_prefix(prefix)
     }
@@ -136,7 +138,7 @@ impl<'b, 'a> MergedFeeds<'b, 'a> {
     }
 
     fn scan_changes(&self, id: u64, first: u64, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
-        // A change feed that this work has created has no changes yet.
+        // An unknown id is a feed this request created, still empty.
         let Some(prefix) = self.prefixes.borrow().get(id as usize).cloned() else { return Ok(()) };
         let end = if self.cursor.is_some() { self.resolved_version(&prefix) + 1 } else { u64::MAX };
         let input = |source, range, Feed { id, .. }| FeedCursor {
@@ -205,7 +207,8 @@ impl View for MergedFeeds<'_, '_> {
         self.data.remote()
     }
 
-    /// KV.WATCH scans forward: all change feeds, or the changes of one from some version on.
+    /// Handles the two scans of `KV.WATCH`, both forward: listing all change feeds, and reading one feed's changes from a given version.
+    /// Other scans pass through to the underlying view.
     fn scan(&self, span: Range<&[u8]>, direction: Direction, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
         if span.start.first() != Some(&tag::FEED) {
             return self.data.scan(span, direction, visit);

@@ -18,7 +18,7 @@ pub(crate) enum JobResult {
     Pass { token: u64, result: Box<(PassOutcome, Cursors)>, is_long: bool },
     /// The response to another node's remote read.
     Page(Box<Page>),
-    /// The records that were fetched under this id were written to a temporary file, or that has failed.
+    /// The job that spills this evaluation's fetched records to a temporary file has ended, successfully or not.
     Spilled(Id),
     /// A chunk of this transaction's large values was read from a temporary file.
     Loaded(TransactionName),
@@ -30,14 +30,14 @@ pub(crate) enum JobResult {
 #[derive(Debug)]
 pub(crate) enum PassOutcome {
     Evaluated(EvaluationStatus),
-    /// The work exceeds its limit, waits for memory, or is no longer needed.
+    /// The commands stopped without a result, because they exceeded a limit, must wait for memory, or were cancelled.
     TooMuch,
     /// The work needs these records of remote ranges. The number is the metered cost of this run of the commands.
     Missed(Misses, u64),
 }
 
 impl JobDone {
-    /// Whether a command was evaluated that is too long for the event loop.
+    /// Whether this job evaluated a command that takes too long to run on the event loop.
     pub fn is_background_evaluation(&self) -> bool {
         matches!(self.0, Ok(JobResult::Pass { is_long: true, .. }))
     }

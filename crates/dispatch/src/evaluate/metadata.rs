@@ -21,14 +21,14 @@ use dstore_transaction::{KeySet, Locks};
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum MetadataLockScope {
     Nothing,
-    /// Only the scripts. New scripts do not raise the metadata version, so they can be stored while a change of users, settings or indexes is in
-    /// doubt.
+    /// Only the scripts are locked. Storing a new script does not raise the metadata version, so it can proceed while a transaction that
+    /// changes users, settings or indexes is still undecided.
     Scripts,
     All,
 }
 
 impl MetadataLockScope {
-    /// The metadata lock that is needed to validate that a record is absent.
+    /// Returns how much of the metadata range a transaction must lock after it has read `key` and found no record.
     fn for_absent_record(key: &[u8]) -> MetadataLockScope {
         match (is_code_or_index_key(key), is_script_key(key)) {
             (false, _) => MetadataLockScope::Nothing,
@@ -37,8 +37,8 @@ impl MetadataLockScope {
         }
     }
 
-    /// The locks in the metadata range for a transaction that leaves the metadata version unchanged. It can only write
-    /// new scripts.
+    /// Returns the locks that a transaction needs in the metadata range if it leaves the metadata version unchanged. The only metadata that
+    /// such a transaction can add is new scripts.
     pub(super) fn locks(self, part: &Part) -> Locks {
         let writes = if part.changes.is_empty() { KeySet::default() } else { KeySet::scripts() };
         let reads = match self {
@@ -70,14 +70,16 @@ pub(super) fn used_script_and_index_keys(reads: &KeySet) -> KeySet {
     code
 }
 
-/// Whether all ranges must see a change at once. True for any metadata change, except for storing or evicting single scripts.
+/// Whether a change must raise the metadata version, so that all ranges see the change atomically. This is true of every metadata change
+/// except storing or evicting individual scripts.
 pub(super) fn needs_metadata_version(change: &Change) -> bool {
     let Change::Sub { key, record } = change else { return false };
     let flushes_scripts = || record.is_none() && *key == library::key(Table::Counts, b"");
     key.first() == Some(&tag::LIBRARY) && (!is_script_key(key) || flushes_scripts())
 }
 
-/// The scripts, functions and indexes that changes remove or replace. A range that missed this would go on using the old ones.
+/// Returns the keys of the scripts, functions and indexes that `changes` remove or replace. A range that did not learn of these changes
+/// would keep using the old definitions.
 pub(super) fn removed_script_and_index_keys(changes: &[Change], view: &dyn View) -> Result<KeySet, ViewError> {
     let mut removed = KeySet::default();
     for change in changes.iter().filter(|change| needs_metadata_version(change)) {
@@ -94,7 +96,8 @@ pub(super) fn removed_script_and_index_keys(changes: &[Change], view: &dyn View)
 /// A view that derives from an evaluation's reads how much of the metadata range it must lock.
 pub(super) struct MetadataReadTracker<'a> {
     data: &'a dyn View,
-    /// The lock needed for the reads that the metadata version cannot validate: scans and absent records.
+    /// How much of the metadata range must be locked for the reads so far. Only scans and lookups of absent records can need a lock,
+    /// because the metadata version cannot validate them.
     extent: Cell<MetadataLockScope>,
 }
 

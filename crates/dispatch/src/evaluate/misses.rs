@@ -58,7 +58,8 @@ impl Misses {
         self.bytes >= MISS_LIST_BYTES_MAX
     }
 
-    /// Notes that the evaluation needs a range and assumes this span. Must precede `add_key` and `add_scan` for that range.
+    /// Records that the evaluation must fetch from `range`, which it expects to own `span`. Call this before `add_key` or `add_scan` for
+    /// that range.
     pub(crate) fn add_range(&mut self, range: RangeId, span: &Range<Bytes>) {
         self.ranges.entry(range).or_insert_with(|| RangeMisses { span: span.clone(), ..RangeMisses::default() });
     }
@@ -86,9 +87,9 @@ impl Misses {
         }
     }
 
-    /// Sets each scan's read-ahead. Scans that continue an earlier one share `far` bytes, and the others `near`. With
-    /// `widens`, also prefetches the neighbours of the last missed key, because scripts and sorted sets discover their
-    /// records one at a time.
+    /// Sets how many bytes each scan reads ahead. Scans that continue an earlier scan split `far` bytes evenly, and new scans split `near`
+    /// bytes. If `widens` is set, the neighbours of the last missing key are prefetched too, because scripts and sorted-set commands
+    /// discover the records they need one at a time.
     pub(crate) fn assign_read_ahead(mut self, near: u64, far: u64, widens: bool) -> BTreeMap<RangeId, RangeMisses> {
         if let Some((range, at)) = self.last.filter(|_| widens) {
             self.ranges.entry(range).and_modify(|wanted| wanted.prefetch_neighbours(at, self.last_takes_stub));

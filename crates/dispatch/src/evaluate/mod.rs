@@ -82,7 +82,7 @@ struct BackgroundTaskState {
 /// The result of trying to run a transaction's commands on the event loop.
 enum PassStart {
     Ended(PassOutcome),
-    /// The commands must run on another thread. `is_first` if the snapshot of a long-running evaluation was taken just now.
+    /// The commands must run on another thread. `is_first` is true if the evaluation is long-running and has just taken its snapshot.
     Elsewhere {
         sources: Box<EvaluationInputs>,
         data: EngineSnapshot,
@@ -106,7 +106,8 @@ pub(crate) struct Evaluations {
     shared_snapshots: FrozenSnapshots,
     /// The tasks that are on other threads.
     jobs: BTreeMap<u64, (Task, CancelOnDrop)>,
-    /// A semaphore by reference count: each long evaluation holds a clone, also while its large values are being replicated.
+    /// A semaphore that limits the number of long-running evaluations through its reference count. Each such evaluation holds a clone, and
+    /// keeps it while the large values that it wrote are being replicated.
     slots: Arc<()>,
     last_token: u64,
     /// An exclusive lower bound for the timestamps of new evaluations.
@@ -123,8 +124,8 @@ impl Task {
         self.request.batches().for_each(|batch| batch.stopwatch.note(self.since..now, Cause::Peer, self.sender));
     }
 
-    /// Records the time on a background thread as disk latency, unless the task ran there because it is long-running or reads a snapshot
-    /// shared by searches.
+    /// Reports the time that this task spent on a background thread as disk latency. Long-running tasks and tasks that use a shared search
+    /// snapshot are skipped, because they run in the background for other reasons.
     fn record_disk_latency(&mut self, now: Time) {
         let since = std::mem::replace(&mut self.since, now);
         if self.long.is_none() && self.request.snapshot.is_none() {
@@ -132,7 +133,7 @@ impl Task {
         }
     }
 
-    /// A copy of the scan cursors, for a run of the commands whose result may be discarded.
+    /// Copies the SCAN cursors for one run of the commands, so that discarding the run's result also discards its cursor changes.
     fn copy_cursors(&mut self, all: &mut Cursors) -> Cursors {
         let named =
             Vec::from_iter(self.request.batches().flat_map(|batch| &batch.items).flat_map(|item| item.work.cursors()));
@@ -191,7 +192,7 @@ impl Evaluations {
             task.record_disk_latency(now);
         }
         if let Some(task) = self.fetching.remove(&name) {
-            // Do not attribute the wait to the last sender: that node did answer.
+            // Do not blame the wait on `sender`, the last node that did answer.
             Task { sender: None, ..task }.record_fetch_latency(now);
         }
         self.fetches.end_evaluation(name);
@@ -211,7 +212,7 @@ impl Evaluations {
         self.fetches.handle_response(from, page);
     }
 
-    /// Whether no request waits for the event loop.
+    /// Whether the event loop has no queued evaluations, fetches or shared snapshots to attend to.
     #[inline]
     pub(crate) fn is_idle(&self) -> bool {
         self.new.is_empty()
@@ -343,8 +344,7 @@ impl Evaluations {
                 &self.fetches,
             )?));
         } else if let Some(long) = &mut task.long {
-            // The locks may be released as soon as the local snapshot is taken, so first pin snapshots of the locked
-            // remote ranges.
+            // Pin snapshots of the locked remote ranges first, because the locks may be released once the local snapshot is taken.
             let sources = bare.clone().with_fetched(&task.request, &self.fetches);
             let unfetched_ranges = sources.unfetched_ranges(&task.request);
             if !unfetched_ranges.is_empty() {
@@ -378,8 +378,8 @@ impl Evaluations {
         Ok(PassStart::Ended(pass?))
     }
 
-    /// Acts on the outcome of an execution pass: fetches the missing records, requeues the request as long-running, or
-    /// returns the result.
+    /// Handles the outcome of one run of a transaction's commands. It starts fetching the missing remote records, requeues the request as
+    /// long-running, or returns the result.
     fn handle_pass_outcome(
         &mut self,
         mut task: Task,
@@ -389,8 +389,7 @@ impl Evaluations {
         let evaluated = match pass {
             PassOutcome::Evaluated(evaluated) => Some(evaluated),
             PassOutcome::TooMuch => {
-                // The retry pins snapshots of these remote ranges before it takes the local one, so that no later split
-                // or move fails it.
+                // Make the retry pin these remote ranges before its local snapshot, so that a later split or move cannot fail the retry.
                 for range in self.fetches.ranges(task.request.name) {
                     task.request.at_least.entry(range).or_default();
                 }
@@ -409,8 +408,8 @@ impl Evaluations {
         self.admit_result_or_requeue(task.request, task.long.map(|long| long.claim), evaluated)
     }
 
-    /// Returns the result if there is one and it fits the memory budget. Otherwise a single request is requeued as
-    /// long-running, and a batch is broken up.
+    /// Returns the evaluation's result if there is one and it fits the reply memory budget. Otherwise, requeues an unbatched request as
+    /// long-running, or reports that a batch has too many requests.
     fn admit_result_or_requeue(
         &mut self,
         request: EvaluationRequest,
@@ -436,7 +435,8 @@ impl Evaluations {
         }
     }
 
-    /// Handles the end of a run of commands on another thread. Returns the result, unless they must run again or were cancelled.
+    /// Handles the completion of a background job that ran a transaction's commands. Returns the result, or `None` if the commands must run
+    /// again or the evaluation was cancelled.
     pub(crate) fn handle_background_pass_done(
         &mut self,
         now: Time,
@@ -501,7 +501,7 @@ impl Evaluations {
     }
 }
 
-/// Whether eviction lags behind the writes to a database that this work may grow.
+/// Whether the request may add data to a database in which eviction is not keeping up with writes.
 fn is_throttled_by_eviction(request: &EvaluationRequest, pool: &NodeResources) -> bool {
     request.batches().any(|batch| may_grow_databases(batch, pool.size.throttled_databases()))
 }

@@ -13,10 +13,11 @@ use super::data::ClusterView;
 use super::sources::EvaluationInputs;
 use crate::evaluation::{Evaluation, EvaluationStatus};
 
-/// The reply is the time in milliseconds, and then id, first key and applied index of each range.
+/// Evaluates `KV.BACKUP POINT`. The reply holds the restore point's time in milliseconds, followed by each range's id, first key and
+/// applied log index.
 pub(super) fn evaluate_restore_point<'a>(sources: &'a EvaluationInputs, data: &ClusterView<'a>) -> EvaluationStatus {
     let number = |number: u64| Reply::Bulk(number.to_string().into());
-    // Leaders check an evaluation's wall-clock time only if it has an expiry time, so set one.
+    // Set a dummy expiry time: without one, leaders do not check the evaluation's wall-clock time.
     let assumptions = Assumptions { expires_at_ms: Some(u64::MAX), ..sources.assumptions().clone() };
     let mut evaluation = Box::new(Evaluation { is_point: true, ..Evaluation::default() });
     let mut reply = vec![number(Stamp::from_u64(assumptions.stamp).ms())];
@@ -26,8 +27,7 @@ pub(super) fn evaluate_restore_point<'a>(sources: &'a EvaluationInputs, data: &C
         let Some(range) = data.require_applied_state(source) else { continue };
         let (state, locks) = (source.applied_state(), Locks::shared(source.span().clone().into()));
         evaluation.locked_ranges.extend(state.has_locks.then_some(range));
-        // Also validate the metadata version: a prepared metadata change locks no user key, but the backup must have
-        // all of it or none.
+        // Validate the metadata version too. A prepared metadata change locks no user key, yet a backup must not contain only part of one.
         let used_code = Some((&KeySet::metadata_version()).into());
         let part = Part {
             assumptions: assumptions.clone(),

@@ -42,8 +42,8 @@ impl FrozenSnapshots {
         self.0.values().any(|frozen| frozen.name == name)
     }
 
-    /// Takes a cross-range snapshot for searches, which counts as a read of the snapshot's keys. The remote ranges are pinned before the
-    /// local engine snapshot is taken.
+    /// Takes a cross-range snapshot for searches to share. The transaction counts as having read all keys that the snapshot covers. It pins
+    /// snapshots of the remote ranges first, and then takes the local engine snapshot.
     pub(super) fn create_snapshot(
         &mut self,
         snapshot: &Arc<SharedSnapshot>,
@@ -54,7 +54,7 @@ impl FrozenSnapshots {
         let (sources, local) =
             (bare.clone().with_fetched(request, fetches), OverlayView::of_all_ranges(engine, IoMode::NonBlocking));
         let data = ClusterView::new(&local, &sources);
-        // The leaders must log the snapshot's time, because the searches may find keys expired.
+        // Searches may treat keys as expired at the snapshot's time, so the leaders must log that time.
         let assumptions = Assumptions { needs_time: true, ..sources.assumptions().clone() };
         // Any search or script may use the snapshot, so all scripts, functions and indexes count as read.
         let mut reads = KeySet::code();

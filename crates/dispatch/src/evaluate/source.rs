@@ -121,7 +121,8 @@ impl RangeSource {
         }
     }
 
-    /// Whether a prepared transaction is known to write one of these keys. Adds those that are single keys to `found`.
+    /// Whether a prepared transaction is known to write any key or span in `reads`. Conflicting keys that were read individually are
+    /// appended to `found`; conflicting spans are not.
     pub(super) fn collect_locked_keys(&self, reads: &KeySet, found: &mut Vec<Bytes>) -> bool {
         match &self.location {
             Location::Local(ownership, _) => {
@@ -167,8 +168,8 @@ pub(super) fn cover_key_space(all: &mut Vec<RangeSource>) {
         if end < start {
             all.insert(at, RangeSource::unknown(end.clone()..start.clone()));
         } else if end > start {
-            // Trim the earlier of two overlapping ranges. After a split that is its true span; after a merge its leader
-            // refuses the fetch.
+            // Trim the earlier of two overlapping ranges. After a split, the trimmed span is right; after a merge, the leader refuses to
+            // serve it.
             let (before, span) = (&all[at - 1], all[at - 1].span().start.clone()..start.clone());
             all[at - 1] = match before.range {
                 Some(range) if !before.is_local() => RangeSource::remote(range, span),

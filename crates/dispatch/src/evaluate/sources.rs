@@ -48,7 +48,8 @@ pub(super) struct EvaluationInputs {
     pub(super) all: Vec<RangeSource>,
     /// Whether all sources are replicas on this node.
     pub(super) are_local: bool,
-    /// Whether all sources are local and none overlays prepared changes, so that reads can go straight to the engine.
+    /// Whether reads can go straight to the storage engine. This holds if all ranges are local and none needs a prepared transaction's
+    /// writes overlaid on its data.
     pub(super) are_plain: bool,
     /// Whether every run of the commands reads the same engine snapshot, at the same wall-clock time.
     pub(super) are_frozen: bool,
@@ -102,7 +103,7 @@ impl EvaluationInputs {
         }
         let metadata = metadata?;
         cover_key_space(&mut all);
-        // A range without a leader would leave a whole batch in doubt. Marking it unreachable excludes the requests that need it.
+        // A leaderless range would leave the whole batch undecided. Mark it unreachable, so that requests needing it leave the batch.
         let is_leaderless = |it: &&mut RangeSource| {
             it.range().is_some_and(|range| range != METADATA_RANGE && cache.leader(range).is_none())
         };
@@ -151,7 +152,7 @@ impl EvaluationInputs {
         self
     }
 
-    /// The remote ranges of [`EvaluationRequest::at_least`] that were not asked yet.
+    /// Returns the remote ranges in [`EvaluationRequest::at_least`] from which the evaluation has not fetched anything yet.
     pub(super) fn unfetched_ranges(&self, request: &EvaluationRequest) -> Misses {
         let mut misses = Misses::default();
         for source in &self.all {
@@ -190,8 +191,8 @@ impl EvaluationInputs {
         &self.settings.limits
     }
 
-    /// Executes a batch once over these range states. If it exceeds its read limit and cannot be retried with a higher
-    /// one, the reply is an error.
+    /// Runs the transaction's commands once over these range states. If the commands exceed the read limit and cannot be retried with a
+    /// higher limit, the reply is an error.
     pub(super) fn run_pass<'a>(
         &'a self,
         batch: &Batch,
@@ -231,7 +232,7 @@ impl EvaluationInputs {
         let assumptions = Assumptions {
             versions: versions_used,
             expires_at_ms: read.earliest_expiry_ms().into_iter().chain(all_data.shard_deadline_ms.get()).min(),
-            // The leaders must log the timestamp, so that no later change gets a version below one that KV.WATCH has returned.
+            // The leaders must log this timestamp, so that later changes never get a lower version than `KV.WATCH` has returned.
             needs_time: needs_time || !data.read_spans().is_empty(),
             shows_versions: meter.shown_version() >= self.assumptions.stamp,
             is_staged: !staged.is_empty(),
@@ -335,7 +336,8 @@ impl EvaluationInputs {
         EvaluationStatus::Done(evaluation)
     }
 
-    /// Turns an exceeded limit into an error reply. Stale data may be the cause, so the leaders still validate the reads behind it.
+    /// Converts an outcome that exceeded a limit into an error reply with no writes. The leaders still validate the commands' reads,
+    /// because stale data may have caused the excess.
     fn map_limit_error_to_reply(
         &self,
         outcome: Result<(Outcome, NewValueRecords), ViewError>,
@@ -394,8 +396,8 @@ impl EvaluationInputs {
         Some(shares)
     }
 
-    /// Counts the first declared key as read if scripts have used no key at all. Some leader must validate the metadata version, and this key's
-    /// leader then does so. Otherwise the scripts would need the metadata range.
+    /// Adds the scripts' first declared key to the read set if the transaction accessed no key. At least one range leader must validate the
+    /// metadata version, and this key's leader then does so. Without this, the transaction would depend on the metadata range.
     pub(super) fn add_fallback_read_key<'a>(
         &self,
         commands: impl Iterator<Item = &'a Command>,
@@ -439,8 +441,8 @@ fn remote_user_ranges(cache: &RangeCache) -> Vec<RangeSource> {
         .collect()
 }
 
-/// The commit permission and deduplication record of a forwarded request, for the Prepare at the range that forwarded
-/// it. None for other requests.
+/// Builds the record that a forwarded request adds to the Prepare of the range that forwarded it. The record holds the request's commit
+/// permit (`ticket`) and any deduplication data. Returns `None` if the request was not forwarded.
 pub(super) fn forwarded_request_record(Member { request, ticket }: &Member, done: &[Done]) -> Option<ForwardedRequest> {
     let (batch, ticket) = (&request.batch, (*ticket)?);
     let record = (request.is_remembered && batch.writes()).then(|| encode_request_record(batch, done));

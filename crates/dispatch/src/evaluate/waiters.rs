@@ -12,8 +12,8 @@ use dstore_wire::Command;
 
 use crate::commit::Coordinator;
 
-/// The clients that are blocked at the range `home` on keys that a batch may write, by key. For a key outside that
-/// range, only the clients that were forwarded to it are known.
+/// Returns the clients that are blocked at the range `home` on keys that the batch may write, grouped by key. For a key outside `home`, the
+/// result includes only the clients whose requests were forwarded to `home`.
 pub(super) fn waiters_for_batch(
     home: &Range<impl Engine>,
     span: &std::ops::Range<Bytes>,

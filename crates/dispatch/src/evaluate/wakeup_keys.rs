@@ -80,7 +80,8 @@ impl<'a> WakeupKeys<'a> {
         self.overtook_waiter.take()
     }
 
-    /// Returns the keys that the batch wrote and then used again, and the written keys that known clients were blocked on.
+    /// Returns two sets of keys that the batch wrote. The first holds the keys that the batch accessed again and that have no known blocked
+    /// client. The second holds the keys on which a client was known to be blocked.
     pub(super) fn into_reused_and_awaited_keys(self) -> (BTreeSet<Bytes>, BTreeSet<Bytes>) {
         (self.reused.into_inner(), self.served)
     }
@@ -99,7 +100,8 @@ impl View for WakeupKeysView<'_> {
         self.below.announce(need);
     }
 
-    /// Every access to a key reads its main record first, so this sees all uses.
+    /// Reads a record, and notes the access if the key could wake a blocked client. Tracking `get` is enough, because every access to a key
+    /// reads the key's main record first.
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ViewError> {
         if let Some((key, is_due)) = self.filled.keys.get_key_value(key) {
             self.filled.record_access(key, *is_due);
@@ -111,7 +113,7 @@ impl View for WakeupKeysView<'_> {
         self.below.remote()
     }
 
-    /// Refuses a scan over several keys, which would lock them all for the whole batch.
+    /// Fails with `Locked` if the scan covers more than one user key, because the whole batch would then have to lock all those keys.
     fn scan(&self, span: Range<&[u8]>, direction: Direction, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
         let is_in_one_key =
             |head: &[u8]| span.end.starts_with(head) || key::prefix_successor(head).is_some_and(|it| it == span.end);
@@ -121,7 +123,7 @@ impl View for WakeupKeysView<'_> {
         self.below.scan(span, direction, visit)
     }
 
-    /// Refuses to count keys, which would lock them all for the whole batch.
+    /// Always fails with `Locked`, because counting keys would make the whole batch lock every key in the database.
     fn key_count(&self, _: u8) -> Result<u64, ViewError> {
         Err(ViewError::Locked)
     }

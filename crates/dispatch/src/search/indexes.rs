@@ -13,7 +13,8 @@ const CACHE_BYTES_MAX: usize = 4 << 20;
 /// The memory overhead of an entry or a span, besides its name or keys.
 const ENTRY_OVERHEAD_BYTES: usize = 96;
 
-/// After each conflict, this many searches of the index skip their optimistic attempt. So constant writes waste one evaluation in nine.
+/// After an optimistic search conflicts with a write, this many searches of the index skip the optimistic attempt. If the index is written
+/// constantly, only one search in nine then wastes an evaluation.
 const OPTIMISTIC_SKIPS_PER_CONFLICT: u32 = 8;
 const OPTIMISTIC_SKIPS_MAX: u32 = 1024;
 

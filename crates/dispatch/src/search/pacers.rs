@@ -14,7 +14,8 @@ use dstore_transaction::messages::{Pause, Subject};
 /// most a quarter of the time.
 const COOLDOWN_FACTOR: u32 = 3;
 
-/// Limits on the number of active rate limiters, and on the requests that wait at each. Further requests are admitted at once.
+/// The maximum number of active rate limiters, and of snapshot requests that wait at each limiter. A request beyond either limit is
+/// admitted without waiting.
 const RATE_LIMITERS_MAX: usize = 1024;
 const WAITING_SNAPSHOTS_MAX: usize = 1024;
 
@@ -30,7 +31,8 @@ struct SnapshotRateLimiter {
 pub(crate) struct SnapshotRateLimiters {
     shut: BTreeMap<u32, SnapshotRateLimiter>,
     admitted: VecDeque<Subject>,
-    /// The longest wait for the report that a snapshot has unblocked the writers, which may be lost. Also the longest cooldown.
+    /// How long a limiter waits for the report that a snapshot has stopped blocking writers. The wait is bounded because the report may be
+    /// lost. This duration also caps the cooldown between snapshots.
     patience: Duration,
 }
 

@@ -11,7 +11,7 @@ use dstore_range::eval::{Granularity, RecordingView, Settings};
 use dstore_storage::layout::Stamp;
 use prost::Message as _;
 
-/// A shard request may use as much memory as the fetched records of an evaluation, and at least this much.
+/// The lowest memory limit for searching one range. The actual limit is `fetched_bytes_max` or this value, whichever is larger.
 const MEMORY_BYTES_MIN: usize = 4 << 20;
 
 /// Searches one range on behalf of a search's coordinator.

@@ -19,7 +19,7 @@ const SHARED_SNAPSHOTS_MAX: usize = 8;
 struct WaitingSearches {
     snapshot: Arc<SharedSnapshot>,
     searches: Vec<TransactionName>,
-    /// The work of the first search, until the snapshot's transaction begins.
+    /// The request of the first search in this group. It is `None` once the transaction that takes the snapshot has begun.
     work: Option<Arc<Batch>>,
     is_open: bool,
 }
@@ -53,7 +53,7 @@ impl SharedSnapshots {
             && self.begun.iter().filter(|snapshot| snapshot.strong_count() > 0).count() < SHARED_SNAPSHOTS_MAX
     }
 
-    /// The next snapshot whose transaction may begin, with the work of its first search.
+    /// Returns the next snapshot whose transaction may begin, together with the request of the first search that waits for the snapshot.
     pub(crate) fn poll(&mut self) -> Option<(Arc<SharedSnapshot>, Arc<Batch>)> {
         if !self.has_work() {
             return None;

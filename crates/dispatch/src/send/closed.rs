@@ -16,7 +16,8 @@ const UNREPORTED_CONNECTIONS_MAX: usize = 1 << 20;
 #[derive(Default)]
 pub(super) struct ClosedConnections {
     pub(super) new: Vec<LaneId>,
-    /// Whether a newly closed connection was blocked: leaders must learn quickly that it takes no more data.
+    /// Whether a newly closed connection was waiting in a blocking command. If so, the leaders must be told quickly, so that they pop no
+    /// data for that connection.
     pub(super) is_urgent: bool,
     /// The closed connections that could not be reported to each range while it had no leader.
     missed: BTreeMap<RangeId, Vec<LaneId>>,

@@ -35,8 +35,8 @@ pub(super) struct ContentionRoutes {
     /// The ranges used by requests that have recently conflicted on a key that was not hot, each with the entry's expiry time.
     ranges: BTreeMap<RangeId, Time>,
     widespread_until: Option<Time>,
-    /// Write counters that find hot keys under widespread contention: a key hash and its count, in the slot of the
-    /// hash's lowest byte.
+    /// Counts writes per key, to find the hot keys when conflicts are spread over many keys. Each slot holds one key's hash and write
+    /// count, and the lowest byte of the hash selects the slot.
     written: BTreeMap<u8, (u64, u8)>,
     /// The keys whose blocked clients wait at another range's leader, each with that range and the entry's expiry time.
     awaited: BTreeMap<Box<[u8]>, (RangeId, Time)>,
@@ -61,8 +61,8 @@ impl ContentionRoutes {
         }
     }
 
-    /// Counts the keys that a forwarded request writes. Under widespread contention all writes are forwarded and no
-    /// longer conflict, so only counting finds the hot keys.
+    /// Counts a forwarded request's writes per key, to find hot keys. When contention is spread over many keys, all writes are forwarded
+    /// and stop conflicting, so conflicts no longer reveal which keys are hot.
     pub(super) fn record_written_keys(&mut self, now: Time, data_keys: impl Iterator<Item = KeyBuf>) {
         if self.widespread_until.is_none() {
             return;
@@ -84,8 +84,8 @@ impl ContentionRoutes {
         }
     }
 
-    /// Records that a blocking command on a key was forwarded to the range `home`. Cross-range writes of the key follow
-    /// it, so that one batch serves all clients in order.
+    /// Records that a blocking command on a key was forwarded to the leader of the range `home`. Cross-range writes of the key then go to
+    /// the same leader, so that one batch serves all clients in order.
     pub(super) fn record_forwarded_key(&mut self, now: Time, data_key: &[u8], home: RangeId) {
         if self.requested.len() < TRACKED_KEYS_MAX && data_key.len() <= KEY_BYTES_MAX {
             self.requested.insert(data_key.into(), (home, now + ROUTE_TTL));
@@ -122,8 +122,8 @@ impl ContentionRoutes {
         self.hot.contains_key(data_key)
     }
 
-    /// Under widespread contention on `range`: the one range that gets the writes of all contended ranges. With two
-    /// targets, their batches would keep meeting each other's locks.
+    /// Returns the range whose leader should coordinate writes to `range`, if `range` is affected by contention on many keys. All contended
+    /// ranges share one target, because the batches of two coordinators would keep conflicting with each other's locks.
     pub(super) fn target_for_contended_range(&self, range: RangeId) -> Option<RangeId> {
         self.ranges
             .keys()

@@ -14,7 +14,8 @@ use dstore_wire::{Done, SessionId, SessionLane, planted};
 use super::queue::SubBatchLocation;
 use super::{FinishedSubBatch, Sender, Target, send_unblock, sub_batches};
 
-/// The leader is asked about a sub-batch after this long without a sign of progress, or after a quarter of a shorter timeout.
+/// If a sub-batch shows no progress for this long, the sender asks the leader whether it is still working on it. The sender asks after a
+/// quarter of the request timeout if that is shorter.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(250);
 
 impl Sender {
@@ -28,7 +29,7 @@ impl Sender {
             // Resend a pending CLIENT UNBLOCK: it is lost if the range splits, merges or changes its leader.
             send_unblock((self.node, id), sub_batch, &self.router.ranges, &mut self.out);
             let Target::Range(range) = sub_batch.target else {
-                // The coordinator has its own deadlines, and knows which range is silent.
+                // Leave the timeout to the coordinator, which knows which range is not answering.
                 if sub_batch.place == SubBatchLocation::Here {
                     sub_batch.deadline = sub_batch.deadline.max(now + self.timeout);
                 }
@@ -82,7 +83,7 @@ impl Sender {
 
     /// Ends a sub-batch that is past its deadline.
     pub fn time_out_sub_batch(&mut self, now: Time, id: SessionLane) -> Option<FinishedSubBatch> {
-        // The requests behind this sub-batch may be for a healthy range. They then get a timeout of their own.
+        // If the next queued request is for another range, restart its timeout: that range may be healthy.
         let (target, queue) = (self.sub_batch(id)?.target, self.queues.get_mut(id)?);
         let is_for_other = queue.unsent().front().is_some_and(|(next, _)| self.router.target_of(&next.work) != target);
         if is_for_other && self.router.ranges.leaders().any(|(other, _)| Target::Range(other) != target) {
@@ -131,7 +132,8 @@ impl Sender {
         self.fail_sub_batch(id, &format!("UNCERTAIN the leader's answer cannot be read: {why}"), true)
     }
 
-    /// Ends a sub-batch with an error: for each item, or only for the first if the connection closes.
+    /// Fails a sub-batch, giving each of its requests the error `text`. If the outcome is unknown (`is_uncertain`), only the first request
+    /// gets the error, because the connection then closes.
     pub(super) fn fail_sub_batch(
         &mut self,
         id: SessionLane,

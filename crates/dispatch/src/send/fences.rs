@@ -1,4 +1,4 @@
-//! Keeps the Pub/Sub messages of a session's sub-batches in order, although each leader publishes its own.
+//! Keeps a session's Pub/Sub messages in order, even when its commands run on different leaders that publish independently.
 //!
 //! A sub-batch that may publish waits at an ordering barrier (a *fence*) if another node has executed the last such
 //! sub-batch. That node's gateway opens the fence once its peers have acknowledged its earlier messages.
@@ -73,7 +73,8 @@ impl Sender {
             .filter(|node| *node == self.node || self.ranges().leaders().any(|(_, leader)| leader == *node))
     }
 
-    /// The nodes whose messages must arrive before the gateway publishes for a session.
+    /// Returns the nodes that may still have undelivered Pub/Sub messages from this session. Those messages must arrive before this node
+    /// publishes the session's next message.
     pub fn pending_publisher_nodes(&self, id: SessionId) -> Vec<NodeId> {
         match self.ranges().ids_in_key_order() {
             [only] => Vec::from_iter(self.ranges().leader(*only)),
@@ -132,7 +133,7 @@ impl Sender {
         self.fences.last_number
     }
 
-    /// The next Pub/Sub ordering barrier that was requested from this node's own gateway.
+    /// Takes the next Pub/Sub ordering barrier that waits for the delivery of this node's own messages, rather than those of a peer.
     #[inline]
     pub fn poll_local_fence(&mut self) -> Option<Fence> {
         self.fences.local.pop_front()

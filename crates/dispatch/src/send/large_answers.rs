@@ -12,10 +12,11 @@ use prost::Message as _;
 use super::queue::{SubBatch, SubBatchLocation};
 use super::{FinishedSubBatch, Sender};
 
-/// The most chunks in flight. More would fill the connection to the leader, which then refuses answers.
+/// The maximum number of chunks that this node fetches concurrently. More chunks would fill the connection to the leader, and further
+/// responses on that connection would be refused.
 const CHUNKS_IN_FLIGHT_MAX: usize = 4;
 
-/// The large answers that are being fetched from leaders, or wait to be.
+/// The running and queued downloads of leaders' responses that are too large for one message.
 #[derive(Default)]
 pub(super) struct LargeAnswers {
     /// Answers that wait for memory, or for room below `CHUNKS_IN_FLIGHT_MAX`.
@@ -72,7 +73,7 @@ impl Sender {
             self.out.send(NodeId(answer.node), DISCARD.number, &answer);
             return None;
         };
-        // The call times out first, so that there is time left to send the sub-batch again.
+        // Allow twice the RPC's timeout, so that the sub-batch can still be resent if the RPC times out.
         sub_batch.deadline = now + 2 * timeout;
         if self.large_answers.running.len() >= CHUNKS_IN_FLIGHT_MAX || !fetching.claim.hold(fetching.total_bytes) {
             mark!(FetchWaitsForMemory);
@@ -115,7 +116,7 @@ impl Sender {
         None
     }
 
-    /// The sub-batch that waits for an answer, unless it was given up.
+    /// Returns the sub-batch that waits for the response being fetched, or `None` if the sub-batch no longer waits for it.
     fn sub_batch_of(&mut self, fetching: &LargeAnswer) -> Option<&mut SubBatch> {
         self.queues
             .get_mut(fetching.lane)?

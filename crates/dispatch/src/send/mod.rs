@@ -1,4 +1,5 @@
-//! [`Sender`]: sends the work of sessions to the leaders of its ranges, and resends it when leadership moves.
+//! [`Sender`] sends each session's commands to the leaders of the ranges that own their keys, and resends the commands when a leader
+//! changes.
 //!
 //! ```text
 //!  submit ──> Queue ──form──> SubBatch ──route──> Here ── complete_sub_batch ────────────> FinishedSubBatch
@@ -56,13 +57,14 @@ use crate::cache::{RangeCache, Route};
 
 /// Delay before a sub-batch without a leader is retried, unless an event triggers it earlier.
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
-/// The timeout of a call to a leader, after which the sub-batch is sent again. The sub-batch's own deadline may move.
+/// The timeout of an RPC to a leader, after which the sub-batch is resent. It is separate from the sub-batch's deadline, which may be
+/// extended while the RPC runs.
 const CALL_TIMEOUT: Duration = Duration::from_secs(3600);
 /// A completed sub-batch, with the results for its session.
 pub struct FinishedSubBatch {
     /// The request stream of the sub-batch.
     pub lane: SessionLane,
-    /// The sub-batch's work.
+    /// The requests that the sub-batch contained.
     pub batch: Arc<Batch>,
     /// The outcomes of the first items of the batch.
     pub outcomes: Vec<Done>,
@@ -90,7 +92,7 @@ impl Retries {
     }
 }
 
-/// Sends the work of each session to its ranges, in order and exactly once.
+/// Sends each session's commands to the ranges that own their keys, so that the commands execute in order and exactly once.
 pub struct Sender {
     node: NodeId,
     incarnation: Incarnation,
@@ -111,7 +113,8 @@ pub struct Sender {
     retries: Retries,
     large_answers: LargeAnswers,
     fences: PubSubFences,
-    /// The commands that scripts have called, as reported in the last answer of another node.
+    /// The Redis commands that scripts called while another node executed a sub-batch, with that sub-batch's request stream. Only the
+    /// report in the latest response is kept.
     called: Option<(SessionLane, Box<ScriptCalls>)>,
     closed: ClosedConnections,
     out: Outputs,
@@ -156,7 +159,7 @@ impl Sender {
         &self.router.ranges
     }
 
-    /// The range cache, to tell it of splits and merges.
+    /// Returns the range cache mutably, so that the caller can record splits and merges in it.
     #[inline]
     pub fn ranges_mut(&mut self) -> &mut RangeCache {
         &mut self.router.ranges
@@ -276,7 +279,8 @@ impl Sender {
                 return self.retries.due.push_back(id);
             }
             RefusalCode::Lost if sub_batch.is_recorded => sub_batch.maybe_executed |= sub_batch.batch.writes(),
-            // The outcome is ambiguous: the write ran here and its log entries are truncated, or it ran elsewhere and its reply is lost.
+            // The write may have committed: either it ran here and its log entries were truncated, or it ran remotely and its reply was
+            // lost.
             RefusalCode::Lost | RefusalCode::Forgotten if sub_batch.batch.writes() => {
                 return self.retries.in_doubt.push_back(id);
             }
@@ -285,7 +289,7 @@ impl Sender {
         self.retries.hold_for_retry(id, sub_batch);
     }
 
-    /// A call to a leader has ended.
+    /// Handles the response to an RPC that was sent to a leader, or the RPC's failure. Returns the sub-batch if this completes it.
     pub fn handle_reply(&mut self, now: Time, token: u64, result: Result<Bytes, Status>) -> Option<FinishedSubBatch> {
         if let Some(fetching) = self.large_answers.take_in_flight_fetch(token) {
             return self.handle_fetched_chunk(now, fetching, result);
@@ -297,7 +301,7 @@ impl Sender {
         let waiting = self.calls.remove(&token).and_then(|id| Some((id, self.queues.get_mut(id)?.sub_batch_mut()?)));
         let is_current = |place| matches!(place, SubBatchLocation::Sent { token: current, .. } if current == token);
         let Some((id, sub_batch)) = waiting.filter(|(_, sub_batch)| is_current(sub_batch.place)) else {
-            // The client is gone, or the sub-batch was given up or sent elsewhere.
+            // No one awaits this reply: the client left, or the sub-batch was abandoned or resent.
             if let Ok(Ok(Executed { kept: Some(answer), .. })) = result {
                 self.out.send(NodeId(answer.node), DISCARD.number, &answer);
             }
@@ -377,7 +381,8 @@ impl Sender {
         }
     }
 
-    /// Reroutes the sub-batches of each range that is gone to the range that has inherited its first key and its deduplication records.
+    /// Reroutes the sub-batches whose target range no longer exists. They go to the range that has inherited the removed range's first key
+    /// and deduplication records.
     pub fn reroute_removed_ranges(&mut self, now: Time) {
         let successors = self.router.ranges.take_successors();
         for (id, sub_batch) in sub_batches(&mut self.queues) {
@@ -476,7 +481,7 @@ impl Sender {
             let Some(sub_batch) = self.update_queue(id, Queue::clear) else { continue };
             self.cancel_local_sub_batch(id, &sub_batch);
             if sub_batch.batch.waiting_command().is_some() {
-                // Tell the remote leader at once, before it pops an element for the cancelled blocking command.
+                // Notify the remote leader immediately, before it pops an element for the cancelled command.
                 self.closed.is_urgent = true;
                 if self.queues.get_mut(id).is_some_and(|queue| std::mem::take(&mut queue.has_remote_state)) {
                     self.closed.new.push(id.id());

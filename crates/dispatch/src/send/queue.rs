@@ -1,4 +1,5 @@
-//! [`Queue`]: divides a session's work into [sub-batches](SubBatch), by the [`Router`].
+//! [`Queue`] groups a session's commands into [sub-batches](SubBatch), according to the destination that the [`Router`] chooses for each
+//! command.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -40,9 +41,11 @@ pub(super) struct SubBatch {
     pub(super) sent_at: Time,
     /// Whether a leader that never answered may have executed the sub-batch.
     pub(super) maybe_executed: bool,
-    /// The range and the highest term to which the sub-batch was sent. It never goes to an earlier term, whose leader would not know that it has run.
+    /// The range to which the sub-batch was sent, and the highest Raft term in which it was sent. The sender never resends it to the leader
+    /// of an earlier term, which would not know that the sub-batch has already run.
     pub(super) sent_to: Option<(RangeId, Term)>,
-    /// Whether the sub-batch writes and was sent to another node, which may have a deduplication record.
+    /// Whether a deduplication record may exist for the sub-batch. That is the case once a sub-batch with writes has been sent to another
+    /// node.
     pub(super) is_recorded: bool,
     /// Whether the sub-batch needs the leader because a follower could not answer it.
     pub(super) needs_leader: bool,
@@ -82,24 +85,27 @@ pub(super) enum SubBatchLocation {
     Held,
     /// At a range or the coordinator on this node.
     Here,
-    /// At the leader of a term on another node.
+    /// The sub-batch was sent to another node, the range's leader in `term`. `token` identifies the RPC.
     Sent { token: u64, leader: NodeId, term: Term },
-    /// Executed. Another node keeps the answer until it is fetched.
+    /// Another node has executed the sub-batch, but the response is too large for one message. That node keeps the response until this node
+    /// fetches it.
     Kept(KeptAnswer),
 }
 
-/// The work of one session. One sub-batch is in flight at a time, so its commands take effect in order.
+/// The pending commands of one request stream of a session. Only one sub-batch is in flight at a time, so the commands take effect in
+/// order.
 #[derive(Debug, Default)]
 pub(super) struct Queue {
-    /// Items that are in no sub-batch yet. A MULTI has the number under which `Watches` lists its keys.
+    /// The requests that are not yet part of a sub-batch. A MULTI block is paired with the number that identifies its watched keys in
+    /// `Watches`.
     unsent: VecDeque<(Item, Option<u64>)>,
     sub_batch: Option<SubBatch>,
     /// Bytes of the arguments of the unsent items and of the sub-batch.
     bytes: usize,
     /// The number of the last item that was finished or given up.
     last_number: u64,
-    /// Commands up to this sequence number must not join a cross-range transaction: a range may have a deduplication
-    /// record of them, or they were already excluded from one.
+    /// Commands up to this sequence number must not be combined into a cross-range transaction. Either a range may already have a
+    /// deduplication record for them, or they were excluded from such a transaction before.
     by_runs_until: u64,
     /// When the last sub-batch finished: the timeout of the items behind it starts then.
     pub(super) answered: Time,
@@ -156,7 +162,7 @@ impl Queue {
         blocks
     }
 
-    /// Lets the unsent items count as having arrived at `now`.
+    /// Sets the arrival time of all unsent requests to `now`.
     pub(super) fn reset_unsent_arrival_times(&mut self, now: Time) {
         for (item, _) in &mut self.unsent {
             item.arrived = now;
@@ -176,10 +182,10 @@ impl Queue {
         self.by_key_after.is_some()
     }
 
-    /// For each of the next items that may go in parallel, the position of its range in the range cache. Empty unless they concern several ranges.
+    /// Finds the commands at the head of the queue that may be sent in parallel, and returns the position of each command's range in the
+    /// range cache. The result is empty unless the commands go to at least two ranges.
     pub(super) fn next_parallel_run(&self, router: &Router) -> Vec<usize> {
-        // Commands up to `by_runs_until` stay in this stream: a range would not find their deduplication record under
-        // another stream's id.
+        // Keep commands up to `by_runs_until` in this request stream, because ranges look up deduplication records by the stream's id.
         let behind = self.by_key_after.unwrap_or(u64::MAX).max(self.by_runs_until);
         if router.ranges.ids_in_key_order().len() == 1 || self.sub_batch.is_some() || self.last_number < behind {
             return Vec::new();
@@ -200,8 +206,8 @@ impl Queue {
         lane.push(item, None, bytes);
     }
 
-    /// Forms the next sub-batch: the longest run of items for one range that may travel together. False if there is no work, or
-    /// a sub-batch in flight.
+    /// Builds the next sub-batch from as many consecutive requests as can be sent together to one destination. Returns false if no request
+    /// is queued, or if a sub-batch is already in flight.
     pub(super) fn form_sub_batch(
         &mut self,
         router: &Router,
@@ -219,7 +225,7 @@ impl Queue {
             let more = work.bytes();
             let wait = blocking_timeout(work);
             let is_full = items.len() >= BATCH_ITEMS_MAX || (bytes > 0 && bytes + more > BATCH_BYTES_MAX);
-            // A MULTI cannot share a sub-batch with an earlier WATCH, whose versions it must carry.
+            // A MULTI must carry the key versions that WATCH returns, so it goes in a later sub-batch.
             let needs_versions = has_watch && transaction.is_some();
             let is_apart =
                 || if target == Target::Coordinator { items.len() >= joined } else { router.target_of(work) != target };
@@ -239,7 +245,7 @@ impl Queue {
             }
             items.push(item);
             if let Some(wait) = wait {
-                // A blocking command travels alone. Its own timeout starts when the requests before it are answered.
+                // A blocking command gets its own sub-batch. Its timeout starts once all earlier requests are answered.
                 (items[0].arrived, deadline) = (start, deadline + wait);
                 xread = substitute_last_id_lookup(&mut items[0]);
                 break;
@@ -290,7 +296,7 @@ impl Queue {
         let Some(sub_batch) = self.sub_batch.take() else { return };
         let (items, rest) = sub_batch.batch.items.split_at(1);
         rest.iter().rev().for_each(|item| self.unsent.push_front((item.clone(), None)));
-        // After a split, the range cache names another range.
+        // After a split, the cache may map the key to a new range.
         let is_new = |target: &Target| {
             *target != Target::Coordinator && (*target != sub_batch.target || sub_batch.routing == Routing::ToHome)
         };
@@ -319,8 +325,8 @@ impl Queue {
         });
     }
 
-    /// Reroutes a sub-batch that has [met a conflict](dstore_wire::RefusalCode::Contended) to the leader that batches
-    /// the key's contenders, or else to the local coordinator.
+    /// Reroutes a sub-batch that was [refused because of a conflict](dstore_wire::RefusalCode::Contended). It goes to the leader that
+    /// combines the competing requests for the key into one transaction. If there is no such leader, it goes to this node's coordinator.
     pub(super) fn forward_to_contended_range(&mut self, router: &Router) {
         let Some(sub_batch) = &mut self.sub_batch else { return };
         let home = router.forward_target(&sub_batch.batch, sub_batch.contended.take());
@@ -383,7 +389,7 @@ fn blocking_timeout(work: &Work) -> Option<Duration> {
 
 /// Whether the work is a single command that does not block, and whose arguments show all its keys.
 fn is_nonblocking_with_known_keys(work: &Work) -> bool {
-    // Only the replicas of the key's range know the answer to these commands.
+    // Exclude these commands: only the key's replicas have its access statistics.
     let asks_for_uses = |id| matches!(id, CommandId::ObjectFreq | CommandId::ObjectIdleTime);
     let Work::One(command) = work else { return false };
     !command.may_wait()
@@ -433,7 +439,8 @@ pub(super) mod tests {
     /// A dummy range id for the sub-batches that go to the coordinator.
     const COORDINATOR: u64 = 0;
 
-    /// Range, first number and length of each sub-batch, with range 2 from `h` and range 3 from `p`.
+    /// Queues the commands in `lines`, and returns the range, first sequence number and length of each resulting sub-batch. Range 2 starts
+    /// at the key `h`, and range 3 at the key `p`.
     fn sub_batches(lines: &[&'static str], outcomes_max: usize) -> Vec<(u64, u64, usize)> {
         let mut router = Router { ranges: crate::cache::RangeCache::new(RangeId(1)), homes: Default::default() };
         let (mut queue, mut sub_batches) = (Queue::default(), Vec::new());

@@ -21,11 +21,11 @@ const CROSS_RANGE_RUNS_MIN: usize = 3;
 pub(crate) enum Target {
     /// The leader of a range, on any node.
     Range(RangeId),
-    /// This node's coordinator. It takes the work that no single range can do.
+    /// This node's transaction coordinator, which runs the requests that no single range can execute.
     Coordinator,
 }
 
-/// Routes work by the ranges of its keys and by the recent contention on them.
+/// Chooses where to send a request, based on the ranges that own its keys and on recent conflicts over those keys.
 #[derive(Debug)]
 pub(super) struct Router {
     pub(super) ranges: RangeCache,
@@ -48,7 +48,7 @@ impl Router {
     pub(super) fn cross_range_prefix_len<'a>(&self, items: impl Iterator<Item = &'a Item>) -> usize {
         let (mut count, mut runs, mut last) = (0, 0, None);
         for place in joining(items).map(|item| self.owner_position(&item.work)) {
-            // An item that needs several ranges would be a transaction anyway.
+            // A cross-range request counts double, since it needs a transaction anyway.
             runs += if place.is_none() { 2 } else { usize::from(place != last) };
             (count, last) = (count + 1, place);
         }
@@ -64,8 +64,8 @@ impl Router {
     #[inline(never)]
     pub(super) fn initial_forward_target(&self, batch: &Batch) -> Option<RangeId> {
         if let Some(taker) = batch.blocking_pop() {
-            // Send all consumers of the same keys to the lowest of their ranges. A push can then serve one without
-            // asking other nodes.
+            // Send all consumers of these keys to the keys' range with the lowest id, so that a push can serve a consumer without asking
+            // other nodes.
             let names = Wait::of(taker.spec, &taker.args)?.keys;
             let home =
                 names.iter().map(|name| self.ranges.target_range_for_key(&key::encode_buf(taker.db, name))).min();
@@ -89,8 +89,9 @@ impl Router {
         }
     }
 
-    /// The range whose leader should coordinate a contended cross-range request: the lowest id among `contended` and the ranges known to
-    /// serialize the request's keys. `None` if there is no such range with a leader, or the request cannot be forwarded.
+    /// Chooses the range whose leader should coordinate a contended cross-range request. The candidates are `contended` and the ranges to
+    /// which other requests for the same keys are forwarded, and the lowest id wins. Returns `None` if there is no candidate, the chosen
+    /// range has no leader, or the request cannot be forwarded.
     pub(super) fn forward_target(&self, batch: &Batch, contended: Option<RangeId>) -> Option<RangeId> {
         let writes = batch.writes();
         let home_for = |data_key: &[u8]| {
@@ -101,7 +102,7 @@ impl Router {
                 .or_else(|| self.homes.is_hot(data_key).then(|| self.ranges.target_range_for_key(data_key)))
         };
         let keys = || (!self.homes.is_empty()).then(|| batch.data_keys()).into_iter().flatten();
-        // Prefer a hot key's range: all nodes agree on it, while only some may have detected widespread contention.
+        // Prefer a hot key's range, which all nodes agree on. Only some nodes may have detected widespread contention.
         let crowded = || {
             keys()
                 .filter(|_| writes)
@@ -118,7 +119,8 @@ impl Router {
         self.owner_position(work).map(|at| self.ranges.ids_in_key_order()[at])
     }
 
-    /// The position in `RangeCache::ids_in_key_order` of the one range that can do the work; none if the work needs a coordinator.
+    /// Returns the position in `RangeCache::ids_in_key_order` of the range that can execute the request on its own. Returns `None` if the
+    /// request needs a transaction coordinator.
     pub(super) fn owner_position(&self, work: &Work) -> Option<usize> {
         let mut owner = None;
         let mut is_with_others = |at: usize| *owner.get_or_insert(at) == at;

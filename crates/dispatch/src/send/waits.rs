@@ -15,7 +15,7 @@ impl SubBatch {
     pub(super) fn record_wait_time(&self, now: Time, told: &[Wait]) {
         let stopwatch = &self.batch.stopwatch;
         match self.place {
-            // A range on this node notes its waits by itself, unless it has lost its leadership or its quorum.
+            // Count this as waiting for a leader: a local leader that has a quorum records its own wait times.
             SubBatchLocation::Held | SubBatchLocation::Here => stopwatch.note_until(now, Cause::Leader, None),
             SubBatchLocation::Sent { leader, .. } => stopwatch.note_answer(self.sent_at..now, Some(leader), told),
             SubBatchLocation::Kept(answer) => stopwatch.note_answer(self.sent_at..now, Some(NodeId(answer.node)), told),
@@ -26,7 +26,7 @@ impl SubBatch {
 impl Sender {
     /// Sets the threshold for slow requests. If `slow_after` is `None`, no request counts as slow.
     pub fn set_slow_request_threshold(&mut self, slow_after: Option<Duration>) {
-        // Use half the threshold, because a leader on another node cannot know how long the network takes.
+        // Halve the threshold to allow for network time, which a remote leader cannot measure.
         self.late_after_ns = slow_after.and_then(|after| u64::try_from(after.as_nanos() / 2).ok()).unwrap_or(u64::MAX);
     }
 

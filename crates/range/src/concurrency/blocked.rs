@@ -36,7 +36,8 @@ use crate::scheduler::{ResumeAction, Scheduler, Task, WaitReason};
 /// A client's position in a key's wait queue: its arrival time, then the token (id) of its batch.
 pub(crate) type QueuePosition = (Time, Token);
 
-/// The blocked clients, indexed by key and by deadline: batches that wait here with [`WaitReason::Key`], and clients that wait at coordinators.
+/// The clients that wait in blocking commands, indexed by key and by deadline. A client's command waits either at this leader, with
+/// [`WaitReason::Key`], or at a transaction coordinator.
 #[derive(Debug, Default)]
 pub(crate) struct BlockedClients {
     clients: BTreeMap<Token, BlockedClient>,
@@ -46,16 +47,18 @@ pub(crate) struct BlockedClients {
     deadlines: BTreeSet<(Time, QueuePosition)>,
     /// The clients of XREADGROUP CLAIM, by their [`claim_interval`]. One timer serves them all.
     claimers: BTreeSet<(Duration, Token)>,
-    /// When the keys of the `claimers` were last marked as ready.
+    /// When the timer that re-evaluates the XREADGROUP CLAIM clients last fired.
     claimed_at: Time,
     /// The ready keys: written keys whose blocked clients must be evaluated again. `is_ready` prevents duplicates.
     ready: VecDeque<Bytes>,
     is_ready: BTreeSet<Bytes>,
     /// Keys with new data whose first blocked client waits for a lock.
     behind_locks: Vec<Bytes>,
-    /// Number of changes that may concern a waiting client.
+    /// Counts how often a key with blocked clients was marked as ready. A client's cached result is valid only while this counter is
+    /// unchanged.
     changes: u64,
-    /// The number of blocked clients whose requests a leader has forwarded to its node's coordinator.
+    /// The number of blocked clients with forwarded requests. Such a request was sent to a range's leader, which passed it to the
+    /// transaction coordinator on the leader's node.
     forwarded_requests: usize,
     /// The number of clients blocked in XREADGROUP.
     of_groups: usize,
@@ -72,11 +75,12 @@ struct BlockedClient {
     claim_interval: Option<Duration>,
     /// The reply after a timeout.
     nothing: Reply,
-    /// The value of `BlockedClients::changes` at the client's last evaluation, and the result of that evaluation.
+    /// Caches why the client stayed blocked at its last evaluation. The cached reason is valid while `BlockedClients::changes` equals the
+    /// stored number.
     found: Option<(u64, StillBlockedReason)>,
     /// If the client waits at a coordinator instead of here: the identity of its transaction, and the kind of key that it needs.
     remote: Option<(Subject, WakeCondition)>,
-    /// The range whose leader has forwarded the client's request to the coordinator, if any.
+    /// Set if the client's request reached the transaction coordinator through a range's leader. The value is that range's id.
     home: Option<RangeId>,
 }
 
@@ -84,7 +88,7 @@ struct BlockedClient {
 pub(crate) struct RemoteWait {
     pub(crate) keys: Vec<Bytes>,
     pub(crate) kind: WakeCondition,
-    /// The range whose leader has forwarded the client's request to the coordinator, if any.
+    /// Set if the client's request reached the transaction coordinator through a range's leader. The value is that range's id.
     pub(crate) home: Option<RangeId>,
     /// How often to re-evaluate an XREADGROUP CLAIM: see [`claim_interval`].
     pub(crate) claim_interval: Option<Duration>,
@@ -103,8 +107,8 @@ impl BlockedClients {
     /// Records a change to a key, or to all keys of a database.
     pub(super) fn record_change(&mut self, change: &Change) {
         match change {
-            // A deleted key matters only to XREADGROUP. Ignore it otherwise: a cross-range batch that pushes and pops
-            // an element ends in a deletion, and a wake-up would delay readers until the commit is applied.
+            // Only XREADGROUP needs to wake on a deletion. A cross-range batch that pushes and pops an element also deletes the key, and
+            // waking clients then would delay readers until the commit is applied.
             Change::Key { record: None, .. } if self.of_groups == 0 => {}
             Change::Key { key, .. } => self.signal_key_ready(key),
             Change::Emptied { db } => {
@@ -149,8 +153,8 @@ impl BlockedClients {
         self.claimers.insert((interval, token));
     }
 
-    /// Marks the keys of the XREADGROUP CLAIM clients as ready, if their timer is due. Skipped while any key is still ready, because
-    /// the last clients of a long queue would starve.
+    /// Schedules the XREADGROUP CLAIM clients for re-evaluation when their timer is due, by marking their keys as ready. The round is
+    /// skipped if any ready key is still unprocessed. Otherwise the clients at the end of a long queue could starve.
     pub(crate) fn signal_due_stream_claims(&mut self, now: Time) {
         if self.next_stream_claim_at().is_none_or(|next| now < next) {
             return;
@@ -254,7 +258,8 @@ impl BlockedClients {
         self.clients.get(&token)?.home
     }
 
-    /// The range whose leader has forwarded both the first and the last client blocked on a key; `None` if no one range has.
+    /// Returns the range whose leader forwarded the requests of the clients blocked on a key. Only the first and the last client are
+    /// checked, and the result is `None` unless the same range forwarded both.
     pub(crate) fn forwarding_range_of_key(&self, data_key: &[u8]) -> Option<RangeId> {
         let mut homes = self.waiters_for_key(data_key).map(|token| self.forwarding_range_of_client(token));
         homes.next()?.filter(|first| homes.next_back().is_none_or(|last| last == Some(*first)))
@@ -371,6 +376,7 @@ pub(crate) enum WakeOutcome {
     Found(StillBlockedReason),
     /// Try again when locks are released.
     Locked,
-    /// Try again when the next log entry is opened, or when the client's data is in memory.
+    /// The leader cannot serve the client yet, and must try again later. For example, the current log entry is full, or the client's data
+    /// must first be read from disk.
     NotYet,
 }

@@ -25,8 +25,8 @@ pub(crate) struct KeyChangeHistory {
     batch: Option<Arc<Id>>,
     /// Whether changes are recorded even while the history is not pinned.
     is_permanent: bool,
-    /// While a background write pins the history: the write's read timestamp, and the keys of all later changes that were dropped from
-    /// `changes`.
+    /// Lets a background write validate its reads even after old entries are evicted from `changes`. It holds the write's read timestamp,
+    /// and the keys of the evicted changes that are newer than that timestamp.
     pin: Option<(Stamp, KeySet)>,
 }
 
@@ -62,7 +62,8 @@ impl KeyChangeHistory {
         KeyChangeHistory { begins, changes: VecDeque::new(), bytes: 0, batch: None, is_permanent: true, pin: None }
     }
 
-    /// A history that records changes only while it is pinned. An unsplit range validates nothing but its own background writes.
+    /// Creates a history that records changes only while a background write pins it. This is enough for an unsplit range, where only
+    /// background writes need their reads validated.
     pub(crate) fn recording_only_when_pinned() -> KeyChangeHistory {
         KeyChangeHistory { is_permanent: false, ..KeyChangeHistory::new(Stamp::from_u64(u64::MAX)) }
     }
@@ -121,7 +122,8 @@ impl KeyChangeHistory {
         }
     }
 
-    /// Whether these keys are certainly unchanged since the timestamp `since`, ignoring the changes of the batches in `after`.
+    /// Whether the history proves that none of `keys` has changed after the timestamp `since`. Changes made by the cross-range batches
+    /// listed in `after` are ignored.
     pub(super) fn is_unchanged(&self, keys: &KeySet, since: Stamp, after: &[Id]) -> bool {
         let older_are_unchanged = self.begins <= since
             || self.pin.as_ref().is_some_and(|(pinned, older)| *pinned <= since && !older.meets(keys));

@@ -28,7 +28,7 @@ impl From<Id> for LockHolder {
 pub(crate) enum LockOwner {
     /// An unreplicated lock.
     Unreplicated(LockHolder),
-    /// A prepared transaction. Only these locks are in the log too.
+    /// A prepared transaction. It is the only kind of owner whose locks are also stored in the Raft log.
     Prepared(Id),
     /// Reserves keys for a woken client, which stays first in their wait queues since its transaction may need several attempts.
     /// Single-range commands and other blocked clients wait for the reservation. Requests for unreplicated locks ignore it, so the woken
@@ -103,8 +103,9 @@ impl LockTable {
             && (!locks.only_pause_range() || self.owners.keys().any(|owner| self.blocks(*owner, locks)))
     }
 
-    /// Whether `locks` must wait for `owner`. A metadata change does not wait for in-doubt transactions, unless they change metadata too:
-    /// those transactions were evaluated before the change, and keep their keys locked until they end.
+    /// Whether a request for `locks` must wait for `owner`. A metadata change does not wait for an in-doubt transaction, unless that
+    /// transaction also changes metadata. This is safe because the transaction was evaluated before the change, and its keys stay locked
+    /// until it ends.
     fn blocks(&self, owner: LockOwner, locks: &Locks) -> bool {
         self.locks_of(owner).is_some_and(|held| match owner {
             LockOwner::Turn(_) => false,
@@ -155,7 +156,7 @@ impl LockTable {
             })
     }
 
-    /// Whether the work that waits for locks must be tried again.
+    /// Whether locks may have become available, so that the leader must retry the requests that wait for locks.
     pub(super) fn has_released_locks(&self) -> bool {
         self.has_released
     }

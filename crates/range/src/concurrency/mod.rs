@@ -1,4 +1,5 @@
-//! [`ConcurrencyManager`]: decides which work may use a key of the range, and in which order. See `docs/internals/concurrency.md`.
+//! [`ConcurrencyManager`] decides which commands and transactions may use a key of the range, and in which order. See
+//! `docs/internals/concurrency.md`.
 //!
 //! It owns the lock table, the queue of unreplicated locks, the history of changes, and the blocked clients. It logs nothing and reads no data.
 //!
@@ -48,7 +49,7 @@ pub(crate) struct ConcurrencyManager {
 
 /// The result of [`ConcurrencyManager::validate_reads_and_unlock`].
 pub(crate) struct Validation {
-    /// Whether all keys that the work has read are unchanged since its evaluation.
+    /// Whether every key that the transaction or background write read is unchanged since that read.
     pub(crate) is_unchanged: bool,
     /// Whether the transaction still held its unreplicated lock, which gives it priority over queued lock requests.
     pub(crate) was_locked: bool,
@@ -59,7 +60,7 @@ pub(crate) struct Validation {
 pub(crate) enum Blocker {
     /// A prepared transaction whose outcome is overdue.
     InDoubt(Id),
-    /// A background write or a long transaction.
+    /// The locks belong to a write that is being evaluated in the background, or to a long-running transaction.
     LongWork(LockOwner),
 }
 
@@ -67,7 +68,7 @@ pub(crate) enum Blocker {
 pub(crate) enum LockStatus {
     /// The unreplicated lock has ended, or was never asked for.
     Ended,
-    /// The unreplicated lock waits for its keys or for data.
+    /// The lock is not granted yet. The request is queued behind other locks, or its client is blocked until data arrives.
     Waiting(Option<Blocker>),
     /// The lock is granted. Its keys have not changed after this timestamp.
     Granted(Stamp),
@@ -102,7 +103,7 @@ impl ConcurrencyManager {
         self.locks.locks_of(owner)
     }
 
-    /// Whether the work that waits for locks must be tried again.
+    /// Whether locks may have become available, so that the leader must retry the requests that wait for locks.
     #[inline]
     pub(crate) fn has_released_locks(&self) -> bool {
         self.locks.has_released_locks()
@@ -118,7 +119,8 @@ impl ConcurrencyManager {
         has_released
     }
 
-    /// Records written keys that clients wait for, and created and deleted keys. `stamp` is the time of the changes.
+    /// Records the changes made at `stamp` for WATCH and for blocked clients. It notes which keys were created or deleted, and marks the
+    /// written keys that clients wait for as ready.
     #[inline]
     pub(crate) fn record_changes(&mut self, changes: &Changes, stamp: Stamp, applied: Stamp) {
         self.absent.begin_entry(stamp, applied);
@@ -137,8 +139,8 @@ impl ConcurrencyManager {
         }
     }
 
-    /// Records created and deleted keys, and written keys that clients wait for, when the changes were evaluated at the earlier `stamp`.
-    /// WATCH treats the changes as made after `last`, the log's last timestamp.
+    /// Like `record_changes`, but for changes that were evaluated at an earlier timestamp, `stamp`, and are only logged now. WATCH treats
+    /// the changes as made after `last`, the log's last timestamp.
     pub(crate) fn record_late_changes(&mut self, changes: &Changes, stamp: Stamp, last: Stamp, applied: Stamp) {
         self.absent.begin_entry(Stamp::from_u64(last.as_u64() + 1), applied);
         self.record_changes(changes, stamp, applied);
@@ -170,7 +172,7 @@ impl ConcurrencyManager {
     }
 }
 
-/// The validation of optimistic work.
+/// Validation of the optimistic reads of transactions and background writes.
 impl ConcurrencyManager {
     /// Checks that `reads` are unchanged since the timestamp `since`, and releases the holder's unreplicated lock.
     /// Changes of the cross-range batches in `after` do not count, because the holder has seen them.
@@ -194,7 +196,8 @@ impl ConcurrencyManager {
         self.locks.locks_of(LockOwner::Unreplicated(holder)).filter(|_| *changed_at <= since)
     }
 
-    /// Whether validated work may take these locks, or commit, without a wait.
+    /// Whether a transaction or background write that has passed validation may take these locks, or commit, without waiting. If it already
+    /// held an unreplicated lock (`was_locked`), it goes ahead of queued requests and woken clients.
     pub(crate) fn may_lock(&self, locks: &Locks, was_locked: bool) -> bool {
         (was_locked || !(self.unreplicated.conflicts_with_queued(locks) || self.locks.conflicts_with_woken(locks)))
             && !self.locks.conflicts_with(locks)
@@ -241,8 +244,8 @@ impl ConcurrencyManager {
         self.locks.in_doubt_blocker(locks).map(Blocker::InDoubt).or_else(long_work)
     }
 
-    /// Whether these locks would wait for other unreplicated locks. Unlike prepared transactions, their holders may
-    /// themselves wait for other ranges.
+    /// Whether a request for `locks` would have to wait for another unreplicated lock, granted or queued. The holder of such a lock may
+    /// itself be waiting for locks in other ranges, whereas a prepared transaction is not.
     pub(crate) fn waits_for_holder(&self, locks: &Locks) -> bool {
         let mut held = self.locks.owners().filter(|(owner, _)| !matches!(owner, LockOwner::Prepared(_)));
         self.unreplicated.conflicts_with_queued(locks) || held.any(|(_, held)| held.conflict_with(locks))
@@ -258,8 +261,7 @@ impl ConcurrencyManager {
         writes_wait: impl FnOnce() -> bool,
     ) -> Option<Locks> {
         self.unreplicated.add_transaction_lock(now, subject, is_for_batch);
-        // Single-range writes that have waited for the previous cross-range batch run before the next one. They would
-        // starve otherwise.
+        // Let waiting single-range writes run between two cross-range batches. Otherwise these writes could starve.
         let yields = is_for_batch && self.locks.has_released_locks() && writes_wait();
         self.enqueue_unless_free(subject.id.into(), locks, yields)
     }
@@ -280,8 +282,8 @@ impl ConcurrencyManager {
         Some(locks)
     }
 
-    /// A try-lock: requests an unreplicated lock without waiting. Returns the free locks, which the caller must grant, and the
-    /// contended keys (None if all are free).
+    /// Tries to take an unreplicated lock without waiting. Returns the part of `wanted` that is available, which the caller must grant, and
+    /// the keys that are contended. The second value is `None` if all of `wanted` is available.
     pub(crate) fn try_lock(&mut self, now: Time, subject: Subject, wanted: Locks) -> (Locks, Option<Vec<Bytes>>) {
         self.unreplicated.add_transaction_lock(now, subject, true);
         if self.may_lock(&wanted, false) {
@@ -381,12 +383,13 @@ impl ConcurrencyManager {
         self.unreplicated.record_logged_chunk(now, id);
     }
 
-    /// Whether the holder of an unreplicated lock may be waiting for a log entry after this timestamp.
+    /// Whether some holder of an unreplicated lock may be unable to proceed until a log entry newer than `stamp` is applied.
     pub(crate) fn awaits_entry_after(&self, stamp: Stamp) -> bool {
         self.unreplicated.awaits_entry_after(stamp)
     }
 
-    /// Whether a change of the cluster metadata is under way, and not in doubt.
+    /// Whether a transaction that changes the cluster metadata holds locks in this range. A prepared transaction whose outcome is overdue
+    /// does not count.
     pub(crate) fn awaits_metadata_change(&self) -> bool {
         self.locks.awaits_metadata_change()
     }
@@ -407,8 +410,8 @@ impl ConcurrencyManager {
         &self.blocked
     }
 
-    /// Mutable access to the blocked clients. Use it to add or remove only clients whose batches wait at this leader. Clients at
-    /// coordinators also have unreplicated locks, so only the manager's own methods add and remove them.
+    /// Returns the blocked clients mutably. Callers may add or remove only the clients whose commands wait at this leader. A client that
+    /// waits at a coordinator also has an unreplicated lock, so it must be added and removed through the methods of `ConcurrencyManager`.
     #[inline]
     pub(crate) fn blocked_clients_mut(&mut self) -> &mut BlockedClients {
         &mut self.blocked
@@ -429,7 +432,8 @@ impl ConcurrencyManager {
         self.unreplicated.set_state(subject.id.into(), LockState::Blocked(token));
     }
 
-    /// Ends the wait of a client at a coordinator if these locks are free. The caller must then grant them.
+    /// Tries to wake a client that is blocked at a coordinator. If `locks` are available, this removes the client from the wait queues and
+    /// returns true. The caller must then grant the locks.
     pub(crate) fn try_wake_remote(&mut self, token: Token, locks: &Locks) -> bool {
         let are_free = !self.locks.conflicts_with(locks) && !self.locks.conflicts_with_woken(locks);
         if are_free {

@@ -1,5 +1,5 @@
-//! [`UnreplicatedLocks`]: locks that exist only in a leader's memory. They let a transaction or a background write succeed after
-//! a conflict.
+//! [`UnreplicatedLocks`] holds the locks that exist only in a leader's memory. After a conflict, a transaction or background write retries
+//! under such a lock, so that other writers cannot invalidate its reads again.
 //!
 //! An unreplicated lock may end at any time, so validation first checks that the lock still exists. Coordinators wait for locks in the
 //! order of the ranges, and each range grants them in the order of arrival. So no transaction starves. A coordinator that has asked
@@ -19,11 +19,12 @@ use dstore_transaction::{LockBag, Locks};
 use super::locks::{LockHolder, LockOwner, LockTable};
 use crate::job::Token;
 
-/// The maximum number of locks and waits, above what the clients of a cluster can request. Further requests are refused.
+/// The maximum number of locks and waiting requests, beyond which new requests are refused. The limit is set higher than the clients of a
+/// cluster can reach.
 const LOCKS_MAX: usize = 1 << 20;
 
-/// How many times a queued lock request lets others overtake it while it waits for long-running work. Without a limit,
-/// it could starve.
+/// How many times a queued lock request may be parked behind a long-running lock owner. Other requests may overtake a parked request, so
+/// without this limit it could starve.
 const OVERTAKE_PERIODS_MAX: u32 = 4;
 
 /// The state of an unreplicated lock.
@@ -53,7 +54,7 @@ struct UnreplicatedLock {
     /// The number of chunks of large values that were logged under the lock.
     portions: u64,
     is_for_batch: bool,
-    /// The holder's evaluation waits for the entries up to this timestamp.
+    /// The log must be applied up to this timestamp before the lock holder's commands can be evaluated.
     needs: Stamp,
     /// The long-running lock owner that this request waits for. While it is set, other requests may overtake this one.
     parked_behind: Option<LockOwner>,
@@ -106,7 +107,7 @@ impl UnreplicatedLocks {
         self.all.entry(id.into()).and_modify(|lock| lock.needs = stamp);
     }
 
-    /// Whether a lock's holder may be waiting for a log entry after this timestamp.
+    /// Whether some lock holder may be unable to proceed until a log entry newer than `stamp` is applied.
     pub(super) fn awaits_entry_after(&self, stamp: Stamp) -> bool {
         self.all.values().any(|lock| match lock.state {
             LockState::New | LockState::Blocked(_) => false,

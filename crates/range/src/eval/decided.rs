@@ -24,7 +24,7 @@ pub struct DecidedTransactions {
     transactions: Vec<(Id, Arc<PreparedWrites>, bool)>,
 }
 
-/// A view that adds the changes of transactions that are committed, but still only prepared in this range.
+/// A view that lets readers see the writes of committed transactions early, while this range still holds those writes as prepared.
 pub struct DecidedView<'a> {
     decided: &'a DecidedTransactions,
     below: &'a dyn View,
@@ -37,8 +37,8 @@ pub struct UndecidedLocks<'a> {
 }
 
 impl DecidedTransactions {
-    /// Collects the prepared transactions for which `outcome` returns true (committed) or false (aborted). Considers
-    /// only cross-range batches, since only their changes are kept in memory.
+    /// Collects the prepared transactions for which `outcome` returns true (committed) or false (aborted). Only transactions that batch
+    /// many clients' cross-range requests are considered, because the range keeps no other transaction's changes in memory.
     pub(crate) fn from_prepared(ownership: &Ownership, outcome: impl Fn(Id) -> Option<bool>) -> DecidedTransactions {
         let batches = ownership.prepared().iter().filter(|(_, part)| part.changes.is_some());
         DecidedTransactions {
@@ -46,7 +46,7 @@ impl DecidedTransactions {
         }
     }
 
-    /// Makes readable a cluster metadata change that is committed, but not yet applied on this node.
+    /// Wraps a committed change to the cluster metadata, so that this node can read the change before applying it.
     pub(crate) fn from_unfinished_metadata(
         UnappliedMetadataChange { id, part }: &UnappliedMetadataChange,
     ) -> DecidedTransactions {

@@ -19,12 +19,12 @@ use crate::pool::NodeResources;
 /// temporary file.
 const WRITE_COMMAND_READ_BYTES_MAX: u64 = 2 << 30;
 
-/// The execution budget of a script that may write, in the meter's unit (bytes read): about what Redis runs in a few
-/// seconds. A script in an infinite loop delays other background writes for that long.
+/// The execution budget of a script that may write. Script execution is metered as bytes read, and this budget equals a few seconds of
+/// script execution in Redis. A script in an infinite loop delays other background writes until its budget runs out.
 const WRITE_SCRIPT_BUDGET_BYTES: u64 = 8 << 30;
 
-/// A script that may write gets this multiple of the event loop's limit for one read (`portion_bytes_max`), because
-/// restarting it on a background thread costs more than restarting a read.
+/// On the event loop, a script that may write can read this many times as much as a read-only command (`portion_bytes_max`). Its limit is
+/// higher because restarting such a script on a background thread costs more than restarting a read.
 const SCRIPT_READ_LIMIT_FACTOR: u64 = 4;
 
 /// The execution budget of a read-only script, in the meter's unit (bytes read): about ten seconds.
@@ -58,8 +58,8 @@ impl BackgroundEvaluation {
         BackgroundEvaluation { cancel_handle: Arc::downgrade(&handle.0), claim, read_bytes_max }
     }
 
-    /// Caps an unlimited read-only evaluation at the read limit of write commands. Used when the range's background writes must wait for
-    /// this evaluation.
+    /// Applies the read limit of write commands if the evaluation has no limit yet. This bounds how long a read-only evaluation can delay
+    /// the background writes queued behind it.
     pub(crate) fn with_write_command_read_limit(self) -> BackgroundEvaluation {
         BackgroundEvaluation {
             read_bytes_max: if self.read_bytes_max == u64::MAX {
@@ -105,7 +105,8 @@ impl BackgroundEvaluation {
     }
 }
 
-/// Takes an engine snapshot for evaluating `work` on another thread. Scans do not fill the cache: their many keys are not worth caching.
+/// Takes an engine snapshot for evaluating the commands in `work` on another thread. If one of them is a scan, reads from the snapshot do
+/// not fill the cache, because a scan's many keys are not worth caching.
 pub fn snapshot_for(work: &Work, engine: &impl Engine) -> Box<dyn Reader + Send + Sync> {
     let is_scan = work.commands().iter().any(|command| command.spec.walks());
     engine.freeze(if is_scan { Caching::Pass } else { Caching::Keep })
@@ -115,7 +116,7 @@ pub fn snapshot_for(work: &Work, engine: &impl Engine) -> Box<dyn Reader + Send 
 #[inline]
 pub fn event_loop_read_meter(limits: &NodeLimits, work: &Work) -> Meter<'static> {
     Meter::new(match work.writes() {
-        // The runtime of a script is unknown: a long one should move to another thread soon.
+        // A script may run for long, so a low limit moves it to a background thread early.
         true if work.runs_script() => SCRIPT_READ_LIMIT_FACTOR * limits.portion_bytes_max,
         true => limits.read_bytes_max,
         false => limits.portion_bytes_max,

@@ -66,7 +66,7 @@ impl Settings {
 /// The outcome of one attempt to run a command, MULTI block or WATCH on the event loop: its result, or the reason to
 /// retry it.
 pub(crate) enum Attempt {
-    /// The result, and whether the work changed anything.
+    /// The attempt has finished. Holds its result, and whether it changed any data.
     Done(Done, bool),
     /// A key has expired by the wall clock, but not yet by the applied log timestamp. Retry through the Raft log, which
     /// advances that timestamp.
@@ -79,7 +79,7 @@ pub(crate) enum Attempt {
     EntryFull,
     /// A key that the command needs is locked. Retry when the lock is released.
     Locked,
-    /// The work needs data of another range: retry as a transaction.
+    /// The command needs data from another range, so the caller must retry it as a cross-range transaction.
     NotHere,
 }
 
@@ -92,8 +92,8 @@ pub struct Evaluator<'a> {
     meter: &'a Meter<'a>,
     /// An empty list of changes whose allocation is reused; see [`Context::spare`].
     pub(crate) spare: Changes,
-    /// Whether a MULTI block continues after a command needs records from another node, so that one run discovers all
-    /// records to fetch.
+    /// Whether to keep evaluating a MULTI block when one of its commands needs records from another node. A single pass can then discover
+    /// all the records that must be fetched.
     pub finds_misses: bool,
     #[cfg(feature = "planted")]
     pub(crate) planted: Option<dstore_wire::Planted>,
@@ -365,7 +365,8 @@ impl KeyVersions<'_> {
         })
     }
 
-    /// The current version of a key that had the version `watched` at WATCH. Equals `watched` if the key is unchanged.
+    /// Returns the version that EXEC compares with `watched`, the key's version at the time of WATCH. The two are equal if the key is
+    /// unchanged.
     pub(crate) fn version_since_watch(&self, db: u8, name: &[u8], watched: u64) -> Result<u64, ViewError> {
         let current = self.current_version(db, name)?;
         let has_stayed_absent =
@@ -411,8 +412,8 @@ fn encode_if_large(reply: Reply, version: ProtocolVersion) -> Reply {
     Reply::Pieces(PieceEncoder::encode(reply, version))
 }
 
-/// Finalizes the statistics of the commands that scripts have called. Removes errors that reach the client, which would
-/// otherwise be counted twice.
+/// Finalizes the statistics of the commands that scripts have called. An error that a script returns to the client is removed from these
+/// statistics, so that it is not counted twice.
 ///
 /// If a script stopped at a command that only the gateway can answer, replaces `done` with that command
 /// ([`Done::Question`]) and returns empty statistics.

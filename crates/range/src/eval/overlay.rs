@@ -85,8 +85,8 @@ impl Overlay {
         }
     }
 
-    /// Adds `op` as operation `position` of entry `index`. If an earlier operation of the same entry wrote the same key, and no operation
-    /// between them depends on the order, returns the earlier position, which the caller overwrites with `op`.
+    /// Records `op` as the operation at `position` in log entry `index`. If the entry already writes the same key, and no range deletion
+    /// has covered the key since, returns the position of that earlier write. The caller then replaces the earlier write with `op`.
     pub(crate) fn add(&mut self, op: &WriteOp, index: LogIndex, position: usize) -> Option<usize> {
         let (key, value) = match op {
             WriteOp::Put { key, value } => (key, Some(value.clone())),

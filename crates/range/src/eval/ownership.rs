@@ -36,7 +36,8 @@ pub struct Ownership {
     metadata_change: Option<Id>,
     prepared: BTreeMap<Id, Arc<PreparedWrites>>,
     locked: KeyBag,
-    /// For each prepared transaction that changes keys under KV.WATCH: the first version that it has reserved in the change feeds.
+    /// The first change feed version that each prepared transaction has reserved. Lists only the transactions that write keys watched with
+    /// KV.WATCH.
     feed_versions: BTreeMap<Id, u64>,
 }
 
@@ -68,8 +69,8 @@ impl ReadBarrier for KeyBag {
     }
 }
 
-/// A view that rejects reads outside the range's span, and reads of the locked keys in `barrier`, which replaces the
-/// range's own lock set.
+/// A view that rejects reads of locked keys and of keys outside the range. It looks up locks in `barrier` instead of in the range's own
+/// lock set.
 pub(crate) struct LockCheckedView<'a, B> {
     pub(crate) below: &'a dyn View,
     pub(crate) ownership: &'a Ownership,
@@ -136,13 +137,13 @@ pub(crate) fn decode_metadata_version(stored: Option<&[u8]>) -> u64 {
     stored.and_then(local::decode_count).unwrap_or(0)
 }
 
-/// Whether a metadata key belongs to a script. Scripts are added without a new metadata version.
+/// Whether a cluster metadata key belongs to a script. Adding a script does not raise the metadata version.
 pub fn is_script_key(key: &[u8]) -> bool {
     matches!(key, [tag::LIBRARY, table, ..] if *table <= Table::Texts as u8)
 }
 
-/// Whether a metadata key belongs to a script, function, search index or dictionary. These can be created without
-/// raising every range's metadata version, so a local miss does not prove that they do not exist.
+/// Whether a cluster metadata key belongs to a script, function, search index or dictionary. Such an object may exist even if this node's
+/// copy of the metadata lacks it, because creating one need not raise every range's metadata version.
 pub fn is_code_or_index_key(key: &[u8]) -> bool {
     matches!(key, [tag::LIBRARY, table, ..] if *table <= Table::Functions as u8)
         || library::catalog::name(key).is_some()
@@ -270,8 +271,7 @@ impl Ownership {
         data_key: &[u8],
     ) -> Result<Option<Bytes>, ViewError> {
         match data_key {
-            // Range-local records have no locks. For index records, the search has already checked the indexed key
-            // span.
+            // No lock check: range-local records have no locks, and a search checks the indexed key span before it reads the index.
             [tag::RANGE_LOCAL | tag::INDEX, ..] => node_view.get(data_key),
             _ if locked.has(data_key) => Err(ViewError::Locked),
             [tag::USER, ..] if self.contains_key(data_key) => node_view.get(data_key),

@@ -51,8 +51,8 @@ impl ReadSet {
         Some(self.first_deadline_ms).filter(|ms| *ms < u64::MAX)
     }
 
-    /// Whether the records that were read from the engine snapshot at `frozen_at` are still the latest, considering
-    /// both the engine and the write buffer above it.
+    /// Whether all records in the read set are unchanged since the engine snapshot `frozen_at`. Checks for newer writes both in the engine
+    /// and in its write buffer.
     pub(crate) fn is_current(&self, engine: &Cached<impl Engine>, frozen_at: EngineWrites) -> bool {
         engine.is_current(
             frozen_at,
@@ -61,7 +61,7 @@ impl ReadSet {
         )
     }
 
-    /// The lowest and the highest user key that was read, ignoring spans.
+    /// The lowest and the highest user key that was read individually. Scanned key spans do not count.
     pub fn key_bounds(&self) -> Option<(Bytes, Bytes)> {
         let keys = || self.keys.keys().filter(|key| key::is_users(key));
         keys().next().cloned().zip(keys().next_back().cloned())
@@ -87,13 +87,13 @@ impl<'a> RecordingView<'a> {
         self.read.into_inner()
     }
 
-    /// The lowest and the highest user key that was read so far, ignoring spans.
+    /// The lowest and the highest user key that was read individually so far. Scanned key spans do not count.
     pub fn key_bounds(&self) -> Option<(Bytes, Bytes)> {
         self.read.borrow().key_bounds()
     }
 
-    /// Lowers the read set's earliest expiry time if `record` is the head (metadata) record of a key that expires
-    /// sooner, or whose members do.
+    /// Tracks the earliest future expiry time among the keys read. If `record` is a key's head (metadata) record, the expiry times of both
+    /// the key and its members count.
     fn record_expiry(&self, data_key: &[u8], record: &[u8]) {
         if let Granularity::Key(at) = self.granularity
             && key::is_head(data_key) == Ok(true)

@@ -52,8 +52,8 @@ impl NewValueRecords {
         records <= limits.staged_records_max && bytes <= chunk_bytes_max(limits)
     }
 
-    /// Moves the elements of values created at `stamp` or later out of `outcome`, if they have spilled to disk or are
-    /// too many for one log entry.
+    /// Takes the elements of new values (created at `stamp` or later) out of `outcome`, so that they can be logged in chunks. Takes nothing
+    /// unless the elements have spilled to disk or do not fit into one log entry.
     pub(super) fn take_from(
         outcome: &mut Outcome,
         stamp: Stamp,
@@ -61,7 +61,7 @@ impl NewValueRecords {
         memory: Option<&SpillingMemoryBudget>,
     ) -> Result<NewValueRecords, ViewError> {
         let changes = &mut outcome.changes;
-        // FLUSHDB or FLUSHALL in the last entry would delete the records staged before it.
+        // Stages nothing: a FLUSHDB or FLUSHALL in the final entry would delete the staged records.
         if changes.iter().any(|change| matches!(change, Change::Emptied { .. })) {
             if !memory.map_or(Ok(true), |memory| memory.read_back_into(changes, limits.entry_bytes_max))? {
                 *outcome = Outcome::unchanged(changes_too_large());

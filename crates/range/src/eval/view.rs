@@ -13,7 +13,8 @@ use super::ownership::Ownership;
 
 /// A read view of the storage engine, optionally merged with the leader's unapplied writes (the overlay).
 pub struct OverlayView<'a, E: ?Sized> {
-    /// The range whose key counts are visible; none for a view of all ranges, where the caller adds up the counts.
+    /// The range whose key counts this view reports. `None` for a view of all ranges; the caller must then add up the ranges' counts
+    /// itself.
     pub(crate) range: Option<RangeId>,
     pub(crate) engine: &'a E,
     pub(crate) overlay: Option<&'a Overlay>,

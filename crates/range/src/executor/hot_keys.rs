@@ -12,7 +12,7 @@ use dstore_wire::overview::KeyFigure;
 pub(super) const COMMANDS_PER_SAMPLE: u32 = 16;
 /// The length of one counting window. Hot keys are reported from the last complete window.
 const COUNTING_WINDOW: Duration = Duration::from_secs(10);
-/// Maximum number of keys tracked at a time. A key with more than 1/N of the sampled commands is always tracked.
+/// Maximum number of keys tracked at a time. A key is always tracked if its share of the sampled commands exceeds `1 / TRACKED_KEYS_MAX`.
 const TRACKED_KEYS_MAX: usize = 128;
 /// Keys longer than this are not tracked.
 const TRACKED_KEY_BYTES_MAX: usize = 256;
@@ -70,7 +70,7 @@ impl HotKeySampler {
         if name.len() > TRACKED_KEY_BYTES_MAX {
             return;
         }
-        // Misra and Gries, "Finding repeated elements" (1982).
+        // Counts frequent keys as in Misra and Gries, "Finding repeated elements" (1982).
         match self.counts.iter().position(|((at, known), _)| *at == db && known == name) {
             Some(index) => self.counts[index].1 += 1,
             None if self.counts.len() < TRACKED_KEYS_MAX => self.counts.push(((db, Bytes::copy_from_slice(name)), 1)),

@@ -53,8 +53,9 @@ impl<E: Engine> LeaseReader<E> {
         LeaseReader { engine, leases, pool, cursors: Cursors::new(0), sampler: HotKeySampler::default() }
     }
 
-    /// Answers a [simple read](is_simple_read) that arrived before `now`; none if the event loop must answer it. For a sampled read,
-    /// also returns its range: pass the command to that range's [`record_lease_read`](crate::Range::record_lease_read).
+    /// Serves a [simple read](is_simple_read), which must have arrived before `now`, or returns `None` if the event loop must serve it. If
+    /// the read is sampled for the load statistics, the result includes its range's id. The caller must then pass the command to that
+    /// range's [`record_lease_read`](crate::Range::record_lease_read).
     pub fn read(&mut self, now: Now, command: &Command) -> Option<(Reply, Option<RangeId>)> {
         let first_key = key::encode_buf(command.db, command.args.get(1).filter(|_| command.args.len() <= ARGS_MAX)?);
         // Pins the cache before loading the lease. In the other order, the lease could describe an older state than the
@@ -95,7 +96,7 @@ fn evaluate(now: Now, command: &Command, data: &Pinned<'_>, lease: &Lease, curso
     }
     let mode = Mode::Read { applied: lease.applied };
     let outcome = Evaluator::new(now_ms, &lease.settings, cursors, meter).evaluate_command(command, view, mode).ok()?;
-    // Errors and keyspace events are left to the event loop, where the gateway counts and publishes them.
+    // Falls back to the event loop, where errors are counted and keyspace events are published.
     (!outcome.needs_time && outcome.messages.is_empty() && !matches!(outcome.reply, Reply::Error(_)))
         .then_some(outcome.reply)
 }

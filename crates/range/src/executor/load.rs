@@ -16,7 +16,7 @@ use super::hot_keys::COMMANDS_PER_SAMPLE;
 const RATE_WINDOW_SECONDS: usize = 5;
 /// Minimum time between two samples in one buffer, so that a full buffer covers at least two seconds.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(8);
-/// The capacity of a sample buffer. The median of this many keys is about 3 % off the true median.
+/// The capacity of a sample buffer. With this many sampled keys, the sample's median is within about 3 percentiles of the true median.
 const SAMPLES_MAX: usize = 256;
 /// Key samples older than this are ignored.
 const SAMPLE_AGE_MAX: Duration = Duration::from_secs(60);
@@ -60,7 +60,8 @@ impl LoadMeter {
         }
     }
 
-    /// Samples the lowest and highest key of a pipeline. A split between them would turn the pipeline into a transaction.
+    /// Samples the lowest and highest key of a pipeline, to help choose a split key. Splitting the range between these two keys would turn
+    /// the pipeline into a cross-range transaction.
     pub(super) fn sample_pipeline_bounds(&mut self, now: Time, batch: &Batch) {
         self.pipelines_seen = self.pipelines_seen.wrapping_add(1);
         if self.pipelines_seen.is_multiple_of(COMMANDS_PER_SAMPLE) {
@@ -74,7 +75,8 @@ impl LoadMeter {
         }
     }
 
-    /// Counts this range's share of a sampled cross-range transaction, as one command per key.
+    /// Adds a sampled cross-range transaction to this range's load. Each key that it writes here counts as one command; if it writes
+    /// nothing here, each key that it reads does.
     pub(super) fn record_transaction(&mut self, now: Time, epoch: LoadEpoch, part: &Part) {
         let writes = !part.changes.is_empty();
         let keys = if writes { &part.locks.writes.keys } else { &part.locks.reads.keys };

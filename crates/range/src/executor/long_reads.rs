@@ -76,8 +76,8 @@ struct BackgroundRead {
     /// The memory reservation for the reply.
     claim: Claim,
     queue: ReadQueueKind,
-    /// The time at which the read is cancelled, unless the client's gateway node extends it. `None` for a client of
-    /// this node.
+    /// The time at which the read is cancelled. The node that the client is connected to can extend this deadline. `None` if the client is
+    /// connected to this node.
     deadline: Option<Time>,
     /// If set, the read waits until the applied log timestamp reaches this time, and then runs as of this time.
     as_of_ms: Option<u64>,
@@ -107,10 +107,11 @@ impl BackgroundReads {
         !may_be_locked && self.search_costs.should_offload(search, is_busy, limits)
     }
 
-    /// Queues the first item of a batch for another thread. The caller has confirmed that the applied state is the latest.
+    /// Queues the first item of a batch to be read on a background thread. The caller must have confirmed that the replica's applied state
+    /// is up to date.
     pub(crate) fn push(&mut self, now: Time, task: Task, executor: &Executor, scheduler: &mut Scheduler) {
-        // Adds a blocking command's timeout to the deadline, because the gateway sends no keepalive before that
-        // timeout. The gateway does report a client's disconnect.
+        // Adds a blocking command's timeout to the deadline: until that timeout, the client's node sends no keepalive, though it does
+        // report a disconnect.
         let blocking_timeout = task
             .batch()
             .waiting_command()
@@ -124,7 +125,7 @@ impl BackgroundReads {
         self.queued.push_back(BackgroundRead { token, origin, batch, claim, queue, deadline, as_of_ms: None });
     }
 
-    /// Whether a queued read may start. If so, its memory reservation is granted.
+    /// Returns whether a queued read may start now, and if so, grants the read's memory reservation.
     fn try_admit(&self, read: &BackgroundRead, applied: Stamp) -> bool {
         let same_queue = self.running.iter().filter(|running| running.read.queue == read.queue);
         let running_max =
@@ -182,7 +183,7 @@ impl BackgroundReads {
             self.queued.push_front(read);
             return false;
         }
-        // Releases the reservation, so that other reads can build large replies if this one is queued again.
+        // Releases this read's memory, so that it does not hold up other large replies if it is queued again.
         read.claim = executor.pool.replies.claim();
         let Some(BackgroundReadResult { spent, done, events, script_calls, cursors }) = answer else {
             mark!(LongReadEndless);
@@ -256,7 +257,8 @@ impl BackgroundReads {
         self.queued.retain(|read| keep_or_cancel(read.token, read.deadline));
     }
 
-    /// Cancels the reads that wait for a later log timestamp. After a step-down, the log may never reach it.
+    /// Cancels the reads that are waiting for the log to reach a later timestamp. Once the leader has stepped down, such a read could wait
+    /// forever.
     pub(crate) fn cancel_timestamp_waits(&mut self, scheduler: &mut Scheduler) {
         for read in self.queued.iter().filter(|read| read.as_of_ms.is_some()) {
             scheduler.cancel(WaitReason::LongRead, read.token, Refused::NotLeader);

@@ -46,8 +46,8 @@ use crate::pool::absent_keys::AbsentKeyVersions;
 use crate::pool::data_size::DataSize;
 use crate::replica::Replica;
 
-/// A batch ends early once its replies reach this size, and the gateway resends the remaining commands. Bounds the
-/// memory of replies that wait for a Raft commit or for a slow client.
+/// Bounds the memory of replies that wait for a Raft commit or for a slow client. A batch ends early once its replies reach this size, and
+/// the client's node then resends the remaining commands.
 const REPLIES_BYTES_MAX: usize = 1 << 20;
 
 /// Runs a range's commands on the event loop. Owns the range's settings, cursors and load statistics.
@@ -134,8 +134,8 @@ impl Executor {
         &self.load
     }
 
-    /// Samples pipelines for the choice of a split key. After `KV.ORDER KEY`, a connection has several request streams
-    /// (lanes) that are ordered only per key; only the first is sampled.
+    /// Samples the keys of a pipeline, to help choose a split key. `KV.ORDER KEY` divides a connection into several request streams
+    /// (lanes), which preserve order only per key. Only requests in a connection's first lane are sampled.
     #[inline]
     pub(crate) fn sample_pipeline_bounds(&mut self, now: Now, request: &Request) {
         if request.batch.items.len() > 1 && request.origin.lane == request.origin.lane.first() {
@@ -180,8 +180,7 @@ impl Executor {
             let applied = level::read_applied_level(replica.id(), replica.state().engine())?;
             state.features.has_short_cursors |=
                 level::features(applied).has_short_cursors || replica.state().span().is_some();
-            // A transaction coordinator evaluates writes with its local replica's settings, so followers need this flag
-            // too.
+            // Followers need this flag too: a transaction coordinator may evaluate writes with a follower's settings.
             state.features.has_member_pages |= level::features(applied).has_member_pages;
         }
         replica
@@ -202,8 +201,8 @@ impl Executor {
         state.shared = Shared::read(&state.shared, &changes.overlay_on(&replica.state().view(IoMode::Blocking)))?;
         self.metadata_reads += 1;
         state.shared.tuning.apply(&mut limits.commands);
-        // Cross-range transactions are evaluated with the metadata range's settings, possibly several times. To avoid
-        // counting retries, the participants' leaders record their key accesses instead.
+        // The metadata range's settings serve every retry of a cross-range transaction, so they must not count its key accesses. The
+        // participants' leaders count them instead.
         let recorder = || UseRecorder::new(self.pool.uses.clone(), &limits.commands, replica.id() != METADATA_RANGE);
         state.uses = state.shared.records_uses().then(|| recorder().into());
         Ok(())
@@ -214,8 +213,8 @@ impl Executor {
         self.metadata_version >= version
     }
 
-    /// Reloads users and settings from the node's replica of the metadata range, if the loaded ones are older than `version`. False if
-    /// that replica is older too. Also updates which databases are full.
+    /// Ensures that the loaded users and settings are at least at `version`, reloading them from this node's replica of the metadata range
+    /// if needed. Returns false if that replica has not reached `version` either. Also recomputes which databases are full.
     pub(crate) fn load_metadata(&mut self, version: u64, replica: &Replica<impl Engine>) -> Result<bool, NodeError> {
         if self.metadata_version < version {
             self.metadata_version =
@@ -238,8 +237,8 @@ impl Executor {
         self.metadata_version
     }
 
-    /// Resets the per-batch state, and preloads the batch's records into the CPU caches. Skips the preload for a single
-    /// command, for which the node has already done it.
+    /// Resets the per-batch state, and preloads the batch's records into the CPU caches. A batch with a single command needs no preload
+    /// here, because the node has already preloaded its records.
     pub(crate) fn begin_batch(&mut self, batch: &Batch, replica: &Replica<impl Engine>) {
         self.script_calls = None;
         self.read_events.clear();
@@ -377,7 +376,8 @@ impl Executor {
         let mode = Mode::Read { applied: if planted!(replica, ExpiredByClockAlone) { by_clock() } else { applied } };
         let outcome = match work {
             Work::One(command) => {
-                // Fast path for GET. A key is certainly live only if it has expired neither by the clock nor by the log's timestamp.
+                // Fast path for GET. To be sure that the key is live, checks its expiry against both the wall clock and the log's
+                // timestamp.
                 if let (CommandId::Get, [_, name]) = (command.spec.id, &command.args[..])
                     && !self.settings.state.shared.events.has_misses()
                     && let Some(reply) =

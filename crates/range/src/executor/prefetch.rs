@@ -33,10 +33,11 @@ use crate::job::{JobOutput, PrefetchedReply, Token};
 use crate::replica::Replica;
 use crate::scheduler::{ResumeAction, Scheduler, Task, WaitReason};
 
-/// The prefetch state of one kind of internal work, such as the expiry sweep. The caller retries the work when no prefetch is running.
+/// Tracks the prefetches for one of the range's internal tasks, such as the expiry sweep. The caller retries the task once no prefetch is
+/// running.
 #[derive(Debug, Default)]
 pub(crate) struct PrefetchState {
-    /// The number of prefetches since the work last succeeded.
+    /// The number of prefetches since the task last succeeded.
     count: u8,
     running: Option<Token>,
 }
@@ -68,7 +69,7 @@ impl PrefetchState {
         IoMode::after_prefetches(self.count)
     }
 
-    /// Resets the count of prefetches, after the work has found its data.
+    /// Resets the count of prefetches. Call it once the task has read the data that it needs.
     pub(crate) fn reset_attempts(&mut self) {
         self.count = 0;
     }
@@ -160,7 +161,7 @@ fn single_read_job<E: Engine>(
             None,
             &mut events,
         )?;
-        // Discards the reply if the command used a cursor or a random number: the job has only a copy of that state.
+        // Discards the reply if the command used a cursor or the random generator, since the job has advanced only copies of them.
         let Some(done) = done.filter(|_| uses_before == Some(cursors.uses())) else { return Ok(JobOutput::Nothing) };
         Ok(JobOutput::Prefetched(Box::new(PrefetchedReply { done, events, read: view.finish(), frozen_at })))
     }
@@ -180,7 +181,8 @@ fn spawn(
     scheduler.spawn_job(range, token, move || {
         match read(&OverlayView::of_snapshot(range, &*data).restricted_to(ownership.as_deref())) {
             Err(ViewError::TooMuch | ViewError::NotHere | ViewError::Locked) => Ok(JobOutput::Nothing),
-            // The split that created this range's key counts may still be in the write buffer. The loop will detect real corruption.
+            // Just after a split, the snapshot may lack key counts that are still in the write buffer. The event loop detects real
+            // corruption.
             Err(ViewError::Corrupt { .. }) => Ok(JobOutput::Nothing),
             read => Ok(read?),
         }

@@ -4,11 +4,11 @@
 use dstore_resp::CommandId;
 use dstore_wire::{NodeLimits, Work};
 
-/// A search counts as costly once it reads 1/N of the event loop's read limit. That is about twice the cost of handing the search to
-/// another thread.
+/// A search counts as costly once it reads the event loop's read limit divided by this number. Reading that much costs about twice as much
+/// as handing the search to another thread.
 const COSTLY_SEARCH_DIVISOR: u64 = 8;
-/// If recent searches cost more than this multiple of the loop's read limit, the next one is still tried on the loop. The attempt costs
-/// little by comparison, and saves a cheap search from queueing behind long ones.
+/// A search is first tried on the event loop if a recent similar search has cost more than this multiple of the loop's read limit. If the
+/// new search is expensive too, the wasted attempt adds comparatively little. If it is cheap, it avoids queueing behind long searches.
 const PREDICTED_COST_FACTOR_MAX: u64 = 4;
 const COST_BUCKETS: usize = 16;
 /// On average, a search on another thread adds at most this many records to the cache.
@@ -58,8 +58,8 @@ fn cost_bucket_of(search: &Work) -> usize {
     (args.get(1).map_or(0, |name| crc32c::crc32c(name) as usize) + args.len()) % COST_BUCKETS
 }
 
-/// Rate-limits cache fills by searches: if most records miss, only some searches fill the cache. That favours popular documents, and
-/// costs the event loop little.
+/// Limits how many records background searches add to the record cache. If most lookups miss the cache, only some searches may fill it.
+/// This sampling favours popular documents, and keeps the cost to the event loop low.
 #[derive(Default)]
 pub(crate) struct CacheFillLimiter {
     /// The number of records cached beyond the allowance of `CACHE_FILLS_PER_SEARCH` per search.
@@ -67,7 +67,8 @@ pub(crate) struct CacheFillLimiter {
 }
 
 impl CacheFillLimiter {
-    /// Adds one search's allowance to the rate limit, and returns whether that search may fill the record cache.
+    /// Returns whether the next search may add records to the record cache. Each call first deducts one search's allowance,
+    /// `CACHE_FILLS_PER_SEARCH`, from `excess_records`.
     pub(crate) fn admit_search_fills(&mut self) -> bool {
         self.excess_records = self.excess_records.saturating_sub(CACHE_FILLS_PER_SEARCH);
         self.excess_records == 0

@@ -33,9 +33,9 @@ const DELETE_RANGE: u8 = 3;
 /// The decoded payload of a log entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
-    /// The time of the first command. Above the `last_stamp` of every earlier entry of the range.
+    /// The timestamp of the entry's first command. It is greater than the `last_stamp` of every earlier entry in the range's log.
     pub stamp: Stamp,
-    /// The highest version assigned in this entry; `stamp <= last_stamp`.
+    /// The highest timestamp that this entry assigns as a version. It is at least `stamp`.
     pub last_stamp: Stamp,
     /// The changes, in order; applied atomically.
     pub ops: Vec<WriteOp>,
@@ -125,7 +125,8 @@ pub(crate) enum OpRef<'a> {
     DeleteRange { start: &'a [u8], end: &'a [u8] },
 }
 
-/// Walks a payload without copying: calls `show` for each operation with its number, and returns the entry's timestamps.
+/// Parses a log entry's payload without copying, and calls `show` with each operation's position and the operation. Returns the entry's
+/// first and last timestamps.
 ///
 /// # Errors
 ///

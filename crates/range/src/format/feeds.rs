@@ -19,7 +19,7 @@ pub(crate) fn stored_key(range: RangeId, key: &[u8]) -> Bytes {
 
 /// A view that maps the keys of the [`feed`] module to one range's local records.
 pub struct LocalFeeds<'a> {
-    /// The underlying data.
+    /// The view from which the range-local records are read.
     pub view: &'a dyn View,
     /// The range whose feeds are read.
     pub range: RangeId,
@@ -41,7 +41,7 @@ impl LocalFeeds<'_> {
         Ok(all)
     }
 
-    /// Visits the records of a change feed that have these versions.
+    /// Visits the records of change feed `id` whose versions lie in `versions`, in ascending order.
     pub fn scan_changes(&self, id: u64, versions: Range<u64>, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
         if versions.is_empty() {
             return Ok(());

@@ -27,7 +27,8 @@ use dstore_storage::{EngineError, RangeId, Reader, WriteOp};
 /// The highest level that this build supports.
 pub const LEVEL_MAX: u32 = 16;
 
-/// The highest level that a cluster rises to by itself. A higher one waits until the operator finalizes the upgrade.
+/// The highest feature level that a cluster activates automatically. Higher levels become active only when the operator finalizes the
+/// upgrade.
 pub const AUTO_UPGRADE_LEVEL_MAX: u32 = 14;
 
 /// The level that adds collections.
@@ -39,10 +40,11 @@ const STREAMS: u32 = 2;
 /// The level that adds users.
 const USERS: u32 = 3;
 
-/// The level that adds deferred counting of sorted set members.
+/// The feature level that lets a large sorted set defer updating its member counts.
 const DEFERRED_ZSET_COUNTS: u32 = 4;
 
-/// The level that adds PUBLISH within MULTI, and ordering barriers between the Pub/Sub messages of gateway and leader.
+/// The feature level that adds PUBLISH within MULTI. It also adds barriers that keep Pub/Sub messages in order when some are published by
+/// the client's node and others by the range's leader.
 pub const ORDERED_PUBSUB: u32 = 5;
 
 /// The level that adds SCAN cursors of 53 bits.
@@ -51,16 +53,17 @@ const SHORT_SCAN_CURSORS: u32 = 5;
 /// The level that adds a stored list of the replicas that failed a consistency check.
 pub(crate) const SUSPECT_REPLICAS: u32 = 5;
 
-/// The level that adds the placement of ranges on some of the nodes. Sharding needs both this level and the operator's consent.
+/// The feature level that lets a range have replicas on only a subset of the nodes. Sharding needs this level, and the operator must also
+/// enable it.
 pub const PLACEMENT: u32 = 7;
 
 /// The level that adds the commands and options of Redis 8, and what they store.
 pub const REDIS_8: u32 = 8;
 
-/// The level that adds quotas for databases, counts of keys with an expiry, HOTKEYS, and users that are limited to databases.
+/// The feature level that adds per-database quotas, counts of keys with an expiry, HOTKEYS, and ACL users restricted to certain databases.
 pub const QUOTAS: u32 = 9;
 
-/// The level that adds forwarding of contended cross-range requests to one leader, and scatter-gather reads.
+/// The feature level that adds scatter-gather reads, and lets nodes forward contended cross-range requests to a single leader.
 pub const FORWARDED_REQUESTS: u32 = 10;
 
 /// The level that lets transactions, metadata changes, splits and merges proceed while another range has lost its quorum.
@@ -75,7 +78,7 @@ pub(crate) const STORED_SEARCH_INDEXES: u32 = 13;
 /// The level that adds vector sets and FT.HYBRID.
 pub(crate) const VECTOR_SETS: u32 = 14;
 
-/// The level that adds the record of evictions, and that of the last backup.
+/// The feature level from which log entries mark which deletions are evictions, and the cluster stores the time of its last backup.
 pub const BACKUP_RECORDS: u32 = 14;
 
 /// The level that replicates all nodes' metric samples for the web console.
@@ -84,7 +87,7 @@ pub const REPLICATED_METRICS: u32 = 14;
 /// The level that packs the short members of hashes, sets and sorted sets into pages.
 const MEMBER_PAGES: u32 = 16;
 
-/// The features that commands may use at a level.
+/// Returns the features that commands may use at feature level `level`.
 pub(crate) fn features(level: u32) -> Features {
     Features {
         has_collections: level >= COLLECTIONS,
@@ -112,7 +115,7 @@ pub fn encode_level(key: Bytes, level: u32) -> WriteOp {
     WriteOp::Put { key, value: Bytes::copy_from_slice(&level.to_be_bytes()) }
 }
 
-/// Decodes a level; an unreadable one counts as above all known levels.
+/// Decodes a stored feature level. A malformed value yields `u32::MAX`, which is above every supported level.
 pub fn decode_level(stored: &[u8]) -> u32 {
     stored.try_into().map_or(u32::MAX, u32::from_be_bytes)
 }

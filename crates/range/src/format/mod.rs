@@ -1,4 +1,4 @@
-//! What a range stores: the payload of its entries, its own records, and the spans of its keys.
+//! The storage formats of a range: the payload of its log entries, its internal records, and the spans of engine keys that it owns.
 
 pub(crate) mod entry;
 pub(crate) mod feeds;

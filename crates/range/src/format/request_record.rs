@@ -1,4 +1,5 @@
-//! [`DedupRecord`]: the last results of a gateway's connection, kept so that a retried command runs only once.
+//! [`DedupRecord`]: stores the latest results of a client connection, so that a command runs only once even if the gateway (the client's
+//! node) retries it.
 //!
 //! A batch from another node leaves a record in the same entry as its effects. A gateway sends a connection's next
 //! batch only after the previous one is answered. So one record per connection is enough, and each replaces the one
@@ -24,8 +25,8 @@ const VERSION: u8 = 1;
 const HEADER_BYTES: usize = 13;
 const RESULT_TOO_LARGE_MARKER: u32 = u32::MAX;
 
-/// Maximum bytes of results in one record. Replies to writes are short; for a larger result the record only says that
-/// the work was executed.
+/// Maximum bytes of results in one deduplication record. Replies to writes are usually short. If a result does not fit, the record notes
+/// only that the command was executed.
 pub(crate) const RECORD_BYTES_MAX: usize = 64 << 10;
 
 /// A result that takes more memory than this cannot fit into a record, so it is not even encoded.
@@ -40,14 +41,14 @@ pub(crate) fn key(range: RangeId, of: Origin) -> Bytes {
 #[derive(Debug)]
 pub(crate) struct DedupRecord {
     first: u64,
-    /// Encoded results; `None` if too large.
+    /// The encoded result of each executed batch item, or `None` for a result that was too large to store.
     done: Vec<Option<Bytes>>,
 }
 
 /// Whether a batch item was executed, according to a deduplication record.
 #[derive(Debug, PartialEq)]
 pub(crate) enum RecordedOutcome {
-    /// Not executed, as far as this record shows.
+    /// The record does not show that the item was executed.
     No,
     /// Executed, with this result.
     Done(Done),
@@ -119,7 +120,8 @@ impl DedupRecord {
         number.checked_sub(self.first).is_some_and(|at| at < self.done.len() as u64)
     }
 
-    /// Whether the record is newer than the batch whose first sequence number is `first`. If so, that batch was answered already.
+    /// Whether this record belongs to a later batch than the batch that starts at sequence number `first`. If so, the earlier batch has
+    /// already received its reply.
     pub(crate) fn is_newer_than_batch(&self, first: u64) -> bool {
         self.first > first
     }

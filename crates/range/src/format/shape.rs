@@ -17,8 +17,8 @@ use super::spans::{METADATA_RANGE, UNSPLIT_FEEDS_RANGE, metadata_span};
 pub struct LocalDescriptor {
     /// The encoded keys that the range owns. The start never changes.
     pub span: Range<Bytes>,
-    /// The number of the range's last split or merge plan. Of two descriptors that overlap, the later one has the
-    /// higher generation.
+    /// The descriptor's version: the number of the range's last split or merge plan. If the key spans of two descriptors overlap, the newer
+    /// descriptor has the higher generation.
     pub generation: u64,
     /// The current step of a split or merge; none if neither is in progress.
     pub phase: Option<SplitMergePhase>,
@@ -27,10 +27,10 @@ pub struct LocalDescriptor {
 /// A step of a split or a merge.
 #[derive(Clone, PartialEq, Eq, prost::Oneof)]
 pub enum SplitMergePhase {
-    /// The range prepares a split: it copies records for the child with this id.
+    /// The range is preparing a split by copying records for the new (child) range. Holds the child's id.
     #[prost(uint64, tag = "8")]
     Dividing(u64),
-    /// The range has given keys to a child, and deletes their records from its expiry index.
+    /// The split has handed keys over to the child range. This range is now deleting those keys from its own expiry index.
     #[prost(message, tag = "9")]
     Divided(SplitChildState),
     /// The cluster's first split has created the metadata range. This range is moving its change feeds to range-local keys.
@@ -39,7 +39,8 @@ pub enum SplitMergePhase {
     /// The range has stopped serving, so that its left neighbour can absorb it.
     #[prost(message, tag = "11")]
     Sealed(FrozenForMerge),
-    /// The range has taken over the keys of its right neighbour, and moves that neighbour's internal records.
+    /// A merge has given this range the keys of its right neighbour. This range is now moving the neighbour's internal records under its
+    /// own range id.
     #[prost(message, tag = "12")]
     Absorbed(AbsorbedRange),
 }
@@ -70,11 +71,11 @@ pub struct FrozenForMerge {
     /// The number of the merge plan.
     #[prost(uint64, tag = "1")]
     pub plan: u64,
-    /// The entry that froze the range, set once all replicas have it in their logs. From then on only the left range
-    /// decides the merge.
+    /// The log entry that froze the range; `None` until all replicas have that entry in their logs. Once this is set, only the left
+    /// (absorbing) range decides whether the merge happens.
     #[prost(message, optional, tag = "2")]
     pub seal: Option<FreezePoint>,
-    /// The replicas that have the entry which froze the range.
+    /// The node ids of the replicas whose logs contain the entry that froze the range.
     #[prost(fixed64, repeated, tag = "3")]
     pub members: Vec<u64>,
 }
@@ -90,13 +91,14 @@ pub struct FreezePoint {
     pub term: u64,
 }
 
-/// The range that was absorbed.
+/// The right neighbour that a range has absorbed in a merge.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct AbsorbedRange {
     /// The absorbed range's id.
     #[prost(uint64, tag = "1")]
     pub range: u64,
-    /// The entry that froze the absorbed range. A node's replica of that range must apply the entry before the node does the merge.
+    /// The log entry that froze the absorbed range. Before a node applies the merge, its replica of the absorbed range must have applied
+    /// this entry.
     #[prost(message, required, tag = "2")]
     pub seal: FreezePoint,
 }
@@ -175,8 +177,8 @@ impl LocalDescriptor {
         }
     }
 
-    /// The range id under which records still wait to be moved into this range: after a merge, or after the cluster's
-    /// first split.
+    /// Returns the range id under which this range's inherited records are stored until it has moved them under its own id. A range
+    /// inherits records in a merge, and in the cluster's first split.
     pub fn inherited_records_source(&self) -> Option<RangeId> {
         match self.phase {
             Some(SplitMergePhase::Absorbed(AbsorbedRange { range, .. })) => Some(RangeId(range)),

@@ -12,10 +12,12 @@ use super::shape::LocalDescriptor;
 /// The range with the cluster's own records: its nodes and the descriptors of its ranges.
 pub const SYSTEM_RANGE: RangeId = RangeId(0);
 
-/// The range with scripts, functions, users and settings, if the key space is split. Otherwise the only user range has them.
+/// The range that stores scripts, functions, users and settings once the key space is split. An unsplit cluster stores this metadata in its
+/// only user data range.
 pub const METADATA_RANGE: RangeId = RangeId(2);
 
-/// A placeholder range id for the global keys under which a cluster that was never split stores its change feeds.
+/// A cluster that was never split stores its change feeds under global keys, which contain no range id. This placeholder stands for those
+/// keys where a range id is required.
 pub const UNSPLIT_FEEDS_RANGE: RangeId = SYSTEM_RANGE;
 
 /// The span of the metadata range.
@@ -23,9 +25,9 @@ pub fn metadata_span() -> Range<Bytes> {
     Bytes::from_static(&[tag::LIBRARY])..Bytes::from_static(&[tag::LIBRARY + 1])
 }
 
-/// The key spans of a user range that a backup includes. It omits the records about replicas, nodes and connections,
-/// the change feeds and the search index data. After a merge, part of the expiry index is still under the absorbed
-/// range's id.
+/// Returns the spans of engine keys that a backup copies from a user data range. The spans exclude change feeds, search index data, and the
+/// records about replicas, nodes and connections. After a merge, they include the part of the expiry index that is still stored under the
+/// absorbed range's id.
 pub fn backup_spans_of(range: RangeId, shape: Option<&LocalDescriptor>) -> Spans {
     let whole = |tag: u8| Bytes::from(vec![tag])..Bytes::from(vec![tag + 1]);
     let local = |span: Range<Vec<u8>>| Bytes::from(span.start)..Bytes::from(span.end);

@@ -9,7 +9,7 @@ use dstore_storage::layout::local;
 use dstore_storage::{RangeId, WriteOp};
 use dstore_wire::DATABASES;
 
-/// An upper bound for the bytes that sizes and the counts of keys with an expiry add to an entry.
+/// The maximum bytes that one log entry needs to update the database sizes and the counts of keys with an expiry.
 pub(crate) const SIZE_RECORDS_BYTES_MAX: usize = DATABASES as usize * (32 + 8) + 32;
 
 /// An in-memory copy of a range's size records: the bytes of each database.
@@ -25,7 +25,7 @@ impl StoredSize {
         Ok(StoredSize(databases))
     }
 
-    /// Updates the copy if `op` changes a size record. Must be called in log order.
+    /// Updates the in-memory sizes if `op` writes or deletes a size record. The caller must pass operations in log order.
     #[inline]
     pub(crate) fn apply_op(&mut self, op: &WriteOp) {
         if let Some(&[db @ ..DATABASES]) = op.key().and_then(|key| local::size_suffix(key)) {
@@ -37,7 +37,8 @@ impl StoredSize {
         self.0.iter().copied().fold(0, u64::saturating_add)
     }
 
-    /// The operation that changes the size of a database by `grown`, after emptying it if `is_emptied`. None if the size stays.
+    /// Returns the operation that adds `grown` bytes to a database's stored size, or `None` if the size is unchanged. If `is_emptied` is
+    /// true, the size is first reset to zero.
     pub(crate) fn resize_op(&self, range: RangeId, db: u8, is_emptied: bool, grown: i64) -> Option<WriteOp> {
         let before = self.0[usize::from(db)];
         match (if is_emptied { 0 } else { before }).saturating_add_signed(grown) {

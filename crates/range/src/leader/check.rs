@@ -159,8 +159,8 @@ impl ConsistencyCheckStatus {
         self.sums.iter().filter(|(_, sum)| Some(key(sum)) != most).map(|(node, _)| *node).collect()
     }
 
-    /// The nodes whose replicas cannot be trusted after this check, given the earlier suspects `before`. A suspect is cleared only by a
-    /// checksum that agrees with a majority of the answers. Without such a majority, any replica may be the wrong one.
+    /// Returns the nodes whose replicas may be corrupt, by updating the earlier suspects in `before` with this check's result. A node is
+    /// cleared only if its checksum matches a majority of the answers. If there is no majority, every node that answered becomes a suspect.
     pub(crate) fn updated_suspect_nodes(&self, mut before: BTreeSet<u64>) -> BTreeSet<u64> {
         if !self.finished || (self.sums.len() < 2 && !self.missing.is_empty()) {
             return before;

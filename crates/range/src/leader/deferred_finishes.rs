@@ -1,5 +1,5 @@
-//! Delays the acknowledgement of a commit (Finish) for chained BLMOVEs: the transaction has served one BLMOVE, whose
-//! push wakes a blocked client in this range.
+//! Delays the acknowledgement of a commit message (Finish) when BLMOVEs form a chain. In such a chain, a transaction serves one blocked
+//! BLMOVE, and the element that this BLMOVE pushes wakes a second blocked client in this range.
 //!
 //! The second client is served only after the commit. The client that pushed the element must not see the element in an intermediate list,
 //! so its reply waits for the acknowledgement. The leader acknowledges only once the second client has been served. A repeated Finish is
@@ -31,7 +31,7 @@ pub(super) struct DeferredCommitAcks {
 }
 
 impl DeferredCommitAcks {
-    /// Delays the acknowledgement of a commit while these keys are locked.
+    /// Delays the acknowledgement of a commit until `keys` are unlocked, or until `ACK_DELAY_MAX` has passed.
     pub(super) fn push(&mut self, now: Time, sender: (NodeId, Subject), keys: Vec<Bytes>) {
         self.links.push(DeferredCommitAck { sender, keys, since: now });
     }
@@ -45,10 +45,10 @@ impl DeferredCommitAcks {
     }
 }
 
-/// If a transaction has served a blocked client, such as a BLMOVE: the keys that it pushes to and that further clients
-/// wait for here.
+/// Returns the keys through which a transaction continues a chain of wakeups. These are the keys that it pushes to and that further clients
+/// are blocked on in this range. The list is empty unless the transaction has itself served a blocked client, such as a BLMOVE.
 pub(super) fn chained_wakeup_keys(part: &Part, concurrency: &ConcurrencyManager) -> Vec<Bytes> {
-    // If this range has forwarded the requests, the transaction has already served its blocked clients.
+    // A transaction that runs requests forwarded by this range has already served this range's blocked clients.
     if !part.has_woken || !part.forwarded_requests.is_empty() || concurrency.blocked_clients().is_empty() {
         return Vec::new();
     }

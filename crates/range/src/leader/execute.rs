@@ -69,9 +69,9 @@ impl Leader {
             Ok(Some(record))
                 if record.is_newer_than_batch(task.batch().first) && !planted!(context.replica, AcceptStale) =>
             {
-                // The connection has since run a later batch. This happens only to a read-only batch that its gateway
-                // abandoned during leadership confirmation. A write batch is abandoned only with its connection, so a
-                // late duplicate is recognized by its older gateway epoch (`GatewayEpoch`).
+                // The connection has already run a later batch. Only a read-only batch gets here, if its gateway gave up on it during
+                // leadership confirmation. A gateway gives up on a write batch only by dropping the connection, so a late duplicate of a
+                // write fails the `GatewayEpoch` check.
                 mark!(BatchOvertaken);
                 BatchOutcome::Refused(Refused::Stale)
             }
@@ -89,8 +89,8 @@ impl Leader {
                 context.executor.begin_batch(task.batch(), context.replica);
                 let record = record?;
                 let outcome = self.run_batch(&task, record.as_ref(), context)?;
-                // The deduplication record omits the commands that scripts called. Report none on a retry, or the
-                // gateway would get a partial list.
+                // On a retry, report no commands called by scripts. The deduplication record does not store them, so the list would be
+                // incomplete.
                 let is_new = || record.is_none_or(|record| !record.covers_sequence_number(task.batch().first));
                 task.script_calls = context.executor.take_script_calls().filter(|_| is_new());
                 outcome
@@ -149,8 +149,8 @@ impl Leader {
             || self.concurrency.blocked_clients().has_forwarded()
     }
 
-    /// Decides whether a batch on contended keys should go to the coordinator that serializes requests for those keys,
-    /// on this node or another. Returns `None` if this range should execute the batch itself.
+    /// Decides whether to hand a batch on contended keys to the transaction coordinator that serializes the requests for those keys. That
+    /// coordinator may be on this node or on another. Returns `None` if this range should execute the batch itself.
     fn reroute_contended(
         &self,
         task: &Task,
@@ -200,12 +200,13 @@ impl Leader {
                     return Ok(BatchOutcome::Refused(Refused::Forgotten));
                 }
                 RecordedOutcome::No => match self.run_item(&item.work, &mut run, context)? {
-                    // A script's query to the gateway is returned alone, to keep it out of the deduplication record.
+                    // If a script needs an answer from the gateway, return only its question, which must stay out of the deduplication
+                    // record.
                     Attempt::Done(question @ Done::Question(_), _) if at == 0 => {
                         return Ok(BatchOutcome::Done(None, vec![question]));
                     }
                     Attempt::Done(Done::Question(_), _) => break,
-                    // A blocking command found no data. Its side effects (creating a consumer) are idempotent.
+                    // A blocking command found no data. Rerunning it is safe: its side effect (creating a stream consumer) is idempotent.
                     Attempt::Done(done, _)
                         if StillBlockedReason::from_result(&item.work, &done, item.has_waited && at == 0).is_some() =>
                     {
@@ -222,8 +223,8 @@ impl Leader {
                         run.needs_dedup_record |= has_changed;
                         run.done.push(done);
                         if self.concurrency.blocked_clients().has_ready_keys() {
-                            // Waking clients may start a new entry, so log the deduplication record with the writes
-                            // now.
+                            // The deduplication record must share a log entry with the writes. Add it now, as waking clients may start a
+                            // new entry.
                             run.write_dedup_record(context.now, &mut self.proposals, context.replica);
                             self.wake_blocked(context)?;
                         }
@@ -234,7 +235,7 @@ impl Leader {
                 },
             }
             bytes += run.done.last().map_or(0, Done::bytes);
-            // Never stop before an item that already ran: its retry could reach a range that cannot deduplicate it.
+            // Continue if the next item ran in an earlier attempt: if resent, it could reach a range that cannot deduplicate it.
             if context.executor.must_end_batch(bytes)
                 && !record.is_some_and(|record| record.covers_sequence_number(first + at as u64 + 1))
             {
@@ -271,7 +272,7 @@ impl Leader {
         loop {
             if is_full {
                 run.write_dedup_record(context.now, &mut self.proposals, context.replica);
-                // This entry may be committed without the rest of the batch.
+                // Remember the batch's first entry, which may commit even if the rest is lost.
                 let sealed = self.proposals.propose_open_entry(context.replica);
                 run.begun = run.begun.or(sealed.filter(|_| !run.done.is_empty()));
             }
@@ -413,7 +414,7 @@ fn reason_to_wait(tried: &Attempt, work: &Work) -> WaitReason {
     }
 }
 
-/// Whether the work has run a FLUSHDB or FLUSHALL, even on an empty database.
+/// Whether the command or MULTI block in `work` has run FLUSHDB or FLUSHALL. Flushing an empty database counts too.
 fn has_flushed_database(work: &Work, done: &Done) -> bool {
     let flushes = |command: &Command| matches!(command.spec.id, CommandId::FlushAll | CommandId::FlushDb);
     let succeeded = matches!(done, Done::Reply(reply) if *reply == Reply::OK) || matches!(done, Done::Block(Some(_)));

@@ -21,8 +21,9 @@ use crate::eval::view::IoMode;
 use crate::format::feeds::{LocalFeeds, prefix_span};
 use crate::replica::Replica;
 
-/// Creates or renews the KV.WATCH change feeds that a validated transaction asks for. The transaction has read the keys that the feeds
-/// cover, so no change after its timestamp is missing. If the transaction fails, the feeds expire after an hour without readers.
+/// Creates or renews the `KV.WATCH` change feeds that a validated transaction requests. The feeds miss no change after the transaction's
+/// timestamp, because validation has shown that their keys are unchanged since then. If the transaction fails, the feeds expire after an
+/// hour without readers.
 pub(super) fn renew_feeds(
     now: Now,
     part: &Part,
@@ -35,8 +36,8 @@ pub(super) fn renew_feeds(
     }
     proposals.advance_clock_past(now, Stamp::from_u64(part.assumptions.end()), replica);
     for prefix in part.feeds.iter().filter(|prefix| key::is_users(prefix) && prefix.len() >= 2) {
-        // Add no feed on the keys of a prepared transaction, which has reserved log space only for the feeds that
-        // existed at its Prepare. No correct coordinator asks for that.
+        // Skip a feed that covers keys of a prepared transaction: its Prepare reserved log space only for the feeds that existed then. A
+        // correct coordinator never requests such a feed.
         if proposals.expect_ownership().locked_keys().meets(&KeySet::from(prefix_span(prefix))) {
             continue;
         }
@@ -52,7 +53,8 @@ pub(super) fn renew_feeds(
     proposals.reload_feeds(replica)
 }
 
-/// Reports an upper bound for the versions of a change feed's acknowledged changes, and renews the feed if that is due.
+/// Answers with a version that is at least as high as that of every acknowledged change in the feed for `prefix`. Also renews the feed if
+/// its last renewal is more than `FEED_RENEWAL_MS` ago.
 pub(super) fn last_feed_version(
     now: Now,
     prefix: &Bytes,
@@ -69,8 +71,8 @@ pub(super) fn last_feed_version(
     Ok(if replica.has_valid_lease(now, proposals.term()) { Response::Now(end) } else { Response::AfterCommit(end) })
 }
 
-/// Registers a change feed's reader as a blocked client. Answers with a conflict instead if the change feed is gone or
-/// has changes after the cursor.
+/// Blocks the reader of a change feed until the next change arrives. If the feed no longer exists, or already has changes after the
+/// reader's cursor, the leader answers with a conflict instead.
 pub(super) fn wait_for_feed(
     subject: Subject,
     FeedWait { prefix, cursor }: &FeedWait,

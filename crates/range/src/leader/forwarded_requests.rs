@@ -1,5 +1,6 @@
-//! Forwards contending requests from a leader to its node's coordinator, which runs many of them in one cross-range transaction (a
-//! batch). This range is the request's *home*, and a *ticket* is the leader's permission to commit the request.
+//! Lets a leader forward requests on contended keys to its node's transaction coordinator. The coordinator runs many such requests in one
+//! cross-range transaction, called a batch. The range that forwards a request is the request's *home*, and a *ticket* is its leader's
+//! permission to commit the request.
 //!
 //! A forwarded request runs at most once, like any request of this range:
 //!
@@ -43,7 +44,8 @@ pub(crate) struct ForwardedRequests {
     term: Term,
     /// The valid commit permission of each connection, and when it was issued or renewed.
     tickets: BTreeMap<Origin, (Token, Time)>,
-    /// The lock owner of this node's latest cross-range batch, if requests for its keys should join the next batch.
+    /// Identifies the locks of this node's latest cross-range batch. While this is set, requests for the locked keys join the next batch
+    /// instead of waiting for the locks.
     joinable_batch: Option<LockOwner>,
     expires_at: Time,
 }
@@ -79,8 +81,8 @@ impl ForwardedRequests {
         }
     }
 
-    /// Refuses a cross-range batch if one of its forwarded requests has lost its permission to commit, or if it would
-    /// overtake a blocked client.
+    /// Returns a refusal if this range must not prepare a cross-range batch. That is the case if a forwarded request in the batch no longer
+    /// has a valid ticket (permission to commit), or if the batch would use a key ahead of a client that is blocked on that key.
     #[cfg_attr(not(feature = "planted"), expect(unused_variables))]
     pub(super) fn check_forwarded_requests(
         &self,
@@ -115,7 +117,8 @@ impl ForwardedRequests {
                 })
     }
 
-    /// Hands the first items of a batch to the coordinator. The gateway sends the rest again.
+    /// Forwards the leading items of a batch to this node's transaction coordinator, as many as can join a cross-range transaction. The
+    /// client's node (the gateway) resends the remaining items.
     pub(super) fn forward_to_coordinator(&mut self, now: Now, task: Task, scheduler: &mut Scheduler) {
         let items = &task.batch().items;
         let count = if task.batch().blocking_pop().is_some() { 1 } else { joining(items).count() };
@@ -216,8 +219,8 @@ impl Leader {
         !self.concurrency.blocked_clients().is_empty()
     }
 
-    /// Dequeues the blocked clients that a cross-range batch has served, and permits it to commit their pops. Does
-    /// nothing and returns false unless all of them still wait.
+    /// Removes the clients that a cross-range batch has served from the queues of blocked clients, and issues the tickets that let the
+    /// batch commit their pops. If any of these clients is no longer blocked, changes nothing and returns false.
     pub(crate) fn forward_woken_clients(&mut self, now: Now, woken: &[Waiter], scheduler: &mut Scheduler) -> bool {
         let own = || woken.iter().filter(|woken| woken.transaction.is_none()).map(|woken| &woken.member);
         let tickets = || own().filter_map(|member| Some((member.request.origin, member.ticket?)));
@@ -237,8 +240,8 @@ impl Leader {
     }
 }
 
-/// Finds a key of a write batch that cross-range commands are blocked on, and the range that those commands were forwarded to. Sending the
-/// write to that range serves the blocked commands in the same transaction.
+/// Looks for a key of a write batch on which a forwarded cross-range command is blocked. Returns the key and the range that forwarded the
+/// command. If the write is sent to that range, one transaction can both run the write and serve the blocked command.
 pub(super) fn find_forwarded_blocked_key(
     batch: &Batch,
     own: RangeId,
@@ -248,7 +251,7 @@ pub(super) fn find_forwarded_blocked_key(
     if !concurrency.blocked_clients().has_forwarded() || !batch.writes() || !batch.may_join() {
         return None;
     }
-    // The first client that is blocked on this key may be a BLMOVE, with forwarded requests blocked on its destination.
+    // The first client blocked on this key may run BLMOVE. Then also look for forwarded requests blocked on the destination list.
     let home_behind = |data_key: &[u8]| {
         let first = scheduler
             .parked_tasks(WaitReason::Key)
@@ -267,14 +270,16 @@ pub(super) fn find_forwarded_blocked_key(
     })
 }
 
-/// Whether a batch that needs keys of other ranges begins with a script whose declared keys are all in this range.
+/// Whether the batch's first item runs a script and declares only keys of this range. The caller already knows that the item needs keys of
+/// other ranges.
 pub(super) fn owns_declared_script_keys(batch: &Batch, proposals: &Proposals) -> bool {
     let (work, ownership) = (&batch.items[0].work, proposals.expect_ownership().span());
     let is_own = |key: &[u8]| ownership.start[..] <= *key && *key < ownership.end[..];
     work.runs_script() && work.commands().iter().all(|command| command.data_keys().all(|key| is_own(&key)))
 }
 
-/// The keys of a Prepare from `node` on which its cross-range batch would overtake a blocked client.
+/// Returns the keys that a cross-range batch would use out of turn, ahead of a client that is blocked on them. `part` comes from the
+/// batch's Prepare, and `node` is the batch's coordinator.
 fn keys_overtaking_waiters(node: NodeId, part: &Part, concurrency: &ConcurrencyManager) -> Vec<Bytes> {
     let is_of_node =
         |token| concurrency.blocked_clients().remote_wait(token).is_some_and(|(subject, ..)| subject.id.node == node);
@@ -296,7 +301,7 @@ pub(super) fn store_dedup_records(
     for ForwardedRequest { origin, end, record, .. } in forwarded_requests {
         let Some(value) = record.clone().filter(|_| !planted!(replica, ForgetGuests)) else { continue };
         let key = request_record::key(replica.id(), *origin);
-        // The client got its reply before this commit is logged, so a later request may already have stored a newer record.
+        // Keep a newer record. The client gets its reply before this commit is logged, so its next request may have run already.
         let stored = proposals.view(IoMode::Blocking, replica).get(&key)?;
         if stored.is_none_or(|stored| DedupRecord::first_sequence_number(&stored) < Some(*end)) {
             proposals.make_room_for_cleanup(replica);

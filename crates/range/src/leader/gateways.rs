@@ -22,7 +22,8 @@ use crate::format::shape::LocalDescriptor;
 use crate::replica::Replica;
 use crate::scheduler::{GatewayEpoch, ResumeAction, Task};
 
-/// Deduplication records of one node deleted per second. More than most gateways have connections.
+/// The maximum number of one node's deduplication records that the leader deletes per second. There is one record per client connection,
+/// and most nodes have fewer connections than this.
 const DEDUP_DELETES_PER_SECOND: usize = 1000;
 
 /// The latest `GatewayEpoch` of each gateway (its process incarnation and connection epoch), and the progress of deleting its
@@ -38,8 +39,8 @@ pub(crate) struct GatewayTable {
 }
 
 impl GatewayTable {
-    /// The state with which a waiting write batch will resume. It has a remote gateway's incarnation and connection
-    /// epoch, to detect a restart or reconnect during the wait.
+    /// Returns the state that a suspended write batch needs in order to resume. For a batch from another node, the state holds that node's
+    /// `GatewayEpoch`, so that the leader can detect a restart or reconnect during the wait.
     pub(super) fn resume_state_for(&self, task: &Task) -> ResumeAction {
         ResumeAction::Write(self.lives.get(&task.origin().node).copied().filter(|_| !task.is_local()))
     }
@@ -80,7 +81,8 @@ impl GatewayTable {
         Ok(())
     }
 
-    /// Deletes the deduplication records of a removed node. It sends no new requests, so this repeats until no record is found.
+    /// Deletes the next deduplication records of a node that was removed from the cluster. Once a call finds no record, later calls do
+    /// nothing, because a removed node sends no new requests.
     pub(crate) fn delete_node_dedup_records(
         &mut self,
         now: Now,

@@ -21,11 +21,12 @@ use crate::job::{JobOutput, JobPurpose, RangeJob, Token};
 use crate::output::Output;
 use crate::replica::Replica;
 
-/// The I/O budget of one indexing job, in multiples of `portion_bytes_max`: about a tenth of a second of work.
+/// One indexing job has an I/O budget of this many times `portion_bytes_max`. The job then takes about a tenth of a second.
 const STEP_BUDGET_FACTOR: u64 = 4;
 /// An idle indexer is polled again after this time, or with the next expiry sweep.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
-/// The poll interval grows by `POLL_INTERVAL` for every N index sections (the parts of search indexes, one for each key span).
+/// The leader polls an idle indexer less often if it has many sections. Each group of this many sections adds one `POLL_INTERVAL`. A
+/// section is the part of a search index that covers one key span.
 const SECTIONS_PER_POLL: u32 = 200;
 /// The pause after indexing has found corrupt index data, because the rebuilt data may fail in the same way.
 const CORRUPTION_BACKOFF: Duration = Duration::from_secs(1);
@@ -42,8 +43,8 @@ pub(super) struct IndexScheduler {
     polls_at: Time,
     /// The executor's count of metadata changes when the index definitions were last read, and the time at which to reread them.
     catalog: Option<(u64, Time)>,
-    /// Whether no indexing was attempted since the index definitions were read. Constant metadata changes must not
-    /// starve indexing.
+    /// True from a reload of the index definitions until the next attempt to index. No further reload starts meanwhile, so that frequent
+    /// metadata changes cannot starve indexing.
     is_catalog_new: bool,
 }
 
@@ -85,7 +86,8 @@ impl IndexScheduler {
         }
     }
 
-    /// Discards the parts of search indexes that were found wrong. Searches scan the documents until these are rebuilt.
+    /// Discards corrupt sections (parts of search indexes). Until the indexer has rebuilt these sections, searches scan the documents
+    /// instead.
     pub(super) fn discard_corrupt_sections(
         &mut self,
         sections: &[SectionId],
@@ -118,8 +120,9 @@ impl IndexScheduler {
         true
     }
 
-    /// Starts a job that reads the index definitions if they may have changed; true if it did. Waits until the node's metadata is as
-    /// new as the range's, because older metadata would lack indexes that the range has built.
+    /// Starts a job that rereads the search index definitions if they may have changed, and returns whether a job was started. No job
+    /// starts while the node's metadata is older than the range's, because that metadata could lack indexes that the range has already
+    /// built.
     fn maybe_reload_catalog(&mut self, context: &mut Context<'_, impl Engine>) -> bool {
         let (now, reads, state) = (context.now.mono, context.executor.metadata_reload_count(), context.replica.state());
         let is_due = !self.is_catalog_new
@@ -207,7 +210,7 @@ impl Leader {
         if waits || !serves || !may_hold_documents(context.replica) || !context.executor.supports_index_sections() {
             return;
         }
-        // A new leader must not discard the index data that was built for a split whose plan it has not seen yet.
+        // A new leader may not know the key of a running split yet. It must keep the index data that was built for that split.
         let lacks_split_key = reshaper.split_key().is_none()
             && state.descriptor().is_some_and(|it| matches!(it.phase, Some(SplitMergePhase::Dividing(_))));
         if indexing.log_next_chunk(proposals, context) || indexing.maybe_reload_catalog(context) {

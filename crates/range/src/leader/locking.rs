@@ -1,4 +1,5 @@
-//! Handles the messages that make a transaction wait at a leader: for unreplicated (in-memory) locks, or for data as a blocked client.
+//! Handles the messages with which a transaction waits at a range's leader. A transaction waits either for unreplicated (in-memory) locks,
+//! or, on behalf of a blocked client, for a key to receive data.
 
 use std::time::Duration;
 
@@ -108,7 +109,8 @@ fn grant_lock(
     concurrency: &mut ConcurrencyManager,
     replica: &Replica<impl Engine>,
 ) -> Grant {
-    // A metadata change that is left in doubt blocks all later ones. So its coordinator first waits for a new entry, which proves a quorum.
+    // An in-doubt metadata change would block all later ones. So make its coordinator wait for a new log entry, whose commit proves that
+    // this range has a quorum.
     let new_entry = locks.writes.covers(&KeySet::everything()).then(|| {
         proposals.log_timestamp(now, replica);
         proposals.next_command_timestamp(now, replica)
@@ -137,7 +139,8 @@ pub(super) fn renew_lock(
     }
 }
 
-/// Queues a client that is blocked at a coordinator on its keys in this range, if its reads are still valid.
+/// Adds a client whose blocking command runs at a transaction coordinator to the wait queues of its keys in this range. Answers with a
+/// conflict if the command's reads are outdated. An unchecked wait is queued even then, and is woken if one of its keys may already exist.
 pub(super) fn register_blocked_client(
     subject: Subject,
     wait: Wait,
@@ -169,7 +172,7 @@ pub(super) fn register_blocked_client(
     let remote = RemoteWait { keys: wait.keys.clone(), kind, claim_interval, home: wait.home.map(RangeId) };
     concurrency.block_remote(context.now.mono, (arrived, token), subject, remote);
     for key in wait.keys.iter().filter(|_| is_unchecked) {
-        // If a prepared transaction writes the key, its commit will wake the client too.
+        // Signal keys that may exist. A prepared write to the key wakes the client when it commits.
         if !matches!(proposals.view(IoMode::NonBlocking, context.replica).get(key), Ok(None)) {
             concurrency.blocked_clients_mut().signal_key_ready(key);
         }
@@ -177,7 +180,8 @@ pub(super) fn register_blocked_client(
     Response::Nothing
 }
 
-/// Wakes a client that is blocked at a coordinator. Locks those of its keys that have data, so that the clients queued after it wait.
+/// Wakes a client whose blocking command runs at a transaction coordinator. The leader locks the awaited keys that now have data, so that
+/// clients later in the queue cannot take the data first.
 pub(super) fn wake_client_at_coordinator(
     token: Token,
     proposals: &mut Proposals,

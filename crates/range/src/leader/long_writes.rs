@@ -51,7 +51,8 @@ use crate::scheduler::{ResumeAction, Scheduler, Task, WaitReason};
 /// After this many failed attempts, a background write locks all keys of the range.
 const LOCK_ALL_AFTER_ATTEMPTS: u32 = 2;
 
-/// A background write gives up after this many attempts: the keys that it reads expire faster than it can run, or it keeps meeting locks.
+/// The maximum number of attempts for a background write. A write reaches this limit if keys that it reads keep expiring before it
+/// finishes, or if it keeps conflicting with other locks.
 const ATTEMPTS_MAX: u32 = 8;
 
 /// A partly logged large value is garbage collected if no further chunk or commit follows within this many request timeouts.
@@ -87,8 +88,8 @@ enum Phase {
     Draining(LogIndex),
     /// Running on another thread, which stops when this is dropped.
     Running { _handle: CancelOnDrop },
-    /// The write is evaluated, and its large values are being logged in chunks. The next chunk follows once it is
-    /// loaded and this index is applied.
+    /// The write has been evaluated, and the leader is logging its large values in chunks. The leader logs the next chunk once that chunk
+    /// is loaded and the log is applied up to the given index.
     Staging(Box<BackgroundWriteResult>, LogIndex),
 }
 
@@ -243,7 +244,7 @@ impl BackgroundWrites {
         let Some(Outcome { versions_used, .. }) = written.outcome else {
             return Ok(refusal_step(limit_error(&write.batch.items[0].work)));
         };
-        // The write gets a log entry of its own, with the full size available and a later timestamp than the current log entry.
+        // Propose the open entry first, so that this write gets an empty log entry with a later timestamp.
         proposals.propose_open_entry(context.replica);
         let next_ms = context.replica.next_timestamp(context.now).ms();
         let is_current = write.passes_validation(&written, self.since, proposals, concurrency, context);
@@ -377,15 +378,15 @@ impl BackgroundWrite {
         concurrency: &mut ConcurrencyManager,
         context: &Context<'_, impl Engine>,
     ) -> bool {
-        // No validation is needed between chunks: the write has held locks on all its keys since the first one.
+        // Skip validation between chunks: the write has held locks on all its keys since its first chunk.
         if staged.portions.has_begun() && !staged.portions.is_empty() {
             return true;
         }
         let Validation { is_unchanged, was_locked } =
             concurrency.validate_reads_and_unlock(LockHolder::LongWrite(self.token), &locks.reads, since, &[]);
         let is_free = if staged.portions.is_empty() {
-            // The commit takes no locks, so it obeys those of others like any command. But a write that held a lock
-            // ignores the reservations of woken clients.
+            // Like any command, the commit takes no locks but respects existing ones. If the write held a lock, though, it may change keys
+            // reserved for woken clients.
             let is_forbidden = outcome.as_ref().is_some_and(|outcome| concurrency.blocks_changes(&outcome.changes));
             (!is_forbidden || (was_locked && concurrency.may_lock(locks, was_locked)))
                 && !proposals.ownership().is_some_and(|own| own.locked_keys().meets(&locks.reads))
@@ -396,8 +397,8 @@ impl BackgroundWrite {
         is_free && (is_unchanged || staged.portions.has_begun() || planted!(context.replica, MissChangesMeanwhile))
     }
 
-    /// The locks to request for the next attempt. Write locks are downgraded to read locks, so that transactions can still read the keys,
-    /// unless an earlier attempt has failed on a transaction's lock.
+    /// Returns the locks to request for the next attempt. The write normally requests only read locks, so that transactions can still read
+    /// its keys. It keeps its write locks if an earlier attempt has conflicted with a transaction's lock.
     fn locks_for_retry(&self, mut locks: Locks) -> Locks {
         if !self.has_met_lock {
             locks.reads.join(&std::mem::take(&mut locks.writes));
@@ -405,13 +406,15 @@ impl BackgroundWrite {
         locks
     }
 
-    /// Handles a conflict of the attempt that needed `locks`: requests an unreplicated lock for the next attempt, or gives up after `ATTEMPTS_MAX`.
+    /// Prepares to retry the write after a conflict, by requesting an unreplicated (in-memory) lock for the next attempt. `locks` holds the
+    /// keys that the failed attempt read and wrote. The write gives up after `ATTEMPTS_MAX` attempts.
     fn retry(&mut self, locks: Locks, concurrency: &mut ConcurrencyManager, executor: &Executor) -> Step {
         mark!(LongWriteAgain);
         self.claim.clear();
         self.tries += 1;
         let reads = match self.tries {
-            // Each attempt wrote different keys, which transactions had read. So the write is rerun as a transaction at a coordinator.
+            // Each attempt wrote different keys, and hit the read locks of transactions. Let a coordinator rerun the write as a
+            // transaction.
             ATTEMPTS_MAX.. if self.has_met_lock => return Step::Return(Refused::Locked),
             ATTEMPTS_MAX.. => return refusal_step(READ_KEYS_EXPIRE_TOO_FAST),
             LOCK_ALL_AFTER_ATTEMPTS.. => KeySet::everything(),
@@ -420,7 +423,7 @@ impl BackgroundWrite {
         concurrency
             .request_background_write_lock(self.token, self.locks_for_retry(Locks { reads, writes: locks.writes }));
         if let LockStatus::Waiting(_) = concurrency.lock_status(LockHolder::LongWrite(self.token)) {
-            // Release the memory reservation: the work ahead in the lock queue may need it.
+            // Release the reserved memory, which requests ahead in the lock queue may need.
             self.claim = executor.pool().replies.claim();
         }
         Step::Wait

@@ -17,7 +17,7 @@ pub(super) fn catch_up_metadata(
         return Ok(());
     };
     context.executor.load_metadata(context.executor.pool().latest_metadata_version(), context.replica)?;
-    // The metadata range itself must get the new version together with the changed records, when their transaction commits.
+    // The metadata range must not catch up during a metadata change: the commit writes its new version and the changed records together.
     let lacks_records = context.replica.id() == METADATA_RANGE && own.is_metadata_changing();
     if own.metadata_version() < context.executor.metadata_version() && !lacks_records {
         let (key, value) = (

@@ -207,12 +207,13 @@ impl Leader {
         self.check.as_ref().filter(|check| !check.has_ended()).map(|check| check.id)
     }
 
-    /// Borrows the gateway table together with the proposals, through which it deletes deduplication records.
+    /// Borrows the gateway table and the proposals together. The table needs the proposals to log the deletion of deduplication records.
     pub(crate) fn gateways_and_proposals_mut(&mut self) -> (&mut GatewayTable, &mut Proposals) {
         (&mut self.gateways, &mut self.proposals)
     }
 
-    /// Checks that another node's request is meant for this term, and is not from an earlier process or connection (`GatewayEpoch`) of its gateway.
+    /// Checks that the leader may run a request from another node. The leader must be serving in the term that the request names. It
+    /// refuses the request as stale if the `GatewayEpoch` shows that the sender has since restarted or reconnected.
     pub(crate) fn admit_remote_request(
         &mut self,
         term: Term,
@@ -260,7 +261,8 @@ impl Leader {
         }
     }
 
-    /// Whether entries have waited for two election timeouts, and none was applied. The log or the engine may be the cause.
+    /// Whether the log has unapplied entries and the applied index has not advanced for two election timeouts. Either the Raft log or the
+    /// storage engine may have stalled.
     pub(crate) fn detect_apply_stall(
         &mut self,
         now: Time,
@@ -278,8 +280,8 @@ impl Leader {
         self.proposals.apply(replica)
     }
 
-    /// Ends an event loop iteration: sends the results of applied entries, and advances background writes and background
-    /// jobs. True if more work can be done at once.
+    /// Ends an event loop iteration: sends the results of applied entries, and advances background writes and jobs. Returns true if the
+    /// leader can continue without waiting, because locks were released or blocked clients can be woken.
     pub(crate) fn end_turn(&mut self, context: &mut Context<'_, impl Engine>) -> Result<bool, NodeError> {
         self.maintain_size_counter(context)?;
         self.proposals.results().record_commit_waits(context.now.mono, context.replica);
@@ -296,12 +298,13 @@ impl Leader {
         if self.reshaper.is_busy() {
             self.step_split_or_merge(context)?;
         }
-        // Reads that a quorum has confirmed meanwhile may have opened an entry. The next iteration must not reuse its timestamp.
+        // A read may have opened a log entry after its quorum confirmation. Make the next iteration take a new timestamp for that entry.
         self.proposals.keep_entry_open();
         Ok(self.concurrency.has_released_locks() || self.can_wake_clients(context.replica, context.executor))
     }
 
-    /// Whether the next event loop iteration has work: blocked clients that exceeded this iteration's budget, or a step of a split or merge.
+    /// Whether the leader has left work for the next event loop iteration. This is the case if blocked clients remain to be woken after
+    /// this iteration's wakeup budget ran out, or if a split or merge can take another step.
     pub(crate) fn has_deferred_work(&self, replica: &Replica<impl Engine>, executor: &Executor) -> bool {
         let wakes =
             self.concurrency.blocked_clients().has_ready_keys() && executor.pool().turn.is_wakeup_budget_spent();
@@ -345,8 +348,7 @@ impl Leader {
         {
             self.proposals.make_room_for_cleanup(context.replica);
             let has_more = self.sweeper.sweep_feeds(&mut self.proposals, context)?;
-            // Under the unreplicated lock of a background write, the expiry sweep may have skipped records that eviction
-            // counts as freed.
+            // The sweep skips records that a background write has locked, so do not tell eviction that their bytes are now deleted.
             if !self.concurrency.is_locked_by_background_write() {
                 self.eviction.record_sweep(context.now.mono, is_sweeping);
             }
@@ -400,7 +402,7 @@ impl Leader {
         self.long_writes.running_batch()
     }
 
-    /// Carries out steps of the first background write until it waits or ends.
+    /// Advances the background write at the head of the queue, starting with `step`, until the write ends or must wait.
     fn step_background_write(&mut self, step: Step, context: &mut Context<'_, impl Engine>) -> Result<(), ViewError> {
         let Some(token) = self.long_writes.first_token() else { return Ok(()) };
         match step {

@@ -13,7 +13,8 @@ pub(super) struct OpenEntry {
     pub(super) first_stamp: Stamp,
     /// The timestamp of the current event loop iteration.
     pub(super) stamp: Stamp,
-    /// Whether the iteration of `stamp` has ended. If so, call [`OpenEntry::refresh_timestamp`] before the next command.
+    /// Whether the entry was kept open beyond the event loop iteration that took `stamp`. If so, call [`OpenEntry::refresh_timestamp`]
+    /// before the next command.
     pub(super) is_kept: bool,
     /// The version for the next written key.
     pub(super) next_version: u64,

@@ -49,13 +49,14 @@ struct DeferredAnswer {
 pub(super) struct ParticipantState {
     /// The range's transaction records, including unapplied ones, each with the time at which its recovery is due.
     records: BTreeMap<Id, (Record, Time)>,
-    /// The prepared transactions that contain requests forwarded by this range.
+    /// The prepared transactions that run requests which this range has forwarded to a coordinator.
     with_forwarded: Vec<Id>,
-    /// The forwarded requests of aborted transactions, kept until the abort's entry, with this timestamp, is applied. A
-    /// deposed leader may abort a transaction that its successor has committed.
+    /// The forwarded requests of aborted transactions, each with the timestamp of the abort's log entry. The leader keeps them until that
+    /// entry is applied. Before then the abort is not certain: this leader may be deposed, and its successor may have committed the
+    /// transaction.
     aborting: VecDeque<(Stamp, ForwardedRequest)>,
-    /// The timestamp of the last commit that has woken blocked clients. No reader may see its changes without also
-    /// seeing those clients' pops.
+    /// The timestamp of the last commit that woke blocked clients. A reader must never see that commit's changes without the pops of the
+    /// woken clients.
     woke_at: Stamp,
     /// For each coordinator, the highest transaction id that was voted on in this term. Prepares with that id or a lower one are refused. A
     /// Prepare is valid in one term only, so a No vote is final without being logged.
@@ -85,7 +86,8 @@ impl ParticipantState {
         Ok(())
     }
 
-    /// Keeps each coordinator's highest voted id when the leader's state is rebuilt within a term, after a split or merge.
+    /// Takes over from `before` the highest transaction id that this leader has voted on for each coordinator. These ids must last for the
+    /// whole term, even when a split or merge rebuilds the leader's state.
     pub(super) fn keep_vote_floors(&mut self, before: ParticipantState) {
         self.vote_floors = before.vote_floors;
     }
@@ -113,8 +115,8 @@ impl ParticipantState {
         self.records.insert(id, (record, overdue_at));
     }
 
-    /// Whether a prepared or aborting transaction has a forwarded request of this connection that reaches sequence
-    /// number `number`.
+    /// Whether a prepared or aborting transaction contains a forwarded command from connection `origin` with sequence number `number` or
+    /// higher.
     #[inline]
     fn has_forwarded_request(&self, origin: Origin, number: u64) -> bool {
         let prepared = self.with_forwarded.iter().flat_map(|id| &self.records[id].0.part.forwarded_requests);
@@ -122,8 +124,8 @@ impl ParticipantState {
         forwarded_requests.any(|forwarded| forwarded.origin == origin && number < forwarded.end)
     }
 
-    /// Drops the deduplication records of a closed connection from the prepared transactions. Nobody would delete them
-    /// once stored.
+    /// Removes a closed connection's deduplication records from the prepared transactions. Otherwise the commits would store these records
+    /// after the connection's cleanup, and they would never be deleted.
     pub(super) fn drop_forwarded_dedup_records(&mut self, origin: Origin) {
         for id in &self.with_forwarded {
             let forwarded_requests =
@@ -139,7 +141,8 @@ impl ParticipantState {
         self.aborting.extend(forwarded_requests.into_iter().map(|forwarded| (stamp, forwarded)));
     }
 
-    /// Whether readers may treat a transaction as committed although the applied state shows it as prepared. An abort counts only when it is applied.
+    /// Whether readers may treat a transaction as committed although the applied state still shows it as prepared. There is no such
+    /// shortcut for an abort: readers must wait until the abort is applied.
     pub(super) fn is_committed(&self, id: Id, applied: Stamp) -> bool {
         self.woke_at <= applied && self.records.get(&id).is_some_and(|(record, _)| record.is_committed)
     }
@@ -153,7 +156,8 @@ impl ParticipantState {
         self.woke_at > stamp
     }
 
-    /// Restores the record of a transaction whose commit could not be logged. The transaction is in doubt at once.
+    /// Puts back the record of a transaction whose commit could not be logged. The transaction is immediately due for recovery, without the
+    /// usual timeout.
     fn restore_as_in_doubt(&mut self, now: Time, id: Id, record: Record) {
         self.insert_with_deadline(id, record, now);
     }
@@ -174,7 +178,8 @@ impl ParticipantState {
         self.vote_floors.get(&id.node).map_or(self.vote_floors.len() < VOTE_FLOORS_MAX, |floor| *floor < id)
     }
 
-    /// Records a vote on `id`. True if neither this id nor a later one of its coordinator was voted on before.
+    /// Records that this leader has voted on transaction `id`. Returns true if it had not yet voted on this transaction, or on a later one
+    /// from the same coordinator.
     pub(super) fn raise_vote_floor(&mut self, id: Id) -> bool {
         let is_first = self.is_above_vote_floor(id);
         if is_first {
@@ -199,13 +204,15 @@ impl ParticipantState {
         in_doubt
     }
 
-    /// The refusal for work that meets the locks of this overdue transaction.
+    /// Builds the in-doubt refusal for a request that conflicts with the locks of transaction `id`, whose outcome is overdue. Returns
+    /// `None` if the range has no record of the transaction.
     pub(super) fn in_doubt_refusal(&self, id: Id) -> Option<RefusalReason> {
         Some(RefusalReason::InDoubt(InDoubt { id, participants: self.get(id)?.part.participants.clone() }))
     }
 
-    /// Adds the answers that clients wait for to the group commit counters in `load`. `sealed` is the timestamp of the
-    /// last proposed entry. True if the unproposed entry has a commit or cleanup that no client waits for.
+    /// Counts the delayed answers that clients are waiting for, and adds them to the group commit counters in `load`. `sealed` is the
+    /// timestamp of the last proposed entry. Returns true if the entry still being built contains a commit or cleanup that no client waits
+    /// for.
     pub(super) fn count_pending_answers(&self, sealed: Stamp, load: &mut UncommittedCounts) -> bool {
         let sealed_answers = self.answers.partition_point(|held| held.stamp <= sealed);
         load.sealed_writers += sealed_answers;
@@ -237,8 +244,8 @@ impl ParticipantState {
         task.dedup_origin().is_some_and(|origin| self.has_forwarded_request(origin, task.batch().first))
     }
 
-    /// Whether a coordinator asks for a vote whose record may already be deleted, so that a No could be wrong. Records are deleted
-    /// without waiting for a coordinator that was removed from the cluster.
+    /// Whether this range may have deleted the record of the vote that a coordinator asks for, so that answering No could contradict that
+    /// vote. This happens only if the coordinator was removed from the cluster, because cleanup does not wait for a removed node.
     pub(super) fn may_have_forgotten_vote(
         &self,
         from: NodeId,
@@ -352,7 +359,7 @@ impl ParticipantState {
         Response::Receipt(Verdict::Forgotten(()))
     }
 
-    /// Writes or drops the changes of a prepared transaction, and releases its locks.
+    /// Commits a prepared transaction by logging its changes, or aborts it by discarding them. Then releases the transaction's locks.
     pub(super) fn commit_or_abort(
         &mut self,
         id: Id,

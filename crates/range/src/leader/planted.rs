@@ -32,7 +32,8 @@ pub(crate) fn inject_bug(bug: Planted, range: RangeId, stamp: Stamp, effects: &m
     }
 }
 
-/// The size of a large sorted set's head fields, which precede its deferred count updates (late changes): see `dstore_kv`.
+/// The size of the fixed fields in a large sorted set's main record (its head). The deferred count updates follow these fields. `dstore_kv`
+/// defines the format.
 const SORTED_SET_HEAD_BYTES: usize = 14;
 
 fn drop_deferred_counts(op: &mut WriteOp) {
@@ -50,7 +51,7 @@ fn decode_key_head(key: &[u8], value: &[u8]) -> Option<Head> {
     is_head.then(|| Head::decode(value).ok())?
 }
 
-/// The tables of members in a large collection: see `dstore_kv`.
+/// The ids of the tables in which a large collection stores its members. `dstore_kv` defines the format.
 const MEMBERS_TABLE: u8 = 1;
 const MEMBER_PAGES_TABLE: u8 = 35;
 

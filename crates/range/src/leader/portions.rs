@@ -39,13 +39,14 @@ use crate::format::stored_size::SIZE_RECORDS_BYTES_MAX;
 use crate::replica::Replica;
 use crate::replica::validator::TIMESTAMP_MAX;
 
-/// The builder of the garbage collection records for large values that are logged before a Prepare. The records are due at once.
+/// Returns a builder of garbage collection records for the large values that a transaction logs before its Prepare. The records are due at
+/// the transaction's own timestamp, with no grace period.
 fn orphan_cleanup(range: RangeId, assumptions: &Assumptions) -> OrphanCleanup {
     OrphanCleanup { range, due_ms: Stamp::from_u64(assumptions.stamp).ms() }
 }
 
-/// The operations that cancel the garbage collection of the large values which `changes` refer to. They must be logged
-/// with these changes.
+/// Returns the operations that cancel the garbage collection of the large values that `changes` refer to. The caller must log these
+/// operations together with `changes`.
 pub(super) fn cancel_cleanup_ops(range: RangeId, part: &Part, changes: &[WireChange]) -> Vec<WriteOp> {
     let changes = if part.portions > 0 { changes } else { &[] };
     let names = changes
@@ -54,8 +55,9 @@ pub(super) fn cancel_cleanup_ops(range: RangeId, part: &Part, changes: &[WireCha
     names.map(|name| orphan_cleanup(range, &part.assumptions).cancel_op(&name)).collect()
 }
 
-/// The range's out-of-space restrictions, if they are stricter than the transaction has assumed. With `has_staged`,
-/// full databases are ignored, because the large values that the transaction has already logged may have filled them.
+/// Returns the out-of-space restrictions that a transaction must obey, or `None` if it has already assumed all of this range's
+/// restrictions. If the transaction has logged large values in advance (`has_staged`), full databases are ignored, because those values may
+/// be what filled them.
 pub(super) fn stricter_quota_state(
     assumptions: &Assumptions,
     has_staged: bool,
@@ -102,8 +104,7 @@ pub(super) fn commit_bytes_upper_bound(
     };
     let (view, mut effects) =
         (proposals.view(IoMode::Blocking, replica), cancel_cleanup_ops(replica.id(), part, &part.changes));
-    // Leave room for the size records, and for key counts: a count that would be deleted now may need a write by the
-    // time of the commit.
+    // Leave room for size records and key counts. A count that these changes would delete now may have to be written at commit time.
     let spare = 256 * size_of::<u64>() + SIZE_RECORDS_BYTES_MAX;
     match dstore_kv::settle(changes, replica.state().range_and_spans(), Stamp::ZERO, &view, &mut effects) {
         Err(ViewError::Corrupt { .. }) => Ok(None),
@@ -178,8 +179,8 @@ fn validate_chunk(
         .then_some((changes, names))
 }
 
-/// Logs the changes of a committed transaction. False if one of them alone exceeds a log entry: then the transaction
-/// must stay prepared.
+/// Logs the changes of a committed transaction. Returns false if a single change is too large for a log entry. The transaction must then
+/// stay prepared.
 pub(super) fn log_committed_changes(
     now: Now,
     part: &Part,
@@ -199,7 +200,7 @@ pub(super) fn log_committed_changes(
     }
     let (mut left, mut count_max, mut versions) = (&part.changes[..], usize::MAX, FeedVersions::of_transaction(part));
     while !left.is_empty() {
-        // Log database flushes first: the records that the other changes replace can be read only after the flushes.
+        // Log database flushes first, so that the other changes read the records they replace from the flushed state.
         let empties = |wire: &&WireChange| is_inherited && matches!(wire.to_change(), Some(Change::Emptied { .. }));
         let flushes = left.iter().take_while(empties).count();
         let (portion, rest) = left.split_at(count_max.min(if flushes > 0 { flushes } else { left.len() }));
@@ -230,7 +231,7 @@ pub(super) fn log_committed_changes(
         }
     }
     if part.assumptions.changes_metadata {
-        // Never lower the version: the range may have missed a later metadata change, and already caught up with that change.
+        // Never lower the metadata version: `catch_up_metadata` may already have raised it for a later change.
         let version = part.assumptions.stamp.max(proposals.expect_ownership().metadata_version());
         let (key, value) = (local::library_version_key(replica.id()), local::encode_count(version));
         proposals.append_internal_op(now, WriteOp::Put { key, value }, replica);

@@ -95,7 +95,8 @@ impl Proposals {
         self.term
     }
 
-    /// Starts to track the range's span and prepared locks, beginning with those of the applied state. `last` is the log's last timestamp.
+    /// Starts to track the range's key span and the locks of its prepared transactions. `ownership` holds their values in the applied
+    /// state, and `last` is the last timestamp in the log.
     pub(super) fn track_ownership(&mut self, ownership: Ownership, last: Stamp) {
         self.last_version = last.as_u64();
         self.shard = Some(Box::new(ownership));
@@ -153,7 +154,7 @@ impl Proposals {
         open
     }
 
-    /// The time of the next command. Opens an entry if there is none.
+    /// Returns the timestamp at which the next command will run. Starts a new log entry if none is being built.
     pub(super) fn next_command_timestamp(&mut self, now: Now, replica: &Replica<impl Engine>) -> Stamp {
         self.ensure_open_entry(now, replica).stamp
     }
@@ -186,7 +187,8 @@ impl Proposals {
         self.open = Some(OpenEntry::at(Stamp::next(used.as_u64(), replica.corrected_wall_clock_ms(now))));
     }
 
-    /// A timestamp that the log has reached or will reach, and that is below the next key version.
+    /// Returns a timestamp that is lower than the version of the next written key. The log has either reached this timestamp already, or
+    /// will reach it with the entry being built.
     pub(super) fn timestamp_below_next_version(&self, replica: &Replica<impl Engine>) -> Stamp {
         let open = self.open.as_ref().filter(|open| open.must_be_logged());
         open.map_or(replica.state().last_timestamp(), |open| Stamp::from_u64(open.next_version - 1))
@@ -221,7 +223,8 @@ impl Proposals {
         self.prepared_versions = versions;
     }
 
-    /// For client tracking: attributes these keys to the connections on whose behalf the current writer has changed them.
+    /// Tells client tracking which connection changed each key in `writers`. Otherwise the changes would be attributed to the current
+    /// writer, which only made them on behalf of those connections.
     pub(super) fn attribute_writes(&self, writers: &[Writer], replica: &mut Replica<impl Engine>) {
         let index = replica.state().last_index().next();
         for Writer { origin, key } in writers {
@@ -234,8 +237,9 @@ impl Proposals {
         self.writer = writer;
     }
 
-    /// Moves a command's changes and Pub/Sub messages into the current log entry. `Some(true)` if it added any; `None` if the entry is
-    /// too full. Changes too large even for an empty entry turn the reply into an error. Only `Some(true)` means that anything was added.
+    /// Moves a command's changes and Pub/Sub messages into the current log entry. Returns `Some(true)` if anything was added, `None` if the
+    /// entry is too full, and `Some(false)` otherwise. If the changes would not fit even into an empty entry, nothing is added and the
+    /// command's reply becomes an error.
     #[inline]
     pub(super) fn append(
         &mut self,
@@ -304,7 +308,8 @@ impl Proposals {
         Ok(Some(has_changed))
     }
 
-    /// Appends validated work that another thread evaluated as of `done_at`. The previous entry must already be proposed.
+    /// Adds the changes of a validated background write to a new log entry. `done_at` is the timestamp at which another thread evaluated
+    /// the write. The caller must have proposed the previous entry.
     pub(super) fn append_evaluated(
         &mut self,
         now: Now,
@@ -314,8 +319,8 @@ impl Proposals {
         replica: &mut Replica<impl Engine>,
     ) -> Result<bool, ViewError> {
         assert!(!self.has_entry_to_propose(), "work that was done elsewhere has an entry of its own");
-        // This entry's versions must be above those that the evaluation used. Do not advance the replica's clock for that: without changes no entry
-        // is logged.
+        // Start this entry above the versions that the evaluation used. Leave the replica's clock alone, since the entry is not logged if
+        // nothing changed.
         let used = replica
             .state()
             .last_timestamp()
@@ -333,8 +338,9 @@ impl Proposals {
         Ok(has_changed)
     }
 
-    /// Tags the last appended Pub/Sub messages as caused by command `at` of the batch. Call this only once that command has its
-    /// result: a client gets its own messages after the reply, and a blocking command may have no reply for a long time.
+    /// Marks the most recently appended Pub/Sub messages as caused by the batch's command at index `at`. Call this only once that command
+    /// has a result. A client receives its own marked messages only after the command's reply, so a command that is still blocked could
+    /// delay them for a long time.
     #[inline]
     pub(super) fn tag_messages_with_cause(&mut self, task: &Task, at: usize) {
         if let Some(open) = self.open.as_mut().filter(|open| open.untagged > 0) {
@@ -381,8 +387,8 @@ impl Proposals {
         Ok(fits)
     }
 
-    /// Sets `delta` (an out parameter, since it is large) to the effects' change in key counts and sizes, if these are tracked.
-    /// Adds the range's new size to the effects, if the range stores one.
+    /// Computes how `effects` change the key counts and sizes, if the range tracks them. The result goes into the out parameter `delta`,
+    /// because it is large. If the range stores its size, the write of the new size is appended to `effects`.
     #[inline]
     fn compute_size_delta(
         &self,
@@ -400,7 +406,8 @@ impl Proposals {
         Ok(())
     }
 
-    /// Updates the sizes and the indexer for the current effects, once these are known to fit into the current log entry.
+    /// Accounts for the current command's writes in the tracked sizes and in the search indexer. Call this only once the writes are known
+    /// to fit into the current log entry.
     #[inline]
     fn update_sizes_and_indexer(&mut self, delta: Option<&KeyStatsDelta>) {
         self.sizes.add_delta(delta);
@@ -440,7 +447,8 @@ impl Proposals {
         }
     }
 
-    /// Adds the records for change feeds and for pending search index updates to `effects`. Returns the versions and the bytes that all effects use.
+    /// Appends the change feed records and the pending search index updates to `effects`. Returns the number of versions that all effects
+    /// use, and their encoded size in bytes.
     #[inline]
     fn add_feed_and_index_records(
         &mut self,
@@ -543,11 +551,12 @@ impl Proposals {
         }
     }
 
-    /// Accounts for the entries that Raft has appended by itself. Commands do not read their records, so the overlay does not need them.
+    /// Accounts for log entries that Raft has appended on its own. The overlay of unapplied writes omits their records, because no command
+    /// reads them.
     fn adopt_raft_internal_entries(&mut self, replica: &mut Replica<impl Engine>) {
         while let Some(index) = replica.adopt_raft_internal_entry() {
             if self.open.is_some() && !planted!(replica, KeepPlaceOfOpenEntry) {
-                // Raft has used the index that the unproposed entry expected, so that entry moves up by one.
+                // Raft took the log index meant for the open entry, so the open entry gets the next index.
                 mark!(OwnEntryBeforeOpen);
                 self.overlay.reassign_log_index(index, index.next());
             }
@@ -592,7 +601,7 @@ impl Proposals {
         self.results.push(result);
     }
 
-    /// Answers only the first command of a batch. Logs the batch's deduplication record if the command `has_changed` anything.
+    /// Answers only the first item of a batch. If that item changed data (`has_changed`), also logs the batch's deduplication record.
     pub(super) fn answer_first_item(
         &mut self,
         task: Task,
@@ -606,7 +615,8 @@ impl Proposals {
         self.answer_when_applied(PendingResult { begun: None, task, done }, context);
     }
 
-    /// Writes the deduplication record for the finished part of a batch into the entry with its effects.
+    /// Adds a deduplication record for the batch's finished items to the current log entry, so that the record commits together with their
+    /// writes.
     #[inline]
     pub(super) fn write_dedup_record(
         &mut self,
@@ -615,7 +625,7 @@ impl Proposals {
         done: &[Done],
         replica: &mut Replica<impl Engine>,
     ) {
-        // A read gets here if it raised a keyspace event. It gets no deduplication record: its gateway would never ask to delete one.
+        // Skip read-only batches, which get here if they raise a keyspace event. The gateway would never ask to delete their records.
         if let Some(origin) = task.dedup_origin().filter(|_| task.batch().writes()) {
             let (key, value) = (request_record::key(replica.id(), origin), request_record::encode(task.batch(), done));
             self.append_internal_op(now, WriteOp::Put { key, value }, replica);

@@ -25,8 +25,8 @@ use crate::eval::Attempt;
 use crate::eval::ownership::{LockCheckedView, ReadBarrier};
 use crate::eval::view::IoMode;
 
-/// The approximate size limit for the replies to one message. The coordinator resends the commands beyond it. A command with a larger
-/// reply must be evaluated by the coordinator, which can wait for memory.
+/// The approximate size limit for all replies to one message of forwarded reads. The coordinator resends the commands whose replies did not
+/// fit. If a single reply exceeds the limit, the coordinator must evaluate that command itself, because it can wait for memory.
 const REPLIES_BYTES_MAX: usize = 256 << 10;
 
 /// The keys that a command must not read: those that a prepared transaction writes, or that have changed since the request's timestamp.
@@ -41,7 +41,8 @@ struct ConflictingKeys<'a> {
 /// A view that fails on keys which have expired since the request's timestamp.
 struct ExpiryCheckView<'a> {
     below: &'a dyn View,
-    /// The expiry times after the request's timestamp, up to and including the applied timestamp.
+    /// A key whose expiry time lies in this interval has expired since the request's timestamp. The interval begins after that timestamp,
+    /// and includes the applied timestamp.
     lately_ms: Range<u64>,
     conflicting: &'a ConflictingKeys<'a>,
 }
@@ -87,7 +88,7 @@ impl View for ExpiryCheckView<'_> {
         let found = self.below.get(data_key)?;
         let head = found.as_ref().filter(|_| key::is_head(data_key) == Ok(true)).and_then(|it| Head::decode(it).ok());
         let Some(Head { expires_at_ms, members_expire_from_ms, .. }) = head else { return Ok(found) };
-        // A key's main record stores only the earliest expiry of its members, so any member may have expired in the interval.
+        // The main record stores only the earliest member expiry. If that has passed, other members may have expired within `lately_ms`.
         if members_expire_from_ms.is_some_and(|at| at < self.lately_ms.end) {
             return Err(ViewError::Locked);
         } else if expires_at_ms.is_some_and(|at| self.lately_ms.contains(&at)) {
@@ -97,7 +98,8 @@ impl View for ExpiryCheckView<'_> {
         Ok(found)
     }
 
-    /// Needs no expiry check: a command that names its keys first reads each key's main record with `get`, which checks.
+    /// Scans without checking for expiry. A command that names its keys reads each key's main record with `get` before it scans, and `get`
+    /// does the check.
     fn scan(&self, span: Range<&[u8]>, direction: Direction, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
         self.below.scan(span, direction, visit)
     }

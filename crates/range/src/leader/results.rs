@@ -11,7 +11,8 @@ use dstore_wire::{Done, Outgoing, Refused, planted};
 use crate::replica::Replica;
 use crate::scheduler::{Scheduler, Task};
 
-/// A log write that takes this long is recorded as a cause of latency before it ends, because the requests that wait for it may time out first.
+/// Once a log write has run this long, the leader records it as a cause of latency for the waiting requests. Recording it only when the
+/// write ends would miss the requests that time out first.
 const LOG_STALL_MIN: Duration = Duration::from_secs(1);
 
 /// The result of a batch that has run.
@@ -38,8 +39,8 @@ struct ProposedEntry {
     position: Position,
     /// The number of results that wait for this entry.
     results: usize,
-    /// Pub/Sub messages to publish once the entry is applied. They are not logged: another leader can only
-    /// [recreate](dstore_wire::Request::copies) those of PUBLISH commands, from the retried request.
+    /// The Pub/Sub messages to publish once the entry is applied. The log does not contain them. After a leader change, the new leader can
+    /// [recreate](dstore_wire::Request::copies) only the messages of PUBLISH commands, from the retried request.
     messages: Vec<Outgoing>,
 }
 
@@ -96,7 +97,7 @@ impl PendingResults {
     pub(super) fn send_applied(&mut self, applied: LogIndex, scheduler: &mut Scheduler) {
         let mut ready = 0;
         while let Some(sealed) = self.sealed.pop_front_if(|sealed| sealed.position.index <= applied) {
-            // Publish before replying, to keep the order: after its reply, a connection may publish its next message.
+            // Publish before replying. Otherwise a client could get its reply and publish a new message ahead of these.
             scheduler.publish(sealed.messages);
             ready += sealed.results;
         }
@@ -117,7 +118,7 @@ impl PendingResults {
                 }
             }
         }
-        // Batches without a proposed entry were not executed. The result of partly proposed ones is unknown.
+        // A batch with no proposed entry has had no effect. If only some of its writes were proposed, its outcome is unknown.
         for PendingResult { begun, task, .. } in self.results {
             scheduler.refuse(task, if begun.is_some() { Refused::Lost } else { Refused::NotLeader });
         }
@@ -169,7 +170,7 @@ impl InDoubtResults {
                     mark!(ResolvedUnknown);
                     scheduler.refuse(result.task, Refused::Lost);
                 }
-                // The last entry is lost. An earlier entry of the batch may still be committed.
+                // The batch's last log entry did not commit, but an earlier one may have.
                 Some(_) => {
                     mark!(ResolvedGone);
                     let is_gone = result.begun.is_none_or(|begun| is_committed(begun) == Some(false));

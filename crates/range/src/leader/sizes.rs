@@ -50,7 +50,8 @@ impl DatabaseSizes {
         self.stored.is_some() || self.size_counter.is_some()
     }
 
-    /// Returns the change in counts and sizes that the effects make to `view`. Appends the new sizes to the effects, if the range stores them.
+    /// Returns how the writes in `effects` change the key counts and sizes of `view`. If the range stores its database sizes, this also
+    /// appends the writes that update those sizes to `effects`.
     pub(super) fn compute_delta_and_size_ops(
         &self,
         effects: &mut Vec<WriteOp>,
@@ -88,7 +89,8 @@ impl DatabaseSizes {
 }
 
 impl Leader {
-    /// Starts or stops counting the data as needed, and stores the number of keys with an expiry once it is known.
+    /// Counts the range's data while a needed figure is not stored: the sizes for a size limit, or the number of keys with an expiry.
+    /// Stores that number once it is known, and drops the counter when neither figure is missing.
     #[inline]
     pub(super) fn maintain_size_counter(&mut self, context: &mut Context<'_, impl Engine>) -> Result<(), NodeError> {
         let (sizes, state) = (self.proposals.sizes_mut(), &context.executor.settings().state);

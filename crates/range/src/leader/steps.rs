@@ -30,10 +30,10 @@ use crate::replica::commits::UncommittedCounts;
 use crate::replica::tracking::ChangeAuthor;
 use crate::scheduler::{Scheduler, WaitReason};
 
-/// The cap on the time for which a coordinator may ask a participant to wait before recovery.
+/// The longest time that a participant waits before it starts recovery of a prepared transaction, even if the coordinator asks for more.
 const RECOVERY_TIMEOUT_MS_MAX: u64 = 600_000;
 
-/// The maximum number of keys that a refusal lists.
+/// The maximum number of conflicting keys that a participant lists when it votes No on a transaction.
 const REFUSAL_KEYS_MAX: usize = 128;
 
 /// A leader's answer to a transaction message, and when it may be sent.
@@ -168,9 +168,8 @@ impl Leader {
         Ok(Response::Nothing)
     }
 
-    /// Sheds load on an overloaded node: returns a refusal for a message that would add writes or lead to them. If the
-    /// range `is_stalled`, it also refuses transactions that would wait for this range while they lock keys of other
-    /// ranges.
+    /// Sheds load on an overloaded node by returning a refusal for a transaction message that would cause writes, now or later. If
+    /// `is_stalled` is set, this also refuses transactions that would hold locks in other ranges while they wait for this range.
     pub(crate) fn shed_transaction_step(&mut self, from: NodeId, step: &Step, is_stalled: bool) -> Option<Output> {
         let Step { subject: subject @ Subject { id, range, .. }, term, ref action } = *step;
         let is_refused = match action.as_ref().filter(|_| term == self.proposals.term().0 && from == id.node)? {
@@ -179,8 +178,8 @@ impl Leader {
                 self.concurrency.unlock(Id { number: part.lock_number, ..id });
                 self.participant.raise_vote_floor(id)
             }
-            // A Prepare that holds an in-memory lock was admitted when it got that lock. For a refused Prepare, recording the
-            // transaction id as voted makes the No final.
+            // A Prepare with an in-memory lock passed load shedding when it took the lock. Record a refused Prepare as voted, so that a
+            // retry cannot get a Yes.
             Action::Prepare(part) => {
                 part.lock_number == 0 && !part.changes.is_empty() && self.participant.raise_vote_floor(id)
             }
@@ -220,7 +219,7 @@ impl Leader {
     ) -> Result<Response, ViewError> {
         let (now, Leader { proposals, concurrency, participant, forwarded_requests, reshaper, .. }) = (*now, self);
         if participant.has_record(id) || !participant.raise_vote_floor(id) {
-            // Answer a repeated or late Prepare only after a Raft commit: an uncommitted entry may have aborted the transaction.
+            // Delay the reply to a repeated or late Prepare until the log commits: a pending entry may have aborted the transaction.
             concurrency.unlock(Id { number: part.lock_number, ..id });
             return Ok(participant.handle_recovery_probe(id, replica));
         }
@@ -256,7 +255,8 @@ impl Leader {
         else {
             return Ok(CONFLICT);
         };
-        // Refuse a pipeline on keys with a change feed: the feed must show each command, but the transaction has only each key's last change.
+        // Refuse a pipeline that writes to a change feed: the feed must show every command, but the transaction keeps only each key's last
+        // change.
         if part.assumptions.is_pipeline && feed_records > 0 {
             return Ok(Response::Now(RefusalReason::Observed(()).into()));
         }

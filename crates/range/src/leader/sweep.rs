@@ -23,7 +23,7 @@ use crate::pool::removals::count_expired_keys;
 /// Interval between sweeps for expired keys; as in Redis.
 pub(super) const SWEEP_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The expiry sweep interval while more keys are expired than one sweep removes. An expiry sweep takes about half of this time.
+/// The interval between expiry sweeps while more keys have expired than one sweep can remove. A sweep runs for about half of this interval.
 const SWEEP_BULK_INTERVAL: Duration = Duration::from_millis(2);
 
 /// `SWEEP_BULK_INTERVAL` applies only up to this many uncommitted entries, so that sweeps do not outrun replication.
@@ -78,7 +78,8 @@ impl Sweeper {
         self.deadline = self.deadline.min(now + SWEEP_BACKLOG_INTERVAL);
     }
 
-    /// Moves the expiry sweep's position back, because expiry times from `from_ms` on may have been written.
+    /// Makes the next expiry sweep start at `from_ms` or earlier, so that it does not miss newly written expiry times as early as
+    /// `from_ms`.
     pub(super) fn rewind(&mut self, from_ms: u64) {
         if from_ms <= self.from.ms {
             self.from = from_ms.into();
@@ -143,7 +144,7 @@ impl Sweeper {
                 return Ok(Some(sweep.more));
             }
         }
-        // One record was written under higher size limits, and its deletion does not fit into a log entry. The next leader tries again.
+        // A record written under higher size limits is now too large to delete in one log entry. The next leader retries the deletion.
         tracing::warn!(
             "range {}: the space of a deleted or expired member is not freed, because the member is too long for a log entry; \
              raise value_bytes_max to what it was",
@@ -220,8 +221,8 @@ impl View for UnlockedKeysView<'_> {
     }
 }
 
-/// The keys of one sweep must fit into one entry, even at maximum key length. Each key occurs twice: in its record
-/// and in the index.
+/// Returns the maximum number of records per expiry sweep, chosen so that the deletions fit into one log entry even at the maximum key
+/// length. Each key counts twice, because the sweep deletes both its record and its expiry index record.
 fn records_per_sweep_max(limits: &NodeLimits) -> usize {
     let record_bytes = 2 * (limits.commands.key_bytes_max + SWEEP_RECORD_OVERHEAD_BYTES);
     (limits.entry_bytes_max / 2 / record_bytes).clamp(1, SWEEP_RECORDS_MAX)

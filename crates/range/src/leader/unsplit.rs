@@ -1,4 +1,4 @@
-//! What differs for the leader of an *unsplit* range: the system range, and the only range of a cluster that was never split.
+//! The leader's special cases for an *unsplit* range, which is either the system range or the only range of a cluster that was never split.
 //!
 //! Such a range keeps the storage format of older releases, and its writes pay nothing for transactions. It stores no
 //! span and no size, holds the cluster metadata itself, and keeps its change feeds under node-wide keys.
@@ -22,8 +22,8 @@ use crate::format::spans::{METADATA_RANGE, UNSPLIT_FEEDS_RANGE};
 use crate::pool::data_size::DataSize;
 use crate::replica::Replica;
 
-/// Makes a new leader's proposals track the range's span, if it has one. Returns the change history for validation, which in an
-/// unsplit range records only on demand.
+/// Makes a new leader's `proposals` track the key span that the range owns, if it has one. Returns the history of key changes against which
+/// the leader validates reads. In an unsplit range, that history records changes only while a background write has pinned it.
 pub(super) fn track_ownership(proposals: &mut Proposals, replica: &Replica<impl Engine>) -> KeyChangeHistory {
     let Some(ownership) = replica.state().ownership() else { return KeyChangeHistory::recording_only_when_pinned() };
     let (mut ownership, last) = (Arc::unwrap_or_clone(ownership.clone()), replica.state().last_timestamp());
@@ -42,8 +42,8 @@ pub(super) fn range_of_feeds(replica: &Replica<impl Engine>) -> RangeId {
     if replica.state().span().is_some() { replica.id() } else { UNSPLIT_FEEDS_RANGE }
 }
 
-/// Tells the executor which databases of an unsplit range are full. Only the leader knows that range's size; other ranges get the
-/// cluster's size from their node.
+/// Tells the executor which databases are full, if the range is unsplit: only the leader knows the size of such a range. Does nothing for
+/// other ranges, which get the cluster's size from their node.
 #[inline]
 pub(crate) fn update_full_databases(leader: Option<&Leader>, replica: &Replica<impl Engine>, executor: &mut Executor) {
     if replica.state().span().is_none() {
@@ -72,14 +72,15 @@ pub(super) fn cluster_data_size(
     }
     let logged = proposals.sizes().bytes().unwrap_or_default();
     let (mut size, applied) = (executor.pool().size.get(), replica.state().stored_size().0);
-    // The node sums the applied sizes only after each event loop iteration, so its sum may lack a part of this range's size.
+    // The node updates the total only after each event loop iteration, so the total may not yet include all of this range's applied size.
     for (db, sum) in size.bytes.iter_mut().enumerate() {
         *sum = sum.saturating_add(logged[db]).saturating_sub(applied[db]);
     }
     size
 }
 
-/// Whether the settings in use have the latest quotas that this leader knows of. Older ones may evict keys that must now stay.
+/// Whether the executor's settings have the latest quotas (size limits and eviction policies) that this leader knows of. With outdated
+/// quotas, the leader could evict keys that the new quotas keep.
 pub(super) fn has_latest_quotas(
     proposals: &Proposals,
     concurrency: &ConcurrencyManager,
@@ -87,7 +88,7 @@ pub(super) fn has_latest_quotas(
 ) -> Result<bool, ViewError> {
     match proposals.ownership() {
         Some(ownership) => {
-            // A metadata change may have skipped this range while it was down.
+            // This range may have missed a metadata change while the range was down.
             let version = ownership.metadata_version().max(context.executor.pool().latest_metadata_version());
             Ok(context.executor.has_metadata_version(version) && !concurrency.awaits_metadata_change())
         }

@@ -24,8 +24,8 @@ use crate::replica::validator::TIMESTAMP_MAX;
 /// the transaction sets; a later one makes all keys of the range expire early.
 const TOLERATED_CLOCK_OFFSET_MS: RangeInclusive<i64> = -100..=5;
 
-/// Validates a transaction's reads in this range, and releases its in-memory lock. None if validation fails;
-/// otherwise whether the transaction still held the lock.
+/// Validates a transaction's reads in this range, and releases the transaction's in-memory lock. Returns `None` if validation fails;
+/// otherwise returns whether the transaction held the lock until this call.
 pub(super) fn validate_reads_and_unlock(
     now: Now,
     id: Id,
@@ -43,7 +43,7 @@ pub(super) fn validate_reads_and_unlock(
     let is_unchanged = is_unchanged
         || (planted!(replica, IgnoreChangesAfterBatch) && !part.after.is_empty())
         || (planted!(replica, TrustEndedHold) && part.lock_number != 0);
-    // The clock check is skipped if time does not matter, or under unreplicated locks, whose grants carry the leaders' time.
+    // Skip the clock check if the transaction does not depend on time, or took in-memory locks, whose grants gave it the leaders' time.
     let is_timeless = part.changes.is_empty()
         && part.participants.is_empty()
         && assumptions.expires_at_ms.is_none()
@@ -67,13 +67,14 @@ pub(super) fn validate_reads_and_unlock(
     is_current.then_some(was_locked)
 }
 
-/// The metadata records, such as scripts and functions, that a transaction relies on. No prepared transaction may have
-/// locked them.
+/// Returns the keys of the metadata records, such as scripts and functions, that a transaction relies on. Validation requires that no
+/// prepared transaction holds a lock on these keys.
 fn required_metadata_keys(part: &Part) -> KeySet {
     part.used_code.as_ref().map_or_else(KeySet::metadata_version, KeySet::from)
 }
 
-/// Builds the No vote for a conflict. For a batch or a pipeline it lists the keys that are locked or have changed.
+/// Builds the No vote for a transaction that has a conflict. If the transaction runs a batch or a pipeline, the vote lists the keys of its
+/// read set that are locked or have changed.
 pub(super) fn conflict_vote(
     part: &Part,
     locks: &Locks,
@@ -98,7 +99,8 @@ pub(super) fn conflict_vote(
     refusal(None, locks.reads.keys().filter(|key| changed.contains(key) || is_locked(key)).cloned())
 }
 
-/// Whether this range may have shown a key as expired that an evaluation has read as present.
+/// Whether a key that the transaction read as present has expired by this range's clock. If so, the range may already have reported the key
+/// as expired to another client.
 pub(super) fn may_have_read_expired_key(
     now: Now,
     assumptions: &Assumptions,
@@ -127,8 +129,8 @@ pub(super) fn check_watched(
             |all| {
                 match version {
                     Some(version) => all.version_since_watch(*db as u8, name, *version),
-                    // Use the version as of the evaluation, since which the key is unchanged. The answer does not wait
-                    // for unapplied entries.
+                    // The reply does not wait for unapplied entries, so use the version from when the transaction ran. The key is unchanged
+                    // since.
                     None => crate::eval::KeyVersions { seen: Stamp::from_u64(part.since), ..all }
                         .current_version(*db as u8, name),
                 }
@@ -161,7 +163,7 @@ pub(super) fn handle_validate_step(
         Ok(versions) => versions,
         Err(refusal) => return Ok(refusal),
     };
-    // Under an unreplicated lock, the read takes effect at the time of its evaluation.
+    // A read that held an in-memory lock takes effect when it ran, so later expiry is harmless.
     if checked
         .is_none_or(|was_locked| !was_locked && may_have_read_expired_key(now, &part.assumptions, proposals, replica))
     {

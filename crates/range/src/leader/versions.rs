@@ -15,14 +15,15 @@ use super::proposals::Proposals;
 use crate::format::feeds::to_range_local_op;
 use crate::replica::Replica;
 
-/// The versions under which changes appear in a range's change feeds, when the key space is split.
+/// The version numbers to give to a write's records in the range's change feeds. They are used only if the key space is split into ranges.
 #[derive(Clone, Debug, Default)]
 pub(super) struct FeedVersions {
     /// The version of the first changed key.
     first: u64,
-    /// The emptied databases, each as the start of its span.
+    /// The databases that the write flushes, each identified by the start key of its span.
     flushed: Vec<Bytes>,
-    /// The version of the flushes. It is the same in all ranges, so that a reader sees one flush.
+    /// The version of the change feed records for database flushes. All ranges use the same version, so that a feed reader sees one flush
+    /// instead of one per range.
     flushed_at: u64,
 }
 
@@ -40,7 +41,7 @@ impl FeedVersions {
         }
     }
 
-    /// Advances past the versions that these changes use.
+    /// Advances `first` past the versions that the change feed records for `changes` take up.
     pub(super) fn advance_past(&mut self, feeds: &Feeds, changes: &[WireChange]) {
         let op = |WireChange { key, record, .. }| match record {
             Some(value) => WriteOp::Put { key, value },
@@ -79,16 +80,16 @@ fn flushed_database_keys(part: &Part) -> impl Iterator<Item = &Bytes> {
     part.changes.iter().filter(empties).map(|wire| &wire.key)
 }
 
-/// Whether a Prepare must be refused: its key versions are visible to clients and cannot be renumbered, but the range
-/// has already allocated later ones.
+/// Whether the leader must refuse a Prepare because its key versions are too old. That happens when the range has already allocated later
+/// versions, and the transaction's versions cannot be renumbered because clients see them.
 pub(super) fn has_stale_versions(part: &Part, proposals: &Proposals) -> bool {
     let is_watched = |start: &Bytes| !part.feeds.is_empty() || proposals.feeds().flushes(start, 0).next().is_some();
     let is_late = !part.changes.is_empty() && part.assumptions.stamp <= proposals.last_version();
     is_late && (part.assumptions.shows_versions || flushed_database_keys(part).any(is_watched))
 }
 
-/// Allocates versions for a transaction's keys and its `feed_records` change feed records, above all earlier ones of
-/// the range. Renumbers the keys if needed; the storage ids (generations) of their large values stay.
+/// Allocates versions for a transaction's keys and for its `feed_records` change feed records, above all versions that the range has used.
+/// If needed, replaces the keys' provisional versions with the new ones. Large values keep their storage ids (generations).
 pub(super) fn assign_transaction_versions(
     now: Now,
     part: &mut Part,

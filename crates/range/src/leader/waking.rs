@@ -32,15 +32,16 @@ impl Leader {
         }
     }
 
-    /// Whether blocked clients can be served now. Not if Raft knows that this node no longer leads.
+    /// Whether the leader can serve blocked clients now. Returns false if Raft knows that this node no longer leads, or if this event loop
+    /// iteration has used up its budget for waking clients.
     pub(super) fn can_wake_clients(&self, replica: &Replica<impl Engine>, executor: &Executor) -> bool {
         self.concurrency.blocked_clients().can_wake()
             && self.is_serving(replica)
             && !executor.pool().turn.is_wakeup_budget_spent()
     }
 
-    /// Serves blocked clients whose keys were written, in order. Does not propose the current log entry: clients whose
-    /// effects do not fit are served again after it is proposed.
+    /// Retries, in order, the commands of blocked clients whose keys were written, and adds their writes to the current log entry without
+    /// proposing it. A client whose writes do not fit is retried after that entry has been proposed.
     pub(crate) fn wake_blocked(&mut self, context: &mut Context<'_, impl Engine>) -> Result<(), ViewError> {
         while self.can_wake_clients(context.replica, context.executor)
             && let Some(key) = self.concurrency.blocked_clients_mut().pop_ready_key()

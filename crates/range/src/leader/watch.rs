@@ -45,7 +45,7 @@ pub(super) fn are_watched_keys_unchanged(
             mark!(WatchedKeyChanged);
             if is_absent(current) {
                 mark!(WatchedKeyExpired);
-                // The key may have expired. Log the current time, so that the key never reappears.
+                // The key may have expired. Write the time to the Raft log, so that the key stays expired.
                 proposals.log_timestamp(now, replica);
             }
             return Ok(false);

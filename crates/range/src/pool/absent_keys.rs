@@ -44,7 +44,8 @@ pub(crate) struct KeyChurn {
     last: KeyHashSlots,
 }
 
-/// Assigns versions to absent keys for WATCH during one leader's term, from the node's [`KeyChurn`] or the range's `CreationTimes`.
+/// Gives absent keys a version, so that WATCH can detect that a key was created and deleted again. An instance serves one leader's term,
+/// and uses the node's [`KeyChurn`] or the range's `CreationTimes`.
 #[derive(Debug)]
 pub(crate) struct AbsentKeyVersions {
     turnover: Arc<KeyChurn>,
@@ -67,8 +68,8 @@ impl AbsentKeyVersions {
         }
     }
 
-    /// Derives versions from key creation times instead of the per-leader count. A range has these times if the key
-    /// space is split.
+    /// Makes WATCH check absent keys against the creation times in `creations`, instead of against the count of creations and deletions in
+    /// this leader's term. A range tracks creation times only if the key space is split.
     pub(crate) fn with_creation_times(self, creations: Option<Arc<CreationTimes>>) -> AbsentKeyVersions {
         AbsentKeyVersions { creations, ..self }
     }
@@ -77,7 +78,8 @@ impl AbsentKeyVersions {
         self.turnover.count.load(Relaxed)
     }
 
-    /// Begins to record the changes of the entry with this timestamp. Everything up to `applied` is applied.
+    /// Attributes the following key creations and deletions to the log entry with the timestamp `entry`. Also forgets the entries up to the
+    /// timestamp `applied`, which the replica has applied.
     pub(crate) fn begin_entry(&mut self, entry: Stamp, applied: Stamp) {
         while self.logged.front().is_some_and(|(stamp, _)| *stamp <= applied) {
             self.logged.pop_front();
@@ -90,7 +92,8 @@ impl AbsentKeyVersions {
     /// Records that a command has created a key with the main record `record`, or deleted the key if `record` is `None`.
     pub(crate) fn record_create_or_delete(&mut self, data_key: &[u8], record: Option<&[u8]>) {
         if let Some(creations) = &self.creations {
-            // Use the entry's timestamp if it is later: a transaction or a long write gets its versions long before it is logged.
+            // Use the later of the key's version and the entry's timestamp: transactions and long writes get versions well before being
+            // logged.
             let entry = self.logged.back().map_or(0, |(stamp, _)| stamp.as_u64());
             let head = record.and_then(|record| Head::decode(record).ok());
             return head.into_iter().for_each(|head| creations.record_creation(data_key, head.version.max(entry)));
@@ -100,7 +103,8 @@ impl AbsentKeyVersions {
         self.turnover.last.slot(data_key).store(count, Relaxed);
     }
 
-    /// Records that one command of a batch across ranges has created a key, and a later one has deleted it.
+    /// Records the creation of a key that a later command of the same cross-range batch deleted again, so that WATCH still detects the
+    /// change.
     pub(crate) fn record_transient_key(&mut self, data_key: &[u8]) {
         if let Some((creations, (entry, _))) = self.creations.as_ref().zip(self.logged.back()) {
             creations.record_creation(data_key, entry.as_u64());
@@ -113,7 +117,8 @@ impl AbsentKeyVersions {
         AbsentKeyVersions { turnover: self.turnover.clone(), logged, creations: self.creations.clone(), ..*self }
     }
 
-    /// Whether a key that is absent now has certainly stayed absent since WATCH saw `version`. Always false if the key space is not split.
+    /// Whether a currently absent key is known to have been absent ever since WATCH read its `version`. Always false if the key space is
+    /// not split, because the range then tracks no creation times.
     pub(crate) fn has_stayed_absent(&self, data_key: &[u8], version: u64) -> bool {
         is_absent(version)
             && self
@@ -122,7 +127,7 @@ impl AbsentKeyVersions {
                 .is_some_and(|all| all.is_not_created_after(data_key, version & !ABSENT_VERSION_BIT))
     }
 
-    /// The version of a key that is absent in the state after the entry with the timestamp `seen`.
+    /// Returns the version that WATCH uses for an absent key, as of the log entry with the timestamp `seen`.
     pub(crate) fn version(&self, data_key: &[u8], seen: Stamp) -> u64 {
         if self.creations.is_some() {
             return ABSENT_VERSION_BIT | seen.as_u64();

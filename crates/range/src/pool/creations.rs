@@ -45,7 +45,8 @@ impl CreationTimes {
         slot.store(slot.load(Relaxed).max(stamp), Relaxed);
     }
 
-    /// Records all keys that another leader's entry changes. Deletions count too: a key created and deleted in one entry leaves only a deletion.
+    /// Records every user key that another leader's log entry changes as possibly created at `last`. This includes deleted keys, because an
+    /// entry that creates and then deletes a key contains only the deletion.
     pub(crate) fn record_entry_keys(&self, ops: &[WriteOp], last: Stamp) {
         for op in ops {
             if let Some(key) = op.key()

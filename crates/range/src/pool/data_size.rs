@@ -4,8 +4,9 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use dstore_kv::{DatabaseSet, PerDatabase, Policy, Quota, Shared};
 
-/// Writes wait for eviction once the data exceeds its limit by 1/N of the limit and by `THROTTLE_EXCESS_BYTES_MIN`. Writes that are already
-/// admitted add to the excess, which should stay below an eighth of the limit.
+/// Writes wait for eviction once the excess over a size limit is above both the limit divided by this value and
+/// `THROTTLE_EXCESS_BYTES_MIN`. The value leaves room for writes that are already admitted, since the total excess should stay below an
+/// eighth of the limit.
 const THROTTLE_EXCESS_DIVISOR: u64 = 16;
 const THROTTLE_EXCESS_BYTES_MIN: u64 = 64 << 10;
 
@@ -14,7 +15,7 @@ const THROTTLE_EXCESS_BYTES_MIN: u64 = 64 << 10;
 pub struct DataSize {
     /// The size of each database, as `maxmemory` counts it.
     pub bytes: PerDatabase,
-    /// The databases of the quotas that have no key left to evict.
+    /// The databases in which eviction cannot free space, because no database under the same size limit (quota) has a key left to evict.
     pub exhausted: DatabaseSet,
 }
 
@@ -49,7 +50,7 @@ impl DataSize {
     }
 }
 
-/// The size of all ranges of a cluster that is split.
+/// The total data size of all ranges, in a cluster whose key space is split into ranges.
 #[derive(Debug, Default)]
 pub struct ClusterSize(Mutex<SizeStatus>);
 

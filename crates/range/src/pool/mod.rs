@@ -26,13 +26,13 @@ use crate::scratch::{MemoryScratch, ScratchStorage};
 /// The read budget of one event loop iteration, in multiples of `portion_bytes_max`, the limit for one read on the event loop.
 const READ_BUDGET_FACTOR: u64 = 4;
 
-/// Slots of a [`KeyHashSlots`]. Enough for few collisions while 100,000 keys are created per second; takes 512 KiB.
+/// The number of slots in a [`KeyHashSlots`]. The table takes 512 KiB, and keeps collisions rare at 100,000 key creations per second.
 const KEY_TABLE_SLOTS: usize = 1 << 16;
 
 /// A handle to what the ranges of a node share. The node creates one, and gives each range a clone.
 #[derive(Clone, Debug)]
 pub struct NodeResources {
-    /// The memory for replies. While it is used up, the event loop builds only small ones.
+    /// The memory budget for replies. While the budget is exhausted, the event loop builds only small replies.
     pub replies: ReplyBudget,
     /// The size of all ranges, if the key space is split. The node keeps it current.
     pub size: Arc<ClusterSize>,
@@ -60,7 +60,8 @@ pub(crate) struct UnappliedMetadataChange {
 }
 
 impl UnappliedMetadataChange {
-    /// The metadata version after the change. The change applies only while the stored version is lower.
+    /// Returns the metadata version that this change produces. The node uses this change only until its stored metadata reaches that
+    /// version.
     pub(crate) fn version(&self) -> u64 {
         self.part.assumptions.stamp
     }
@@ -102,7 +103,7 @@ impl NodeResources {
         self.latest_metadata.load(Relaxed)
     }
 
-    /// Sets the highest reported metadata version.
+    /// Stores the highest metadata version that any node has recently reported.
     pub fn set_latest_metadata_version(&self, version: u64) {
         self.latest_metadata.store(version, Relaxed);
     }
@@ -119,7 +120,7 @@ impl NodeResources {
     }
 }
 
-/// Limits the work for clients in one event loop iteration, by the bytes read instead of the number of commands.
+/// Limits how much work one event loop iteration does for clients. The budget counts bytes read, not commands.
 ///
 /// So no client delays heartbeats or small requests for long: neither one with a lot of work, nor many at once. No
 /// batch can silence a leader, so any batch may be resent to the next one.
@@ -127,7 +128,8 @@ impl NodeResources {
 pub struct TurnBudget {
     bytes_max: u64,
     read_bytes: AtomicU64,
-    /// The part of `read_bytes` spent on waking blocked clients. Waking has its own limit, so that high load does not reorder them.
+    /// The part of `read_bytes` that was spent on waking blocked clients. Waking has a separate budget, so that high load does not change
+    /// the order in which these clients are served.
     waking_bytes: AtomicU64,
 }
 
@@ -148,7 +150,7 @@ impl TurnBudget {
         self.read_bytes() >= self.bytes_max
     }
 
-    /// Counts what was read since `read_bytes_before` as work for blocked clients.
+    /// Charges the budget for waking blocked clients with the bytes read since the read counter stood at `read_bytes_before`.
     pub(crate) fn charge_client_wakeups(&self, read_bytes_before: u64) {
         self.waking_bytes.fetch_add(self.read_bytes() - read_bytes_before, Relaxed);
     }

@@ -23,7 +23,8 @@ use crate::replica::clock_skew::ClockEstimate;
 use crate::replica::leases::Leases;
 use crate::shares::EvictionAllowance;
 
-/// An instruction to a replica. It owns its data and has no reply, so it can be queued for another thread. Followers ignore those marked "Leader".
+/// An instruction to a replica. A command borrows nothing and has no reply, so the sender can queue it for another thread. Followers ignore
+/// the variants marked "Leader".
 #[derive(Clone)]
 pub enum RangeCommand {
     /// Leader: write a range-local metadata record.
@@ -32,12 +33,12 @@ pub enum RangeCommand {
     RecordRemoval(NodeId),
     /// Leader: delete the deduplication records of a node that was removed long ago.
     ForgetNode(NodeId),
-    /// Leader: raise the range to this feature level of the cluster.
+    /// Leader: raise the range's feature level, the number that decides which features it may use, to this cluster-wide level.
     FollowLevel(u32),
-    /// Leader, once a second: start a consistency check if one is due, store which replicas differ, and delete outdated
-    /// deduplication records.
+    /// Leader: start a consistency check if one is due, store the set of diverged replicas, and delete outdated deduplication records. The
+    /// replica gets this command once a second.
     Maintain {
-        /// The cluster's feature level.
+        /// The cluster's feature level: the number that decides which features its nodes may use.
         level: u32,
     },
     /// Leader: start a consistency check of the replicas, unless one is running.
@@ -58,7 +59,8 @@ pub enum RangeCommand {
         /// The newest known descriptor of the plan's left range.
         left: Option<LocalDescriptor>,
     },
-    /// Leader: evict this share of the cluster's excess over a quota.
+    /// Leader: evict keys up to the given allowance, which is this range's share of the data by which the cluster exceeds a size limit
+    /// (quota).
     AllowEviction(Quota, EvictionAllowance),
     /// Leader: a follower has received its snapshot.
     SnapshotSent(NodeId),
@@ -77,24 +79,25 @@ pub enum RangeCommand {
     DropLease,
     /// The connection to a node is lost.
     PeerLost(NodeId),
-    /// Mark this entry as committed, which another range's log has proved.
+    /// Mark this entry as committed, because the log of another range proves that it was committed.
     LearnCommit(EntryId),
-    /// Metadata range: this prepared metadata change is committed, so the node may use it before the commit is applied.
+    /// Tell the metadata range's replica that this prepared metadata transaction has committed. The node may then use the new metadata
+    /// before the replica applies the commit.
     UseMetadataChange(Id, Box<Part>),
     /// The leader reports that no member needs the log up to this entry.
     ReleaseLog(LogIndex),
     /// The engine was flushed.
     Flushed {
-        /// The data on disk includes this entry.
+        /// The index of the log entry up to which the engine's data is on disk.
         persisted: LogIndex,
-        /// Whether a backup archives the log, so that more of it is kept.
+        /// Whether a backup is archiving the Raft log. If so, the replica retains more log entries.
         is_archived: bool,
     },
     /// Update the estimate of this node's clock skew against the other voters.
     SetClockEstimate(ClockEstimate),
     /// Set which writes are refused because disks are full.
     SetGrowth(Option<Growth>),
-    /// Set the limits of single commands. The settings of the cluster take precedence.
+    /// Set the per-command limits. A cluster-wide setting overrides the corresponding limit given here.
     SetLimits(Box<Limits>),
     /// Turn reports of changed keys on or off, for client tracking.
     ReportChanges(bool),

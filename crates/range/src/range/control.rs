@@ -66,16 +66,16 @@ impl<E: Engine> Range<E> {
         self.replica.take_member_changes()
     }
 
-    /// Handles a Raft message from another replica. An invalid one is dropped: to Raft it looks lost. `sync` is the
-    /// time for which the message has waited for its sender's log.
+    /// Handles a Raft message from another replica. Drops an invalid message, which Raft tolerates like any lost message. `sync` is how
+    /// long the sender held the message back while it waited for its log write.
     pub fn handle_message(&mut self, now: Now, message: Message, sync: Duration) {
         self.replica.handle_message(now, message, sync);
     }
 
-    /// Fast path after a heartbeat or its response: the messages to send, if the range has no other work. The range
-    /// then need not be polled.
+    /// Returns the Raft messages to send if the range has no other work, or `None` otherwise. After a heartbeat or a heartbeat response,
+    /// this fast path saves the node from polling the range.
     pub fn messages_if_idle(&mut self) -> Option<impl Iterator<Item = Message>> {
-        // A serving leader counts as idle even with waiting batches, since it has timers for them.
+        // A serving leader counts as idle even while batches wait, because its timers handle them.
         let is_idle = self.serving_term().is_some() || (self.leader.is_none() && self.scheduler.is_idle());
         if is_idle { self.replica.raft_mut().messages_if_idle() } else { None }
     }
@@ -93,8 +93,8 @@ impl<E: Engine> Range<E> {
         }
     }
 
-    /// Transfers leadership to another voter: to `to`, or to the one with the most of the log. Until the transfer
-    /// completes or is given up, this node executes nothing.
+    /// Transfers leadership to the voter `to`, or to the most up-to-date other voter if `to` is `None`. This replica executes no commands
+    /// until the transfer completes or is aborted.
     ///
     /// # Errors
     ///
@@ -105,7 +105,7 @@ impl<E: Engine> Range<E> {
             return Err(TransferLeaderError::NotLeader { leader: self.replica.raft().leader().map(|leader| leader.0) });
         }
         if self.leader.as_ref().is_some_and(|leader| leader.proposals().has_entry_to_propose()) {
-            // The current log entry belongs to a term that has ended; this node is about to notice.
+            // The unproposed entry is from an ended term; the range has yet to handle the step-down.
             return Err(TransferLeaderError::Unsettled);
         }
         let status = self.replica.raft().status();
@@ -131,7 +131,7 @@ impl<E: Engine> Range<E> {
         }
     }
 
-    /// A snapshot for a follower was produced; `meta` describes it. False if it is no longer needed.
+    /// Tells Raft that the snapshot described by `meta` is ready for the follower `to`. Returns false if the snapshot is no longer needed.
     pub fn snapshot_produced(&mut self, to: NodeId, meta: SnapshotMeta) -> bool {
         self.replica.raft_mut().snapshot_produced(to, meta)
     }
@@ -141,8 +141,8 @@ impl<E: Engine> Range<E> {
         self.replica.is_receiving_snapshot()
     }
 
-    /// Begins to receive the snapshot `id`, which contains the spans `sent` and replaces all of `spans`. Its chunks go into the
-    /// returned `Install`, off the event loop.
+    /// Starts receiving the snapshot `id`, which has data for the key spans `sent` and replaces all data in `spans`. The caller writes the
+    /// snapshot's chunks to the returned `Install`, off the event loop.
     ///
     /// # Errors
     ///
@@ -173,7 +173,8 @@ impl<E: Engine> Range<E> {
         self.replica.handle_snapshot_installed(result)
     }
 
-    /// On the leader: the index up to which the log may be truncated. Every member has these entries, or lags too far to be waited for.
+    /// On the leader: returns the index up to which the log may be truncated. Each member either has the entries up to that index, or lags
+    /// so far that the leader no longer keeps entries for it.
     pub fn truncatable_index(&self, now: Time, has_room: bool) -> LogIndex {
         self.replica.log_retention().truncatable_index(now, &self.raft_status(), has_room)
     }
@@ -266,7 +267,8 @@ impl<E: Engine> Range<E> {
         }
     }
 
-    /// Turns reports of changed keys on or off: [`Told::Applied`](dstore_wire::Told::Applied).
+    /// Sets whether the range reports the keys that applied entries change, for client tracking. The range sends these reports as
+    /// [`Told::Applied`](dstore_wire::Told::Applied).
     pub(super) fn set_change_reporting(&mut self, wanted: bool) {
         if !self.replica.is_system() {
             self.replica.state_mut().client_tracking_mut().set_change_reporting(wanted);
@@ -278,7 +280,7 @@ impl<E: Engine> Range<E> {
         &self.executor.settings().state.shared
     }
 
-    /// Updates the limits of single commands. The settings of the cluster take precedence.
+    /// Updates the per-command limits. A cluster-wide setting overrides the corresponding value in `limits`.
     pub(super) fn set_command_limits(&mut self, limits: &Limits) {
         let settings = self.executor.settings_mut();
         settings.limits.commands = limits.clone();

@@ -12,7 +12,7 @@ use crate::leader::eviction::THROTTLE_WAIT_MAX;
 use crate::scheduler::WaitReason;
 
 impl<E: Engine> Range<E> {
-    /// The applied sizes that the range stores; none if the key space is not split.
+    /// Returns the size of each database in this range as of the last applied entry, or `None` if the key space is not split.
     #[inline]
     pub fn stored_size(&self) -> Option<&PerDatabase> {
         self.span().map(|_| &self.replica.state().stored_size().0)

@@ -20,16 +20,16 @@ impl<E: Engine> Range<E> {
         self.replica.leader_contact(now)
     }
 
-    /// Whether the log is applied up to this index, up to the commit index, and into the present term.
+    /// Whether the replica has applied its log up to both `index` and the commit index, and its last applied entry is from the current
+    /// term.
     pub fn has_caught_up(&self, index: LogIndex) -> bool {
         let (applied, raft) = (self.applied().position, self.replica.raft());
         applied.index >= index.max(raft.commit()) && applied.term == raft.term()
     }
 
-    /// Whether `metadata`, a replica of the metadata range, has every ACL change that this range has taken part in.
-    /// Such a change is a transaction over all ranges, so each range knows the latest one, unless it is frozen for a
-    /// merge or was down. A change that is only prepared here does not count: its client gets no OK before this range
-    /// has applied it.
+    /// Whether `metadata`, a replica of the metadata range, has every ACL change that this range has applied. An ACL change is a
+    /// transaction over all ranges, so a range knows the latest change unless the range is frozen for a merge or was down. A change that is
+    /// only prepared here can be ignored, because its client gets no OK until this range applies the change.
     pub fn is_acl_current_in(&self, metadata: &Range<E>) -> bool {
         self.replica.state().ownership().is_some_and(|own| {
             !own.descriptor().is_frozen_for_merge()

@@ -1,4 +1,4 @@
-//! A range's interface for the node's dispatcher, which runs cross-range work.
+//! The methods that the node's dispatcher calls on a range to run requests whose keys span several ranges.
 //!
 //! A *home* is the range to whose leader all nodes send contending cross-range requests. That leader forwards each request
 //! to its node's coordinator, with a *ticket*: the permission to commit it.
@@ -33,7 +33,8 @@ pub struct AppliedView<'a, E> {
     pub settings: &'a Arc<Settings>,
     /// The metadata version that `settings` come from.
     pub metadata_version: u64,
-    /// For the metadata range: the changes of `metadata_version`, while they are committed but only prepared on this replica.
+    /// The writes of the transaction that produced `metadata_version`, if that transaction has committed but this replica has applied only
+    /// its Prepare. Only the metadata range sets this field.
     pub unfinished_metadata: Option<DecidedTransactions>,
     /// The wall-clock time, corrected for clock skew.
     pub date_ms: u64,
@@ -63,8 +64,8 @@ impl<E: Engine> Range<E> {
         })
     }
 
-    /// Whether clients are blocked on keys of this range. None unless this node is its serving leader, and the cluster
-    /// supports forwarding of contended requests.
+    /// Whether any client is blocked on a key of this range. Returns `None` if this node is not the range's serving leader, or if the
+    /// cluster does not support forwarding of contended requests.
     pub fn has_blocked_clients(&self) -> Option<bool> {
         Some(self.serving_leader().filter(|_| self.executor.supports_forwarding())?.has_blocked_clients())
     }
@@ -78,7 +79,8 @@ impl<E: Engine> Range<E> {
         self.serving_leader()?.clients_blocked_on(data_key, forwarded, &self.scheduler)
     }
 
-    /// The prepared transactions whose outcome is known, from `known` or from the range's leader if it is on this node.
+    /// Returns the transactions prepared in this range that are known to have committed or aborted. Asks `known` for each outcome first,
+    /// and then the range's leader if this node leads.
     pub fn decided_transactions(&self, known: impl Fn(Id) -> Option<bool>) -> DecidedTransactions {
         let outcome = |id| known(id).or_else(|| self.leader.as_ref()?.transaction_outcome(id, &self.replica));
         self.replica
@@ -88,18 +90,21 @@ impl<E: Engine> Range<E> {
             .unwrap_or_default()
     }
 
-    /// Renews this leader's permission for the coordinator to commit a forwarded request that waits for data. False if no longer valid.
+    /// Renews the ticket of a forwarded blocking command that is waiting for data. The ticket is this leader's permission for the
+    /// coordinator to commit the command. Returns false if the ticket is no longer valid.
     pub fn renew_commit_ticket(&mut self, now: Now, forwarded: &Member) -> bool {
         self.leader.as_mut().is_some_and(|leader| leader.forwarded_requests_mut().renew_ticket(now.mono, forwarded))
     }
 
-    /// Hands the blocked clients that an evaluation has served to the coordinator. Does nothing and returns false unless all of them still wait.
+    /// Hands the blocked clients in `woken` to the coordinator, whose transaction has found data for them. Does nothing and returns false
+    /// if any of these clients has stopped waiting.
     pub fn forward_woken_clients(&mut self, now: Now, woken: &[Waiter]) -> bool {
         serving_leader_mut(&mut self.leader, &self.replica)
             .is_some_and(|it| it.forward_woken_clients(now, woken, &mut self.scheduler))
     }
 
-    /// Takes back a blocked client that `forward_woken_clients` gave to the coordinator, because its cross-range batch has failed.
+    /// Takes a blocked client back from the coordinator after the cross-range batch that was to serve the client has failed. This reverses
+    /// `forward_woken_clients`.
     ///
     /// # Errors
     ///

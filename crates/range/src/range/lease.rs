@@ -34,7 +34,7 @@ impl<E: Engine> Range<E> {
         Ok(())
     }
 
-    /// Counts a sampled read of an I/O thread, for the range's load and its hot keys.
+    /// Adds a sampled read, which an I/O thread served under the leader's lease, to the range's load and hot key statistics.
     pub fn record_lease_read(&mut self, now: Now, command: Command) {
         if self.leader.is_some() {
             self.executor.sample_load(now, &Work::One(command), &self.replica);

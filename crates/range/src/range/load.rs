@@ -1,4 +1,4 @@
-//! A range's input to the planner: its load, and where to split it.
+//! Reports a range's load and finds its split key, for the planner that decides which ranges to split, merge or move.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -37,7 +37,8 @@ impl<E: Engine> Range<E> {
         self.executor.load_meter().read_write_rates(now.mono, load_epoch(&self.replica))
     }
 
-    /// On the leader: begins to search a split key that halves the bytes or the requests, unless a search runs or has a fresh result.
+    /// On the leader: starts a background search for a split key that halves the range's bytes, or its requests if `by_load` is set. Does
+    /// nothing if a search is running or has a recent result.
     pub(super) fn start_split_key_search(&mut self, now: Now, by_load: bool, policy: Policy) {
         if self.serving_term().is_none() || self.current_split_key_search(now).is_some() {
             return;
@@ -59,7 +60,7 @@ impl<E: Engine> Range<E> {
             // hide the smaller groups.
             groups.retain(|group| span.start < group.start || group.end < span.end);
             if by_load {
-                // Only a split by size may divide a span where an earlier split proved costly.
+                // A split by load must not divide a span where an earlier split proved costly.
                 let found = Some(split_key::split_key_by_load(&requests, groups, policy));
                 let is_new =
                     |split_key: &Bytes| !learned.iter().any(|span| span.start < *split_key && *split_key < span.end);

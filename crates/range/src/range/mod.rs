@@ -48,7 +48,7 @@ pub struct Range<E> {
     long_reads: BackgroundReads,
     unresolved: InDoubtResults,
     split_key_search: Option<load::SplitKeySearch>,
-    /// When long work that waits for memory is tried again.
+    /// The time at which the range next retries the long-running reads and writes that are waiting for memory.
     claims_at: Option<Time>,
     /// The wall-clock time at which the replica was opened. The first consistency check is due one interval later.
     opened_ms: u64,
@@ -138,8 +138,8 @@ impl<E: Engine> Range<E> {
         Ok(())
     }
 
-    /// Ends an event loop iteration: proposes the collected writes if `seals` is set, then applies and answers
-    /// committed entries. True if more work can be done at once.
+    /// Ends an event loop iteration: proposes the collected writes if `seals` is set, applies the committed entries, and replies to the
+    /// requests that waited for them. Returns true if the range has more work that it can do without waiting.
     ///
     /// # Errors
     ///
@@ -203,7 +203,7 @@ impl<E: Engine> Range<E> {
             let Ready { leadership, messages, persist, committed, reads, reads_dropped, snapshots_wanted } = ready;
             has_news |= leadership.is_some() || !reads.is_empty() || !reads_dropped.is_empty();
             if let Some(leadership) = leadership {
-                // Must come before another leader's entries replace this node's uncommitted ones.
+                // Handle a step-down before the new leader's entries replace this node's uncommitted ones.
                 self.handle_leadership_change(leadership);
             }
             self.replica.send(messages);
@@ -232,7 +232,7 @@ impl<E: Engine> Range<E> {
             }
             snapshots_wanted.into_iter().for_each(|node| self.replica.emit_event(Event::SnapshotWanted(node)));
         }
-        // The term's first entry may have waited for a busy engine, and then been applied between event loop iterations.
+        // Check even without a `Ready`: a busy engine may have applied the term's first entry between event loop iterations.
         self.maybe_start_serving(now.mono)?;
         self.replica.after_ready(now.mono);
         Ok(has_news || self.leader.is_some() != had_leader)

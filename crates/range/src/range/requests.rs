@@ -31,9 +31,9 @@ use crate::leader::steps::not_leader_answer;
 use crate::replica::Replica;
 use crate::scheduler::{GatewayEpoch, ParkedTask, ResumeAction, Task, WaitReason};
 
-/// If the key space is split, a batch waits at most this long for locks. Then it runs as a transaction, whose unreplicated locks are
-/// granted in order. The batch itself cannot join the lock queue: its evaluation has stopped at the first lock, so its keys are
-/// unknown, and a follower has no queue.
+/// The longest time that a batch waits for locks if the key space is split. The batch is then rerun as a transaction, which queues for
+/// in-memory locks and gets them in order. A plain batch cannot join that queue: its keys are unknown because it stopped at the first
+/// locked key, and a follower has no queue.
 const LOCK_WAIT_MAX: Duration = Duration::from_millis(50);
 
 impl<E: Engine> Range<E> {
@@ -56,7 +56,8 @@ impl<E: Engine> Range<E> {
         }
     }
 
-    /// Executes a batch from another node's gateway. `term` is the intended leader's term, `epoch` the gateway's count of peer connections.
+    /// Executes a batch from another node's gateway, the component that serves clients. `term` is the term of the leader that the gateway
+    /// meant to reach. `epoch` counts the gateway's peer connections, so that the leader can refuse requests from an older connection.
     ///
     /// # Errors
     ///
@@ -232,7 +233,7 @@ impl<E: Engine> Range<E> {
                     return Ok(());
                 }
                 Attempt::TooMuch | Attempt::NotHere | Attempt::Locked => break,
-                // By the clock a key has expired, but the log has not reached that time. Log the time and run everything in log order.
+                // A key has expired by the wall clock, but not by the log's time. Rerun the batch as a write, which logs the current time.
                 Attempt::NeedsTime | Attempt::EntryFull => {
                     mark!(ReadNeedsTime);
                     return self.write(now, task, waited);
@@ -324,7 +325,7 @@ impl<E: Engine> Range<E> {
         Ok(())
     }
 
-    /// Resumes the batches that need no longer wait for locks, eviction or indexing, in order.
+    /// Resumes, in order, the parked batches whose wait for locks, eviction or indexing has ended.
     pub(super) fn resume_writes(&mut self, now: Now) -> Result<(), NodeError> {
         let has_released =
             self.leader.as_deref_mut().is_some_and(|leader| leader.concurrency_mut().take_released_flag());
@@ -362,7 +363,7 @@ impl<E: Engine> Range<E> {
         Some(self.scheduler.parked_tasks(WaitReason::Lock).first_key_value()?.1.task.locked_at + LOCK_WAIT_MAX)
     }
 
-    /// The read that [`Output::Read`](crate::Output::Read) asked for has finished or failed.
+    /// Handles the result or the failure of a background job that [`Output::Read`](crate::Output::Read) requested.
     ///
     /// # Errors
     ///
@@ -437,8 +438,8 @@ impl<E: Engine> Range<E> {
         Ok(())
     }
 
-    /// Drops the pending work of a connection: it is closed, or its gateway has given up the batch and may resend it.
-    /// Work that has not started must not be executed any more.
+    /// Cancels a client connection's pending requests, because the connection has closed, or because the client's node has abandoned the
+    /// batch and may resend it. Commands that have not started must never run after this call.
     pub fn cancel_connection_work(&mut self, origin: Origin) {
         self.leader.iter_mut().for_each(|leader| leader.forwarded_requests_mut().revoke_ticket(origin));
         for (reason, token) in self.scheduler.parked_by_connection(origin) {
@@ -479,7 +480,8 @@ impl<E: Engine> Range<E> {
     pub(super) fn peer_lost(&mut self, now: Time, peer: NodeId) {
         self.replica.raft_mut().peer_lost(now, peer);
         self.leader.iter_mut().for_each(|leader| leader.peer_lost(peer));
-        // Elements popped for the peer's blocked clients would be lost. A live peer resends their requests, with the original arrival times.
+        // Cancel the peer's blocked requests: elements popped for them would be lost. A live peer resends them with their original arrival
+        // times.
         for token in self.scheduler.find_parked_tokens(WaitReason::Key, |origin| origin.node == peer) {
             self.cancel_parked_task(WaitReason::Key, token);
         }
@@ -495,8 +497,8 @@ impl<E: Engine> Range<E> {
         }
     }
 
-    /// The subset of a gateway's `awaited` batches that are long reads or writes, or are queued behind other work. Their clients do not
-    /// time out meanwhile. Batches other than long reads are included only while entries commit within the request timeout.
+    /// Returns the batches in `awaited` that are long-running or queued behind other requests, so that the node `gateway` does not time out
+    /// their clients. If a log entry has stayed uncommitted for the whole request timeout, only long-running reads are returned.
     pub fn batches_in_progress(&self, now: Now, gateway: NodeId, awaited: &Awaited) -> Awaited {
         let timeout = self.executor.settings().limits.request_timeout;
         let commits = self.replica.commit_latency().first_proposed_at().is_none_or(|at| now.mono.since(at) < timeout);
@@ -522,8 +524,8 @@ impl<E: Engine> Range<E> {
     }
 }
 
-/// Retries a read that has met the lock of a prepared transaction, using the outcomes that the leader knows. Prefetches and long reads
-/// do not know these outcomes, so a read that needs either returns `Locked` and waits.
+/// Retries a read that a prepared transaction's lock has blocked, using the leader's knowledge of which transactions have committed or
+/// aborted. Background threads lack that knowledge, so a read that needs a prefetch or must run as a long read returns `Locked` and waits.
 #[cold]
 fn read_with_txn_outcomes(
     now: Now,

@@ -28,8 +28,8 @@ impl<E: Engine> Range<E> {
         self.applied().position.index > LogIndex(0)
     }
 
-    /// On the leader: takes the next step of a split or merge that depends on `plan` or on the other range. True if a
-    /// step was taken. `left` is the newest known descriptor of the plan's left range.
+    /// On the leader: advances a split or merge whose next step depends on `plan` or on the state of the other range involved. `left` is
+    /// the newest known descriptor of the plan's left range. Returns true if the leader took a step.
     ///
     /// # Errors
     ///
@@ -65,7 +65,8 @@ impl<E: Engine> Range<E> {
         Ok(self.applied().position.index > before)
     }
 
-    /// After a split: copies the parent's clock skew estimate and key creation times to this child. The child campaigns if the parent leads here.
+    /// Copies the clock skew estimate and the key creation times from `parent` to this range, which a split has just created. If this node
+    /// leads the parent, the new range starts an election.
     pub fn inherit_from_parent(&mut self, now: Time, parent: &Range<E>) {
         self.replica.set_clock_estimate(parent.replica.clock_estimate().clone());
         if let Some((own, known)) =
@@ -87,7 +88,8 @@ impl<E: Engine> Range<E> {
         }
     }
 
-    /// Closes a replica whose range is gone or has moved away. Returns its last outputs: results, and refusals of the waiting batches.
+    /// Closes this replica after its range has ceased to exist or has moved off this node. Returns the final outputs, including the results
+    /// of finished batches and refusals for the batches that were waiting.
     pub fn close(mut self) -> impl Iterator<Item = Output> {
         if let Some(mut leader) = self.leader.take() {
             leader.proposals_mut().send_applied_results(&self.replica, &mut self.scheduler);

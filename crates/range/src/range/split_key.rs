@@ -16,7 +16,8 @@ const KEY_NAME_OFFSET: usize = 2;
 const KEY_NAME_BYTES_MAX: usize = 1024;
 /// Maximum distance of a split key from the middle, in thousandths of the total weight. So each side gets at least a tenth.
 const IMBALANCE_PERMILLE_MAX: u64 = 400;
-/// Distances are compared in buckets of this many thousandths. Within a bucket, the shorter split key wins.
+/// The granularity at which split keys are ranked by their distance from the middle, in thousandths of the total weight. Of two keys in the
+/// same bucket, the shorter one wins.
 const IMBALANCE_BUCKET_PERMILLE: u64 = 20;
 /// Minimum number of sampled requests for a split by load.
 const SAMPLES_MIN: usize = 32;
@@ -72,7 +73,8 @@ impl SplitKeyChooser {
         SplitKeyChooser { policy, ..self }
     }
 
-    /// Takes the next user key, which may equal the last. False once no better split key can follow.
+    /// Adds the next user key in ascending order, which may repeat the previous key. Returns false once later keys cannot give a better
+    /// split key, so that the caller can stop.
     pub(super) fn push(&mut self, head: &[u8], weight: u64) -> bool {
         let position = self.passed.saturating_mul(1000) / self.total;
         let distance = position.abs_diff(500);
@@ -108,15 +110,15 @@ impl SplitKeyChooser {
     }
 }
 
-/// The split key that halves `requests` and that few of them cross; empty if there is none. Each request is given by
-/// its lowest and highest user key, oldest request first.
+/// Returns a split key that divides `requests` about evenly, with few requests that have keys on both sides, or an empty key if there is
+/// none. `requests` lists the lowest and highest user key of each request, oldest request first.
 pub(super) fn split_key_by_load(requests: &[(Bytes, Bytes)], groups: Vec<Range<Bytes>>, policy: Policy) -> Bytes {
     let keys = Vec::from_iter(requests.iter().map(|(first, _)| first.clone()));
     let (mut sorted, mut choice) = (keys.clone(), SplitKeyChooser::new(keys.len() as u64, groups).with_policy(policy));
     sorted.sort();
     sorted.iter().for_each(|head| _ = choice.push(head, 1));
     let split_key = choice.finish();
-    // Older and newer requests must each fall on both sides. With sequential keys they do not, and a split would not spread the load.
+    // The key must divide both the older and the newer half of the requests. This rules out sequential access, which no split can spread.
     let divides = |keys: &[Bytes]| {
         let left = keys.iter().filter(|head| **head < split_key).count();
         left.min(keys.len() - left) * 6 >= keys.len()
@@ -127,8 +129,9 @@ pub(super) fn split_key_by_load(requests: &[(Bytes, Bytes)], groups: Vec<Range<B
     if keys.len() >= SAMPLES_MIN && helps { split_key } else { Bytes::new() }
 }
 
-/// The span to keep whole for a script or MULTI with these lowest and highest user keys. Scripts also build names from
-/// a prefix such as `bull:mail:`, so the span covers the keys' common prefix up to its last colon, if it has one.
+/// Returns the key span that a split should not divide, given the lowest and highest user key of a script or MULTI. Scripts often build
+/// further key names from a prefix such as `bull:mail:`. So if the two keys share a prefix that ends in a colon, the span covers all keys
+/// with the longest such prefix.
 pub fn unsplittable_span((first, last): &(Bytes, Bytes)) -> Range<Bytes> {
     match first[..common_prefix_len(first, last)].iter().rposition(|byte| *byte == b':') {
         Some(colon) => prefix_span(&first.slice(..=colon)),

@@ -21,7 +21,7 @@ pub struct ReplicaStatus<'a> {
     pub leader: Option<(NodeId, Term)>,
     /// Whether this node leads, even if it is transferring leadership.
     pub leads: bool,
-    /// The term that this node leads, if it may execute commands.
+    /// The current Raft term if this node is the leader and is ready to execute commands; otherwise `None`.
     pub serving: Option<Term>,
     /// The members according to this node's log.
     pub members: &'a Configuration,

@@ -47,9 +47,9 @@ pub fn boundary_change_ops(
     Ok(ops)
 }
 
-/// The operations that replace a merged replica's internal records by a tombstone. Its expiry index, deduplication
-/// records and change feeds stay, since the absorbing range may own them. `seal` is the replica's last applied entry,
-/// if that entry is known to have frozen it for the merge.
+/// Returns the writes that replace a replica's internal records with a tombstone after a merge has absorbed its range. The expiry index,
+/// deduplication records and change feeds are kept, because the absorbing range may now own them. `seal` is the index of the last applied
+/// entry, if that entry is known to have frozen the replica for the merge.
 ///
 /// # Errors
 ///

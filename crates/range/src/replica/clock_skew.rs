@@ -12,13 +12,14 @@ pub const CLOCK_SKEW_MS_MAX: i64 = 2000;
 /// An estimate of the voters' wall clocks, against which this node's clock skew is measured.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClockEstimate {
-    /// Lower and upper bounds on the voters' wall-clock time at this node's monotonic time 0. Each bound holds for more
-    /// than half of the voters.
+    /// A lower and an upper bound on the voters' clock offsets, where an offset is a voter's wall-clock time minus this node's monotonic
+    /// time. Each bound holds for a majority of the voters.
     epoch_ms: (i64, i64),
-    /// The clock offsets of the voters heard so far. Set only while no majority can decide: a voter has never been
-    /// heard, or there are only two clocks.
+    /// The clock offsets of the voters that this node has heard from. The list is filled only while no majority can settle the correct
+    /// time, because a voter has never reported its clock or there are only two clocks.
     heard_ms: Vec<i64>,
-    /// Whether other voters' clocks could correct this node's, but no voter has been heard since the start.
+    /// Whether this node's clock has yet to be checked: there are other voters whose clocks could correct it, but the node has heard from
+    /// none of them since it started.
     is_pending: bool,
 }
 
@@ -40,8 +41,9 @@ pub fn own_wall_clock_offset_ms(now: Now) -> i64 {
 }
 
 impl ClockEstimate {
-    /// Creates an estimate from clock offsets (wall-clock time minus this node's monotonic time). `epoch_ms` bounds
-    /// those of more than half of the voters; `heard_ms` has the individual ones while no majority can decide.
+    /// Creates an estimate from the voters' clock offsets (wall-clock time minus this node's monotonic time). `epoch_ms` is a lower and an
+    /// upper bound, each of which holds for a majority. `heard_ms` lists the individual offsets while no majority can settle the correct
+    /// time.
     pub fn new(epoch_ms: (i64, i64), heard_ms: Vec<i64>) -> ClockEstimate {
         ClockEstimate { epoch_ms, heard_ms, is_pending: false }
     }
@@ -51,8 +53,8 @@ impl ClockEstimate {
         ClockEstimate { is_pending: true, ..ClockEstimate::default() }
     }
 
-    /// Whether the clock is still unchecked. The range must not begin to serve then: timestamps never decrease, and
-    /// wrong ones would spread to all ranges.
+    /// Whether this node has yet to compare its clock with another voter's. Until it has, the range must not start serving: a wrong
+    /// timestamp would spread to all ranges, and could not be undone because timestamps never decrease.
     pub fn is_unchecked(&self) -> bool {
         self.is_pending
     }
@@ -81,9 +83,9 @@ impl ClockEstimate {
         u64::try_from(epoch.saturating_add(monotonic_ms(now.mono))).unwrap_or(0)
     }
 
-    /// Picks the clock to trust when two disagree and no third was heard. Clocks behind the log's last timestamp are
-    /// ruled out. Of the rest, the earliest does the least harm, since timestamps can still rise once the third voter
-    /// is heard.
+    /// Returns the offset of the clock to trust when two voters disagree and no third has reported its time. Picks the earliest clock that
+    /// is not behind the log's last timestamp by more than the tolerated skew. An early clock is the safer guess, because timestamps can
+    /// jump forward once a third voter reports, but can never go back.
     fn guess_wall_clock_offset_ms(&self, now: Now, last: Stamp) -> i64 {
         let own = own_wall_clock_offset_ms(now);
         let logged = i64::try_from(last.ms()).unwrap_or(i64::MAX / 2) - monotonic_ms(now.mono) - CLOCK_SKEW_MS_MAX;

@@ -1,4 +1,5 @@
-//! [`CommitWaits`]: whose disk each of a leader's entries has waited for, to explain slow requests.
+//! [`CommitWaits`] helps to explain slow requests. For each of a leader's entries, it records which member's log write the commit waited
+//! for.
 //!
 //! An entry is committed by the write that completes its majority. The other members' disks do not matter, however slow they are.
 
@@ -17,7 +18,7 @@ pub(crate) struct CommitWait {
     last: LogIndex,
     proposed_at: Time,
     committed_at: Time,
-    /// The member that has completed the majority, and the duration of its log write.
+    /// `node` is the member whose acknowledgement completed the quorum, and `sync` is how long its log write took.
     node: NodeId,
     sync: Duration,
     /// Whether applying the entries was delayed because the engine was busy.
@@ -35,8 +36,8 @@ impl CommitWait {
     }
 }
 
-/// The commit timings of a leader's entries. Both queues have only entries that are not applied, or were applied in
-/// this event loop iteration.
+/// Tracks when a leader's entries were proposed and committed. An entry's timing is kept only until the end of the event loop iteration
+/// that applies the entry.
 #[derive(Debug, Default)]
 pub(crate) struct CommitWaits {
     /// The last entry proposed in each event loop iteration, with the time of the proposal.
@@ -50,7 +51,8 @@ impl CommitWaits {
         self.proposed.push_back((last, now));
     }
 
-    /// Attributes the newly committed entries up to `commit` to the log write of `node`, which took `sync`.
+    /// Records that the entries up to `commit` have just committed, and that the log write of `node` completed their quorum. `sync` is the
+    /// duration of that write.
     pub(super) fn attribute_commit_to_sync(&mut self, now: Time, commit: LogIndex, node: NodeId, sync: Duration) {
         while let Some((last, proposed_at)) = self.proposed.pop_front_if(|(last, _)| *last <= commit) {
             self.committed.push_back(CommitWait {
@@ -64,7 +66,8 @@ impl CommitWaits {
         }
     }
 
-    /// Drops the timings up to `applied`, whose results were sent. Marks the remaining committed entries as delayed by the engine.
+    /// Drops the timings of the entries up to `applied`, because their replies have been sent. Any committed entries that remain are not
+    /// applied yet, so this marks them as delayed by the engine.
     pub(crate) fn drop_applied(&mut self, applied: LogIndex) {
         while self.committed.pop_front_if(|wait| wait.last <= applied).is_some() {}
         for wait in self.committed.iter_mut().rev().take_while(|wait| !wait.is_deferred) {
@@ -83,7 +86,8 @@ impl CommitWaits {
         self.committed.get(self.committed.partition_point(|wait| wait.last < index))
     }
 
-    /// The latency breakdown of an answer that waited for the first entry proposed at or after `since`. `here` is this node.
+    /// Returns how a reply's waiting time was spent, given that the reply waited for the first entry proposed at or after `since`. `here`
+    /// is this node's id.
     pub(crate) fn latency_breakdown(&self, since: Time, now: Time, here: NodeId) -> Vec<Wait> {
         if now.since(since) < REPORTED_WAIT_MIN {
             return Vec::new();

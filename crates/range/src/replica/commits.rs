@@ -11,11 +11,12 @@ use super::commit_waits::CommitWaits;
 /// Each sample has a weight of 1/N in the moving average of the queueing delay.
 const QUEUEING_EWMA_DIVISOR: u32 = 8;
 
-/// The minimum commit latency drifts up by 1/N of each sample, since the followers may be further away now.
+/// Each sample may raise the recorded minimum commit latency by the sample divided by this value. This lets the minimum adapt when the
+/// network latency to the followers grows.
 const BASE_LATENCY_DRIFT_DIVISOR: u32 = 4096;
 
-/// Counts of a leader's uncommitted writes, from which the node decides when to close and propose (*seal*) the open entries. A *writer*
-/// is a batch or a transaction vote that waits for an entry.
+/// Counts of a leader's uncommitted writes. The node uses them to decide when to *seal* (close and propose) the log entries that are still
+/// collecting writes. A *writer* is a batch or a transaction vote that waits for an entry to commit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct UncommittedCounts {
     /// Entries that still collect writes; a range has at most one.

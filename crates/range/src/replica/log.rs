@@ -27,7 +27,7 @@ pub fn check_no_log_gap(log: &dyn Log, range: RangeId, applied: storage::Positio
     if let Some(begin) = begin.filter(|begin| begin.index > applied.index) {
         return Err(NodeError::LogGap { range, begin, applied });
     }
-    // The bootstrap state was never in a log.
+    // A newly bootstrapped range needs no log yet.
     let bootstrapped =
         applied == to_storage_position(raft::Restored::bootstrap(raft::Configuration::default()).applied);
     // A node that joins has no data yet.
@@ -183,7 +183,7 @@ impl raft::LogStorage for RangeLog {
         let bytes_max = usize::try_from(bytes_max).unwrap_or(usize::MAX);
         let (lo, hi) = (from, to.next());
         let Some(async_reads) = &self.async_reads else {
-            // Damage would have been found when the log was opened.
+            // No corruption is expected here: opening the log checked for it.
             let found = self.log.entries(self.range, lo, hi, bytes_max);
             return to_raft_result(found).unwrap_or(Err(raft::ReadLogError::NotNow));
         };

@@ -7,7 +7,7 @@ use dstore_storage::LogOp;
 
 use crate::output::Output;
 
-/// What follows a log write once it is durable: the number to pass to `Raft::persisted`, if any, and the messages to send.
+/// The actions to take once a log write is durable: the number to pass to `Raft::persisted`, if any, and the Raft messages to send.
 pub(crate) type AfterDurableActions = (Option<u64>, Vec<Message>);
 
 /// Writes of one range to the log that are not durable yet, oldest first.
@@ -23,7 +23,7 @@ pub(crate) struct LogWrites {
     held: Option<Vec<(u64, Vec<LogOp>)>>,
 }
 
-/// A write in progress, and what waits for it.
+/// A log write in progress, with the Raft notification and the messages that must wait until the write is durable.
 #[derive(Debug)]
 pub(crate) struct Write {
     ticket: u64,

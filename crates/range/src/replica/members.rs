@@ -15,7 +15,8 @@ impl MemberChanges {
         MemberChanges { current, unreported: None }
     }
 
-    /// Records a committed membership. A change that `is_old` is not reported: it is replayed at startup, or came with a snapshot.
+    /// Records a committed membership, and queues the change for the operator's log. With `is_old`, the change is not queued, because it
+    /// was replayed at startup or came with a snapshot.
     pub(super) fn record_membership(&mut self, after: Configuration, is_old: bool) {
         let before = std::mem::replace(&mut self.current, after.clone());
         if !is_old && !before.is_empty() {

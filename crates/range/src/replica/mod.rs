@@ -70,7 +70,7 @@ pub struct RangeCounts {
     pub entries: u64,
     /// Payload bytes of the proposed entries.
     pub entry_bytes: u64,
-    /// Batches, sweeps and evictions that had to wait for data to be read into memory.
+    /// How often a command batch, an expiry sweep or an eviction had to wait for data to be read into memory.
     pub prefetches: u64,
     /// Consistency checks of the replicas.
     pub checks: u64,
@@ -96,10 +96,10 @@ pub(crate) struct Replica<E> {
     commits: CommitLatency,
     lease_reads: bool,
     pauses: PauseDetector,
-    /// The latest period of contact with a leader. A silence of `election_timeout` ends it.
+    /// The latest period of unbroken contact with a leader. The period ends when the leader is silent for `election_timeout`.
     contact: Option<LeaderContact>,
     election_timeout: Duration,
-    /// Where the lease is published; set if the node has I/O threads.
+    /// The handle through which this replica shares its leader lease with the I/O threads. `None` if the node has no I/O threads.
     registration: Option<LeaseRegistration>,
     /// The estimate of this node's clock skew against the other voters.
     verdict: ClockEstimate,
@@ -227,7 +227,7 @@ impl<E: Engine> Replica<E> {
         }
     }
 
-    /// The timestamp that an entry gets if it is opened now.
+    /// Returns the timestamp for a new log entry that the leader starts to build at `now`.
     pub(crate) fn next_timestamp(&self, now: Now) -> Stamp {
         Stamp::next(self.state.last_timestamp().as_u64(), self.corrected_wall_clock_ms(now))
     }
@@ -237,13 +237,15 @@ impl<E: Engine> Replica<E> {
         self.raft.role() == Role::Leader && !self.raft.is_transferring() && self.raft.term() == term
     }
 
-    /// The term that this node leads, if its first entry is applied. The state then contains every committed entry.
+    /// Returns the current term if this node is the leader and has applied the term's first entry. The applied state then contains every
+    /// entry that earlier leaders committed.
     pub(crate) fn established_term(&self) -> Option<Term> {
         let Position { index, term } = self.opening.filter(|_| self.raft.role() == Role::Leader)?;
         (term == self.raft.term() && index <= self.state.applied().position.index).then_some(term)
     }
 
-    /// Whether the lease of `term` proves at `now` that the applied state is the latest.
+    /// Whether this node may serve reads without asking a quorum. Lease reads must be enabled, and the node must lead in `term`, hold the
+    /// lease at `now`, and have applied every committed entry.
     pub(crate) fn has_valid_lease(&mut self, now: Now, term: Term) -> bool {
         self.drop_lease_on_clock_step(now);
         self.is_leader_in_term(term)
@@ -264,7 +266,8 @@ impl<E: Engine> Replica<E> {
         &mut self.registration
     }
 
-    /// Lets I/O threads read the applied state, which must be the [latest](Self::has_valid_lease).
+    /// Shares the leader lease with the I/O threads, so that they can serve reads from the applied state. The caller must have checked that
+    /// this state is the [latest](Self::has_valid_lease).
     pub(crate) fn publish_lease(&mut self, settings: Arc<Settings>) {
         let Some(registration) = &mut self.registration else { return };
         registration.publish(Lease {
@@ -287,7 +290,8 @@ impl<E: Engine> Replica<E> {
 
     /// Drops the lease if the wall clock has stepped, which may indicate a pause. Must be called before each use of the lease.
     fn drop_lease_on_clock_step(&mut self, now: Now) {
-        // With ReadIndex the wall clock may drift freely. Drift would end every lease at once, and the node could never confirm its ACL users.
+        // ReadIndex mode allows clock drift, so ignore steps there: they would keep ending the lease, and the node could never confirm that
+        // its ACL users are current.
         if self.pauses.detect_step(now) && self.lease_reads {
             self.invalidate_raft_lease();
         }
@@ -329,7 +333,8 @@ impl<E: Engine> Replica<E> {
         }
     }
 
-    /// Proposes an entry with `bytes` of operations. This node must be the serving leader.
+    /// Proposes `entry` to Raft, and returns its log position. `bytes` is the size of the entry's operations. This node must be the leader,
+    /// and ready to serve requests.
     pub(crate) fn propose(&mut self, entry: Entry, bytes: usize) -> Position {
         let payload = entry.encode();
         self.counts.entries += 1;
@@ -342,7 +347,8 @@ impl<E: Engine> Replica<E> {
         position
     }
 
-    /// On the leader: gives the state machine the next configuration entry that Raft has appended by itself. Returns its index.
+    /// On the leader, passes the state machine the next configuration entry that Raft has appended on its own. Returns the entry's index,
+    /// or `None` if there is no such entry.
     pub(crate) fn adopt_raft_internal_entry(&mut self) -> Option<LogIndex> {
         let index = Some(self.state.last_index().next()).filter(|index| *index <= self.raft.last_index())?;
         let (term, members) = (self.raft.term_at(index)?, self.raft.configuration_at(index)?.encode());
@@ -350,7 +356,8 @@ impl<E: Engine> Replica<E> {
         Some(index)
     }
 
-    /// Updates the commit timings and checks for a pause. Must be called before Raft's `Ready` output is processed.
+    /// Updates the commit timings, and drops the lease if a jump of the wall clock suggests that the machine was paused. Must be called
+    /// before Raft's `Ready` output is processed.
     pub(crate) fn before_ready(&mut self, now: Now) {
         if self.raft.role() == Role::Leader {
             self.commits.record_committed(now.mono, self.raft.commit());
@@ -406,7 +413,8 @@ impl<E: Engine> Replica<E> {
         }
     }
 
-    /// Marks an entry as committed in the state machine. Appends it first, unless this node has proposed it.
+    /// Marks an entry as committed in the state machine. If the state machine does not hold the entry yet, as on a follower, the entry is
+    /// appended first.
     pub(crate) fn commit(&mut self, entry: dstore_raft::Entry) -> Result<(), NodeError> {
         let at = to_storage_position(entry.id());
         if at.index > self.state.last_index() {

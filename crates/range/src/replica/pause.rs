@@ -1,4 +1,5 @@
-//! [`PauseDetector`]: infers from a step of the wall clock that the monotonic clock may have stood still.
+//! [`PauseDetector`]: watches for jumps (steps) of the wall clock. A jump may mean that the machine was paused while its monotonic clock
+//! stood still.
 //!
 //! A hypervisor may stop all clocks of a paused VM. When the VM resumes, a leader's lease seems to hold although another node leads. A
 //! guest agent or NTP then corrects the wall clock, but nothing corrects the monotonic clock. So a step of the wall clock may mean a
@@ -6,7 +7,8 @@
 
 use dstore_wire::Now;
 
-/// The two clocks are read one after the other, so they may differ by this much without a step.
+/// The offset between the wall clock and the monotonic clock must change by more than this to count as a clock step. Smaller changes are
+/// noise, because the clocks are read one after the other.
 const CLOCK_STEP_US_MIN: u64 = 1000;
 
 /// Detects steps of the wall clock relative to the monotonic clock.

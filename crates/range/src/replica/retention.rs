@@ -14,32 +14,32 @@ use std::time::Duration;
 use dstore_raft::{ProgressState, Status, Time};
 use dstore_storage::LogIndex;
 
-/// The log of at most this many flushes is kept, even if no leader releases it.
+/// A replica keeps its log for at most this many engine flushes. It truncates older entries even without a leader's permission.
 pub const RETAINED_FLUSHES_MAX: usize = 52;
 
 /// A replica that was silent for this long counts as absent, so less log is kept for it.
 const REPLICA_SILENCE_MAX: Duration = Duration::from_secs(10);
 
-/// For an absent member the log of this many flushes is kept. Enough for a restart.
+/// The leader keeps the entries that an unresponsive member needs for this many engine flushes. That gives the member time to restart.
 const FLUSHES_KEPT_FOR_ABSENT: usize = 2;
 
-/// For a lagging member that still responds, the log of this many flushes is kept.
+/// The leader keeps the entries that a lagging but responsive member needs for this many engine flushes.
 const FLUSHES_KEPT_FOR_LAGGING: usize = 10;
 
-/// For a member that receives a snapshot, the log of this many flushes is kept if disk space is ample. Without the entries after the
-/// snapshot, the member would need one snapshot after another under a steady write load.
+/// While a member receives a snapshot, the leader keeps the entries after the snapshot for this many engine flushes, if disk space is
+/// ample. Without those entries, the member would need one snapshot after another under a steady write load.
 const FLUSHES_KEPT_FOR_SNAPSHOT: usize = 50;
 
-/// While a backup archives the logs of several ranges, the log of this many engine flushes is kept: the backup reads
-/// only up to its latest consistent position.
+/// While a backup archives the logs of several ranges, a replica keeps its log for this many engine flushes. The backup trails the log,
+/// because it reads only up to its latest position that is consistent across ranges.
 const FLUSHES_KEPT_FOR_BACKUP: usize = 3;
 
 /// Decides how far a range's log may be truncated.
 #[derive(Debug, Default)]
 pub(crate) struct LogRetention {
-    /// A leader has reported that no member needs entries up to here.
+    /// The log index up to which no member needs entries any more, as reported by a leader.
     unneeded: LogIndex,
-    /// How far the data was durable after each of the last flushes, oldest first. Never decreases.
+    /// The applied index that each recent engine flush made durable, oldest first. The indexes never decrease.
     flushed: VecDeque<LogIndex>,
     /// Whether a backup was reading this node's logs at the last flush.
     is_archived: bool,
@@ -57,7 +57,8 @@ impl LogRetention {
         self.is_archived = is_archived;
     }
 
-    /// On the leader: the index up to which the log may be truncated. Every member has these entries, or lags too far to be waited for.
+    /// On the leader, returns the index up to which the log may be truncated. Each member either has these entries, or lags so far that the
+    /// leader no longer keeps them for it.
     pub(crate) fn truncatable_index(&self, now: Time, status: &Status, has_room: bool) -> LogIndex {
         let needed_from = status.peers.iter().map(|peer| {
             let (has, flushes) = match peer.state {
@@ -74,18 +75,19 @@ impl LogRetention {
         self.unneeded = self.unneeded.max(index);
     }
 
-    /// How far the data on this disk is durable.
+    /// The applied index that this node's latest engine flush made durable.
     pub(crate) fn persisted_index(&self) -> LogIndex {
         self.durable_index_flushes_ago(1)
     }
 
-    /// The index up to which the log is not kept for other members, or for a backup.
+    /// The highest log index that this replica no longer has to keep for other members or for a backup.
     pub(crate) fn released_index(&self) -> LogIndex {
         let released = self.unneeded.max(self.durable_index_flushes_ago(RETAINED_FLUSHES_MAX));
         if self.is_archived { released.min(self.durable_index_flushes_ago(FLUSHES_KEPT_FOR_BACKUP)) } else { released }
     }
 
-    /// How far the data was durable `flushes` flushes ago.
+    /// The applied index that an earlier engine flush made durable, where `flushes` is 1 for the latest flush. Returns 0 if fewer flushes
+    /// are recorded.
     fn durable_index_flushes_ago(&self, flushes: usize) -> LogIndex {
         let at = self.flushed.len().checked_sub(flushes);
         at.and_then(|at| self.flushed.get(at)).copied().unwrap_or_default()

@@ -1,4 +1,4 @@
-//! Receives a snapshot: the data itself, for a replica that needs entries no log has any more.
+//! Receives and installs a Raft snapshot: a full copy of the range's data, for a replica whose missing log entries have been truncated.
 //!
 //! ```text
 //!  begin_receiving_snapshot ──> Install, staged beside the current data
@@ -74,7 +74,8 @@ impl<E: Engine> Replica<E> {
         }
     }
 
-    /// Raft has accepted the snapshot: replaces the data, and holds back log writes until that is done.
+    /// Starts to replace the range's data with a snapshot that Raft has accepted. Log writes are held back until the installation is
+    /// complete.
     pub(super) fn install_snapshot(
         &mut self,
         now: Time,
@@ -106,7 +107,7 @@ impl<E: Engine> Replica<E> {
         }
     }
 
-    /// The snapshot has replaced the data.
+    /// Handles the end of a snapshot's installation: reloads the replica's state from the new data, and resumes log writes.
     pub(crate) fn handle_snapshot_installed(&mut self, result: Result<(), EngineError>) -> Result<(), NodeError> {
         // Raft has accepted the snapshot and cannot go back, so a failure is fatal.
         result?;

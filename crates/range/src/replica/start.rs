@@ -28,11 +28,11 @@ pub struct RangeOpenArgs<'a, E> {
     pub span: Option<Range<Bytes>>,
     /// The storage engine.
     pub engine: Cached<E>,
-    /// The log of all ranges, for reading.
+    /// A handle for reading the Raft log store, which all ranges of the node share.
     pub log: Arc<dyn Log>,
     /// The node's size limits and timeouts.
     pub limits: NodeLimits,
-    /// What the ranges of the node share.
+    /// The resources that all ranges of the node share.
     pub pool: NodeResources,
     /// Random seed; must differ at every start and for each range of a node.
     pub seed: u64,

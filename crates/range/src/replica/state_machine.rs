@@ -49,12 +49,12 @@ pub(crate) struct StateMachine<E> {
     has_new_ownership: bool,
     /// The applied size of each database; zero if the key space is not split.
     stored_size: StoredSize,
-    /// Key creation times for WATCH; none if the key space is not split.
+    /// An upper bound on the time at which each key was last created, for WATCH. `None` if the key space is not split into ranges.
     creations: Option<Arc<CreationTimes>>,
     /// The split that this replica is preparing as leader, if any.
     pending_split: Option<Box<SplitTracker>>,
-    /// The new range descriptor, while the next entry is a split or merge that waits for the node to set
-    /// `may_change_span`.
+    /// The range descriptor that the next entry will install, if that entry is a split or merge. The entry is not applied until the node
+    /// sets `may_change_span`.
     pending_descriptor: Option<Box<LocalDescriptor>>,
     may_change_span: bool,
     engine: Cached<E>,
@@ -68,7 +68,8 @@ pub(crate) struct StateMachine<E> {
     last_stamp: Stamp,
     /// Entries up to this index were already in the log when the process started, so applying them is a replay.
     replays_until: LogIndex,
-    /// The engine snapshot of the latest consistency check. A new leader may begin a check at any time, which supersedes earlier ones.
+    /// The latest consistency check, with the engine snapshot to checksum. A new leader may start a check at any time, and the new check
+    /// replaces any earlier one.
     pending_checksum: Option<PendingChecksum>,
     tracking: ChangeTracker,
     /// Whether the cluster's settings may have changed since they were last read.
@@ -255,7 +256,7 @@ impl<E: Engine> StateMachine<E> {
         index <= self.replays_until
     }
 
-    /// Whether the cluster's settings or the range's feature level may have changed since the last call.
+    /// Returns and clears the flag that says the cluster's settings or the range's feature level (cluster format version) may have changed.
     pub(crate) fn take_settings_changed_flag(&mut self) -> bool {
         std::mem::take(&mut self.has_new_settings)
     }
@@ -296,7 +297,8 @@ impl<E: Engine> StateMachine<E> {
         self.committed = position.index;
     }
 
-    /// Drops the uncommitted entries after a step-down. If another leader commits them, they come back through the log.
+    /// Drops the uncommitted entries after this node steps down as leader. If another leader commits those entries, Raft delivers them
+    /// again.
     pub(crate) fn drop_uncommitted(&mut self) {
         if self.last_index() > self.committed {
             mark!(StepDownDropsEntries);

@@ -8,13 +8,13 @@ use dstore_raft::{Body, EntryId, Message};
 use dstore_storage::layout::local;
 use dstore_storage::{EngineError, LogIndex, RangeId, Reader, Term, WriteOp};
 
-/// Why a replica was removed. The length of the record tells the variant.
+/// The reason why a replica was removed. The stored record has no tag: its length identifies the variant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Tombstone {
-    /// The range was merged into another. Holds the replica's last applied index, if that entry is known to have frozen
-    /// the range for the merge.
+    /// The range was merged into another range. The value is the replica's last applied index, if that entry is known to be the one that
+    /// froze the range for the merge.
     Absorbed(Option<LogIndex>),
-    /// The range has moved to other nodes. Holds a committed entry at which this node is not a member.
+    /// The range has moved to other nodes. The value identifies a committed log entry as of which this node is not a member.
     Departed(EntryId),
 }
 
@@ -67,7 +67,7 @@ pub(super) fn tombstone_ignores_message(departed: EntryId, message: &Message) ->
     message.term < departed.term
         || match &message.body {
             Body::PreVote { .. } | Body::Vote { .. } => true,
-            // Compares by term first: a recovered range may reuse an index.
+            // Ids compare by term first, as a recovered range may reuse an index.
             Body::Snapshot(meta) => meta.last <= departed,
             _ => false,
         }

@@ -22,7 +22,7 @@ use crate::format::transaction_record;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ChangeAuthor {
     Client(Origin),
-    /// A cross-range batch. Its clients are filled in later, key by key.
+    /// A cross-range batch changed the key. This placeholder is later replaced, for each key, with the client that wrote the key.
     Batch(dstore_transaction::messages::Id),
 }
 
@@ -40,9 +40,11 @@ const REPORTED_ENTRIES_MAX: usize = 64;
 pub(crate) struct ChangeTracker {
     /// The changes applied since the last call of [`ChangeTracker::take_applied_changes`]; none while tracking is off.
     changes: Option<AppliedChanges>,
-    /// As of the last `take_applied_changes`: whether this node led, and the last unapplied entry that it may have committed as leader.
+    /// This node's leadership as of the last `take_applied_changes`; a leader must report changed keys to the other nodes. The pair holds
+    /// whether this node was the leader, and the last unapplied entry that it may have committed as leader.
     led: (bool, Option<LogIndex>),
-    /// Who has changed a key in an unapplied entry. The value is `None` if there are several writers, or the writer is unknown.
+    /// The writer of each key that an unapplied entry changes, by log index and key. The value is `None` if the key has several writers in
+    /// that entry, or an unknown one.
     writers: BTreeMap<(LogIndex, Bytes), Option<ChangeAuthor>>,
     /// The last entry whose writers `poll_writers` has returned.
     told: LogIndex,
@@ -70,7 +72,7 @@ impl ChangeTracker {
         self.changes.is_some()
     }
 
-    /// Records who writes the key of `op` in entry `index`. `writer` is none for the range's own writes.
+    /// Records who writes the key of `op` in entry `index`. `writer` is `None` if the range itself makes the write, and not a client.
     pub(crate) fn record_key_writer(&mut self, op: &WriteOp, index: LogIndex, writer: &Option<ChangeAuthor>) {
         if self.changes.is_some()
             && let Some(key) = op.key().filter(|key| key::is_head(key) == Ok(true))
@@ -81,7 +83,8 @@ impl ChangeTracker {
         }
     }
 
-    /// Attributes a key's change in an entry to `writer`, if its recorded writer is `known`.
+    /// Attributes `change`, a log index and a key, to the client `writer`. Does nothing unless the currently recorded writer equals
+    /// `known`.
     pub(crate) fn replace_writer(&mut self, change: (LogIndex, Bytes), known: Option<ChangeAuthor>, writer: Origin) {
         self.writers
             .get_mut(&change)
@@ -161,7 +164,8 @@ impl ChangeTracker {
         }
     }
 
-    /// Takes the changes applied since the last call, if any. `unapplied` is the commit index, if it is ahead of `applied`.
+    /// Returns and clears the changes applied since the last call, if any. The caller passes the commit index as `unapplied` if that index
+    /// is ahead of `applied`, and otherwise `None`.
     pub(crate) fn take_applied_changes(
         &mut self,
         leads: bool,
@@ -174,7 +178,8 @@ impl ChangeTracker {
         (changes.has_gap || !changes.entries.is_empty()).then(|| AppliedChanges { are_led, ..std::mem::take(changes) })
     }
 
-    /// Closes the tracking. Records a gap if the replica has committed entries as leader but not applied them: no node would report their keys.
+    /// Ends change tracking for this replica. If the replica has committed entries as leader but not applied them, no node would report
+    /// their keys, so the collected changes are marked as incomplete.
     pub(crate) fn close(&mut self, has_unapplied: bool) {
         if has_unapplied && self.led != (false, None) {
             self.mark_changes_incomplete();
@@ -182,7 +187,8 @@ impl ChangeTracker {
     }
 }
 
-/// If `record` marks a transaction as committed, moves that transaction's changes out of `before`, the entry's changes so far.
+/// If `record` marks a transaction as committed, removes that transaction's changes from `before` and returns them. `before` holds the
+/// changes collected so far from the current log entry.
 fn take_committed_changes(
     key: &[u8],
     record: &Bytes,
@@ -193,8 +199,8 @@ fn take_committed_changes(
     let record = transaction_record::decode(record.clone()).filter(|record| record.is_committed)?;
     let parts =
         record.part.participants.iter().filter(|participant| participant.range != METADATA_RANGE).count() as u32;
-    // A replica that applies a Prepare and its commit together does not know the transaction's keys. They are reported
-    // without waiting for other ranges.
+    // If a Prepare and its commit are applied together, the replica cannot tell which keys are the transaction's, and reports them without
+    // waiting for other ranges.
     let unknown = KeySet::default();
     let writes = ownership.prepared_write_keys(id).unwrap_or(&unknown);
     let keys = Vec::from_iter(before.keys.extract_if(.., |(key, _)| writes.has(key)));

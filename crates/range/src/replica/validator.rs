@@ -22,7 +22,8 @@ pub const TIMESTAMP_MAX: u64 = u64::MAX / 2;
 #[derive(Debug)]
 pub(crate) struct EntryValidator {
     range: RangeId,
-    /// All keys that the range may ever own: an entry can arrive before earlier splits and merges are applied.
+    /// The spans of all keys that the range may ever own. The current span would be too strict, because an entry can arrive before earlier
+    /// splits and merges are applied.
     spans: Spans,
     /// The keys that entries must not write: the applied state, the members, and the descriptor. Only an entry's last
     /// operation may write the descriptor.
@@ -59,8 +60,8 @@ impl EntryValidator {
         EntryValidator { range, spans: spans_of(range, None), reserved, known: None, refused: None }
     }
 
-    /// Whether the entries of a message can be applied once they are committed, when the state is now at `applied`. To
-    /// Raft, a rejected message looks lost. The reason is logged once per entry.
+    /// Checks that the entries in `message` can be applied once they are committed; `applied` is the current applied state. Raft never sees
+    /// a rejected message, and so treats it as lost. The reason for a rejection is logged once per entry.
     pub(crate) fn accepts(&mut self, applied: AppliedState, message: &Message) -> bool {
         let Body::Append { prev, entries, .. } = &message.body else { return true };
         let mut stamp = match self.known {
@@ -88,7 +89,7 @@ impl EntryValidator {
         true
     }
 
-    /// Validates an entry whose predecessor has the last timestamp `before`. Returns its own last timestamp.
+    /// Validates an entry, and returns its last timestamp. `before` is the last timestamp of the previous entry, if known.
     fn validate_entry(&self, before: Option<Stamp>, payload: &Bytes) -> Result<Stamp, EntryRejection> {
         let (mut wrong, mut has_shape) = (None, false);
         let (stamp, last) = entry::visit_ops(payload, |number, look| {

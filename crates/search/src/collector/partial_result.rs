@@ -32,8 +32,8 @@ pub struct PartialResult {
     /// The scoring statistics. Empty unless the command needs scores.
     #[prost(message, required, tag = 1)]
     pub counts: CorpusStatistics,
-    /// For a query, its *shortlist*: the sorted keys of the matches that the reply may depend on. For other commands: tags, keys, or encoded FT.INFO
-    /// statistics.
+    /// For a query, this holds the *shortlist*: the sorted keys of this shard's matches that may affect the final reply. For other
+    /// commands, it holds tags, keys or encoded FT.INFO statistics.
     #[prost(bytes = "bytes", repeated, tag = 2)]
     pub items: Vec<Bytes>,
     /// The number of matches that were only counted, and whose keys are not in `items`.
@@ -67,7 +67,7 @@ pub struct VectorSearchStats {
     search: i32,
     #[prost(uint64, tag = 2)]
     pub(crate) lists: u64,
-    /// The number of rows whose 8-bit codes were compared, or which an IVF scan returned as candidates.
+    /// The number of rows whose 8-bit quantized vectors were compared with the query, or which an IVF scan returned as candidates.
     #[prost(uint64, tag = 3)]
     pub(crate) rows: u64,
 }

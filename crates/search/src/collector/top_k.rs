@@ -24,7 +24,7 @@ impl<R: Ord, T> TopK<R, T> {
         TopK { heap: BinaryHeap::new(), rows_max }
     }
 
-    /// The top-k threshold: a new row must rank below it to be kept. `None` until the heap is full.
+    /// The largest sort key in the heap. A new row is kept only if its sort key is smaller. `None` until the heap is full.
     pub(crate) fn threshold(&self) -> Option<&R> {
         self.heap.peek().filter(|_| self.heap.len() == self.rows_max).map(|worst| &worst.rank)
     }

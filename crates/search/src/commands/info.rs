@@ -20,8 +20,8 @@ use crate::tokenizer::{Language, StopWords};
 
 type InfoEntry = (&'static str, Reply);
 
-/// FT.INFO reports `indexing` only above this many unscanned documents. Clients wait on that flag, but results are always complete, so waiting pays
-/// only for a large backlog.
+/// FT.INFO sets its `indexing` flag only if more than this many documents are still unscanned. Clients wait for the flag to clear. Search
+/// results are complete even during indexing, so that wait is worthwhile only for a large backlog.
 const REPORTED_BACKLOG_MIN: u64 = 1000;
 
 const SIZE_STAT_NAMES: &str = "offset_vectors_sz_mb doc_table_size_mb sortable_values_size_mb key_table_size_mb tag_overhead_sz_mb \
@@ -128,7 +128,7 @@ impl IndexStats {
         Ok(stats)
     }
 
-    /// Adds the statistics of another range. Its figures are capped, so that no sum overflows.
+    /// Adds the statistics of another range. Each figure from `other` is capped first, so that no sum overflows.
     fn merge(&mut self, other: IndexStats) {
         const STATISTIC_MAX: u64 = 1 << 44;
         self.count += other.count.clamp(0, STATISTIC_MAX as i64);

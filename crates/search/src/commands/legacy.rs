@@ -80,7 +80,8 @@ impl AddArguments {
     }
 }
 
-/// FT.GET: the fields and values of a hash, or null if the index does not have it. A JSON document has no fields.
+/// Runs FT.GET: returns the fields and values of a hash, or null if the key is not in the index. For an indexed JSON document, the reply is
+/// an empty array.
 ///
 /// # Errors
 ///

@@ -1,4 +1,5 @@
-//! The commands that read an index. Each parses its arguments, executes its query and builds its reply. No other stage imports them.
+//! The commands that read an index. Each command parses its arguments, executes its query and builds its reply. The crate's lower layers
+//! never import this module.
 //!
 //! A *range* is a shard of the key space, with its own segments. Every command charges its work (`spend`) and its memory (`hold`) to a `Budget`,
 //! which can abort it.

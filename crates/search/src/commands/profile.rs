@@ -1,4 +1,5 @@
-//! FT.PROFILE: the result of a command, and what it cost. Evaluation has no clock, so the cost is counted, not timed.
+//! FT.PROFILE: runs a search command, and returns its result with its cost. Commands have no access to a clock, so the cost is given as
+//! counts, such as the number of documents read.
 
 use std::cell::Cell;
 

@@ -12,8 +12,8 @@ use crate::error::{Error, refuse};
 use crate::execute::{indexed_keys, list_matches};
 use crate::index::IndexDefinition;
 
-/// Computes a command's partial result over `documents`. Their scoring statistics go to [`Documents::exchange`];
-/// `has_global_stats` says whether that call returns the statistics of the whole index.
+/// Runs a command on one shard's `documents`, and returns a partial result for the coordinator to merge. The shard passes its scoring
+/// statistics to [`Documents::exchange`]. `has_global_stats` is true if that call returns the statistics of the whole index.
 ///
 /// # Errors
 ///

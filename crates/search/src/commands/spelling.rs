@@ -78,7 +78,8 @@ pub(crate) fn report_similar_term_counts(
     query_doc_frequencies(index, &query, documents).map(drop)
 }
 
-/// Parses the query and makes its exact terms fuzzy. Also returns these terms' indexes in the query. `take_terms` parses a TERMS clause.
+/// Parses the arguments of FT.SPELLCHECK into a query in which the exact TEXT terms are replaced by fuzzy patterns. Returns the query and
+/// the positions of these terms in `Query::probes`. Calls `take_terms` to parse each TERMS clause.
 fn fuzzy_query(
     index: &IndexDefinition,
     args: &[Bytes],

@@ -1,4 +1,4 @@
-//! [`FieldsToLoad`]: the projection of a document that a command reads. The command is not charged for the rest of the document.
+//! [`FieldsToLoad`]: the fields that a command needs from each document. Only these fields count against the command's budget.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -77,10 +77,9 @@ pub trait Documents: PageSource {
     /// Calls `each` with the document at `key`, if there is one, with `fields` loaded. Fails if these fields exceed the limits of the
     /// command.
     fn load_fields(&self, key: &[u8], fields: &FieldsToLoad, each: &mut Visitor<'_>) -> Result<(), Error>;
-    /// Runs the distributed phase of a search. Takes the local scoring statistics, and returns the merged responses to
-    /// the [shard requests](crate::execute_shard_request()), with the statistics of the whole index. The returned keys
-    /// can then be loaded. `None` if the whole index is local. Shards are asked once per command: a second call gets
-    /// the same results.
+    /// Takes the local scoring statistics, and returns the merged responses to the [shard requests](crate::execute_shard_request())
+    /// together with the statistics of the whole index. The caller can then load the documents at the returned keys; the result is `None`
+    /// if the whole index is local. The shards are asked only once per command, so a second call returns the same results.
     fn exchange(&self, _own: &dyn Fn() -> CorpusStatistics) -> Result<Option<PartialResult>, Error> {
         Ok(None)
     }
@@ -92,7 +91,8 @@ pub trait Documents: PageSource {
     }
 }
 
-/// The tags, keys or FT.INFO statistics that remote shards return for a command without a query, such as FT.TAGVALS.
+/// Fetches the remote shards' results for a command that has no query, such as FT.TAGVALS. Depending on the command, the items are tags,
+/// keys or FT.INFO statistics.
 pub(crate) fn remote_listing(documents: &dyn Documents) -> Result<Vec<Bytes>, Error> {
     Ok(documents.exchange(&CorpusStatistics::default)?.unwrap_or_default().items)
 }

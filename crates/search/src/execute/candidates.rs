@@ -27,7 +27,8 @@ const COLUMN_SCAN_ROWS_MAX: u64 = 16;
 /// The cost of seeking to a posting and decoding it, in budget units. A long position list is charged extra.
 pub(super) const POSTING_COST: usize = 20;
 const LONG_POSTING_BYTES: usize = 32;
-/// The longest phrase that is checked here, with one cursor per word. Longer ones go to the matcher, where repeated words share a cursor.
+/// The maximum number of words in a phrase that `filter_by_slop` checks, since it opens one postings cursor per word. Longer phrases are
+/// left to the matcher, where repeated words share a cursor.
 const PHRASE_WORDS_MAX: usize = 32;
 
 /// A query term that was found in a segment's term dictionary, with the rows that contain it.
@@ -196,8 +197,8 @@ impl CandidateFinder<'_> {
         })
     }
 
-    /// Filters `rows`, which match all children, by the slop and order constraint. Unless each child is a single term, as in a phrase, the rows are
-    /// returned unfiltered for the matcher to check.
+    /// Keeps the `rows` whose word positions satisfy the slop and order constraint; every row must already match all `children`. This works
+    /// only if each child is a single term, as in a phrase. Otherwise all rows are returned as inexact candidates for the matcher to check.
     fn filter_by_slop(
         &self,
         children: &[Node],
@@ -267,8 +268,8 @@ impl CandidateFinder<'_> {
         })
     }
 
-    /// Evaluates a numeric or geo filter on `among`. Unions the postings of the term ordinals `terms` that pass
-    /// `in_term`. If `among` is small, tests each row's column values with `in_items` instead.
+    /// Returns the rows of `among` that pass a numeric or geo filter. If `among` is small, `in_items` tests each row's column values.
+    /// Otherwise `in_term` tests each term in the ordinal range `terms`, and the rows come from the postings of the accepted terms.
     fn filter_by_range(
         &self,
         field: usize,

@@ -83,8 +83,8 @@ impl<'a> DocumentMatcher<'a> {
         Ok(found)
     }
 
-    /// Replaces the local scoring statistics with those of the whole index, and returns the partial results of remote ranges. All local documents
-    /// must have been counted.
+    /// Fetches the partial results of the remote shards, and replaces the local scoring statistics with those of the whole index. The
+    /// caller must first add all local documents to the statistics.
     pub(super) fn exchange_corpus_stats(&mut self) -> Result<PartialResult, Error> {
         let CorpusTotals { documents, length } = self.totals;
         let own = || match self.detail {

@@ -1,4 +1,5 @@
-//! The approximate part of KNN and VECTOR_RANGE: the choice of the plan, and the scan of the IVF lists.
+//! Approximate vector search for KNN and VECTOR_RANGE. This module chooses between two plans, brute force and a scan of the IVF (inverted
+//! file) lists, and runs the IVF scan.
 //!
 //! Both plans start with the filter as a bitmap of rows. `BruteForce` is an exact brute-force search over the *codes* (8-bit quantized
 //! vectors) of these rows. `IvfScan` probes the IVF lists of the nearest centroids, and checks their closest entries against the bitmap.
@@ -26,14 +27,16 @@ const TYPICAL_LIST_BLOCKS: usize = 7;
 /// `CACHE_MISS_FACTOR`.
 const PROCESSOR_CACHE_BYTES: usize = 16 << 20;
 const CACHE_MISS_FACTOR: usize = 3;
-/// Widens the candidate margin by this many standard deviations if 2-bit estimates are available. Extra candidates are
-/// cheap then: a 2-bit estimate rules out most without loading the document.
+/// If the segments can provide finer, 2-bit distance estimates, an IVF scan widens its confidence margin by this many standard deviations,
+/// and so keeps more candidates. The extra candidates are cheap, because the 2-bit estimates rule out most of them before their documents
+/// are loaded.
 const REFINEMENT_MARGIN_STDDEVS: f32 = 0.8;
 /// The cost per byte of computing a 2-bit distance estimate, which uses no SIMD, in budget units.
 const REFINEMENT_BYTE_COST: usize = 2;
 
-/// If an IVF scan is the better plan, runs it and returns its candidates. Rows covered by IVF lists are then removed from the bitmaps, which keep
-/// only the rows to compare directly. A candidate's `source` is an index into `segments`. The result's memory is charged to `scope`.
+/// Runs an IVF scan and returns its candidates, or returns none if brute force is the better plan. A scan removes the rows that the IVF
+/// lists cover from the bitmaps in `segments`, leaving the rows that the caller must compare directly. Each candidate's `source` is an
+/// index into `segments`, and the result's memory is charged to `scope`.
 pub(super) fn take_ivf_candidates(
     segments: &mut [(&Segment, &mut RoaringBitmap)],
     (clause, estimator): (&VectorClause, &DistanceEstimator),
@@ -90,8 +93,7 @@ fn scan_ivf_indexes(
     let lists: usize = sizes.clone().sum();
     let mut blocks = 0;
     if let SearchGoal::Nearest { count, effort } = &mut goal {
-        // Segments overlap in vector space, so their clusters are wider than those of one merged segment. Probing more
-        // lists restores the recall.
+        // Probe more lists to keep up the recall: segments overlap in vector space, so their clusters are wider than in one merged segment.
         let overlap = lists as f64 / sizes.fold(1, usize::max) as f64;
         *effort = (*effort as f64 * overlap.sqrt().sqrt()).round() as usize;
         blocks = effort.saturating_mul(3 * lists.isqrt()).saturating_add(*count).min(TYPICAL_LIST_BLOCKS * lists);

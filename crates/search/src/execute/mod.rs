@@ -69,7 +69,7 @@ pub(crate) struct MatchedKey<'a> {
     pub(crate) key: &'a [u8],
     pub(crate) score: f64,
     pub(crate) distances: &'a [Option<f64>],
-    /// The value of [`CollectOptions::sort_field`], if a segment has it.
+    /// The document's value for the field [`CollectOptions::sort_field`], if the value could be read from a segment.
     pub(crate) sort_value: SortValue<'a>,
     /// The document with its indexed fields, if it is already loaded.
     document: Option<Document<'a>>,
@@ -120,7 +120,7 @@ pub(crate) fn for_each_match(
 #[derive(Clone, Copy, Default)]
 pub(crate) struct CollectOptions {
     pub(crate) scores: bool,
-    /// Whether matches must arrive in key order, and with their matched terms.
+    /// Whether the callback must receive the matches in key order. If true, each match also carries the terms that it matched.
     pub(crate) in_order: bool,
     pub(crate) sort_field: Option<usize>,
     /// If set, only the top-k matches by score are needed. The others may just be counted.
@@ -129,8 +129,8 @@ pub(crate) struct CollectOptions {
 
 type MatchCallback<'r> = dyn FnMut(MatchedKey<'_>) -> Result<(), Error> + 'r;
 
-/// Calls `each` with the keys of the matches, and leaves loading the documents to the caller. Returns the number of further matches, which
-/// were only counted.
+/// Calls `each` with the key of each match, and leaves loading the document to the caller. Returns the number of matches that were not
+/// passed to `each`, because top-k pruning or a remote shard left them out.
 pub(crate) fn for_each_matched_key(
     index: &IndexDefinition,
     query: &Query,
@@ -162,7 +162,8 @@ pub(crate) fn for_each_matched_key(
     Ok(skipped)
 }
 
-/// A partial result with the sorted keys of all matches. If `with_scores` is set, also exchanges the scoring statistics.
+/// Returns the sorted keys of all matches, as one shard's partial result. If `with_scores` is true, it also reports the shard's scoring
+/// statistics through `Documents::exchange`.
 pub(crate) fn list_matches(
     index: &IndexDefinition,
     query: &Query,
@@ -242,14 +243,16 @@ type BufferedMatch = (Vec<u8>, UnscoredMatch);
 struct Searcher<'a> {
     document_matcher: DocumentMatcher<'a>,
     selections: Vec<SegmentCandidates<'a>>,
-    /// The buffered matches among unindexed documents, or all results of KNN. `None` if `emit_matches` must visit the unindexed documents itself.
+    /// The matches that are already known: all results of a KNN query, or otherwise the matches among documents that are in no segment. If
+    /// this is `None`, `emit_matches` must scan these documents itself.
     kept: Option<Vec<BufferedMatch>>,
     /// The merged partial results of the remote shards.
     remote: PartialResult,
 }
 
 impl<'a> Searcher<'a> {
-    /// Selects each segment's candidates, runs KNN if any, and completes the scoring statistics. Memory is charged to `scope`.
+    /// Prepares a search: finds each segment's candidate rows, runs the KNN clause if there is one, and gathers the scoring statistics of
+    /// the whole index. The searcher's memory is charged to `scope`.
     fn new(mut document_matcher: DocumentMatcher<'a>, scope: &dyn Budget) -> Result<Searcher<'a>, Error> {
         let mut selections = Vec::new();
         for segment in
@@ -283,8 +286,7 @@ impl<'a> Searcher<'a> {
         let mut delivery =
             MatchEmitter { wanted, each, listed: &remote.items, streams: Vec::new(), heap: BinaryHeap::new() };
         if !wanted.in_order {
-            // The work is charged in advance, so that a search too costly for the event loop is stopped before it
-            // blocks that loop.
+            // Charge the budget in advance, so that an expensive search is stopped before it blocks the event loop.
             document_matcher
                 .documents
                 .spend(selections.iter().map(|it| 40 * it.candidates.rows.len() as usize).sum())?;
@@ -301,8 +303,8 @@ impl<'a> Searcher<'a> {
     }
 }
 
-/// The keys of the INKEYS option, if loading only these can answer the query. `None` if scoring needs statistics over
-/// all documents.
+/// Returns the keys listed in INKEYS if the search can load just these documents and skip the segments. Returns `None` without INKEYS, or
+/// if scoring needs statistics over all documents.
 fn direct_lookup_keys<'a>(document_matcher: &DocumentMatcher<'a>) -> Option<&'a std::collections::BTreeSet<Bytes>> {
     document_matcher.query.options.in_keys.as_ref().filter(|_| document_matcher.detail == TermDetail::Verdict)
 }
@@ -317,8 +319,8 @@ fn fetch_remote_results(document_matcher: &mut DocumentMatcher<'_>) -> Result<Pa
     }
 }
 
-/// Calls `each` for every match among the unindexed documents, or among `direct_lookup_keys` if set. If `is_first`, also adds every visited document to the
-/// scoring statistics.
+/// Calls `each` for every matching document that is in no segment. If `direct_lookup_keys` returns keys, the documents at these keys are
+/// checked instead. `is_first` marks the first pass, which also adds every visited document to the scoring statistics.
 fn for_each_unindexed_match<'a>(
     document_matcher: &mut DocumentMatcher<'a>,
     is_first: bool,
@@ -364,7 +366,8 @@ struct MatchEmitter<'a, 'r> {
     each: &'a mut MatchCallback<'r>,
     /// The keys from remote ranges that are still to be emitted.
     listed: &'a [Bytes],
-    /// For each segment: its reader, its key column, and its candidates after the one in `heap`.
+    /// The inputs of the merge by key. Each holds one segment's row matcher, its key column, and the candidate rows that have not yet
+    /// entered `heap`.
     streams: Vec<(RowMatcher<'a>, Column<'a>, roaring::bitmap::Iter<'a>)>,
     /// A min-heap for the k-way merge by key: `(key, row, index in streams)` of each segment's next candidate.
     heap: BinaryHeap<Reverse<(Vec<u8>, u32, usize)>>,

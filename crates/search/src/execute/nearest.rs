@@ -1,6 +1,6 @@
-//! KNN. Each match in a segment gets a lower bound on its distance: a guaranteed one from its *code* (its vector, quantized to 8 bits), or
-//! a probabilistic one from an IVF list. Documents are then read in the order of these bounds, until no unread document can enter the
-//! top-k.
+//! K-nearest-neighbour (KNN) search. It computes a lower bound on the distance of each match in a segment, then loads documents from the
+//! lowest bound upwards until no remaining one can enter the top-k. A bound is guaranteed if it comes from the vector's 8-bit quantization
+//! (its *code*), and probabilistic if it comes from an IVF list.
 
 use dstore_vectors::{DistanceBounds, DistanceEstimator, SearchGoal};
 
@@ -49,8 +49,8 @@ impl<'a> KnnCollector<'a> {
         selections.iter_mut().try_for_each(|selection| selection.verify_candidates(document_matcher))?;
         let (scope, documents) = (ScopedBudget::new(self.budget), document_matcher.documents);
         let (clause, estimator) = (&self.nearest.clause, self.nearest.clause.origin.distance_estimator());
-        // Pruning by the 8-bit code before loading a document pays off only if the document needs JSON parsing or
-        // tokenizing. A hash field is as cheap to load as a code, and does not evict IVF lists from the segment cache.
+        // Checking the quantized vector first pays off only if the document needs JSON parsing or tokenizing. Loading a hash field costs no
+        // more than that check, and evicts no IVF lists from the segment cache.
         let tries_codes =
             document_matcher.index.document_type() == DocumentType::Json || document_matcher.needs_tokenizing();
         for KnnCandidate { low, at, row, is_from_list } in
@@ -96,7 +96,8 @@ fn distance_bounds(items: &[u8], estimator: &DistanceEstimator) -> Option<Distan
     estimator.nearest_distance_bounds(items.get(1..)?)
 }
 
-/// The rows that neither IVF lists nor 8-bit codes rule out, by ascending lower bound. Their memory is charged to `scope`.
+/// Returns the rows that may be among the nearest neighbours, judging by the IVF lists and the 8-bit quantized vectors. The rows are sorted
+/// by the lower bound on their distance, and their memory is charged to `scope`.
 fn find_knn_candidates(
     (nearest, estimator): (&KnnClause, &DistanceEstimator),
     selections: &mut [SegmentCandidates<'_>],

@@ -30,7 +30,8 @@ pub(super) struct SegmentCandidates<'a> {
 }
 
 impl<'a> SegmentCandidates<'a> {
-    /// Adds a segment to the scoring statistics, and returns its candidates if it has any. Their memory is charged to `kept`.
+    /// Finds the rows of a segment that may match the query, and adds the segment's documents to the scoring statistics. Returns `None` if
+    /// no row can match. The result's memory is charged to the budget `kept`.
     pub(super) fn find_and_record_stats(
         segment: &'a Segment,
         document_matcher: &mut DocumentMatcher<'a>,
@@ -77,7 +78,8 @@ pub(super) enum RowMatcher<'a> {
     /// Every candidate matches, and neither scores nor matched terms are needed.
     AllMatch,
     Postings(Box<PostingReader<'a>>),
-    /// Loads each document, because the segment lacks the shapes, exact vectors or payloads that the query needs. Holds the key column.
+    /// Each candidate is verified by loading its document, because the query needs shapes, exact vectors or payloads that the segment does
+    /// not store. The column gives each row's key.
     Documents(Column<'a>),
 }
 
@@ -146,7 +148,7 @@ pub(super) struct PostingReader<'a> {
     cursors: Vec<(TermId, PostingsCursor<'a>)>,
     /// A min-heap of `(current row, cursor index)` for the cursors that are not exhausted.
     heap: BinaryHeap<Reverse<(u32, usize)>>,
-    /// The value column of each field in a numeric, geo or `ismissing` condition, with the field's position in the
+    /// The segment columns that the query's numeric, geo and `ismissing` conditions read. Each is paired with its field's position in the
     /// schema.
     items: Vec<(usize, Column<'a>)>,
     norms: Column<'a>,

@@ -22,7 +22,7 @@ const SCORE_BOUND_SAFETY_FACTOR: f64 = 1.0 + 1e-9;
 #[derive(Default)]
 struct LeafWeights {
     probes: Vec<f64>,
-    /// The total weight of `*` leaves.
+    /// The sum of the weights of the query's match-all (`*`) leaves.
     everything: f64,
     /// Whether any node has a weight other than 1.
     are_uneven: bool,
@@ -72,7 +72,7 @@ pub(super) fn prune_to_top_k(
         .prefers_short_keys
         .then(|| selection.segment.column(KEYS_TABLE, selection.documents))
         .transpose()?;
-    // Ties in score and key length go to the lowest key, which is the lowest row.
+    // If score and key length tie, the first row wins: rows are sorted by key.
     for ScoreBound { row, static_score, sum, .. } in score_bounds {
         let bound = f64::from(static_score.abs()) * sum * margin;
         let highest = if bound.is_nan() { 0 } else { sortable_bits(-bound) };
@@ -142,6 +142,6 @@ fn score_bounds(
         }
         scope.spend(POSTING_COST * steps)?;
     }
-    // A sum of at most two unweighted terms is the same in any order, so it needs no safety factor.
+    // Adding at most two unweighted scores rounds the same in either order, so no safety factor is needed.
     Ok((score_bounds, if parts <= 2.0 && !weights.are_uneven { 1.0 } else { SCORE_BOUND_SAFETY_FACTOR }))
 }

@@ -35,7 +35,7 @@ impl Evaluator<'_, '_> {
             Node::Chain(first, rest) => self.evaluate_operator_chain(first, rest)?,
             Node::Call(function, arguments) => self.evaluate_call(function, arguments)?,
         };
-        // The charge also covers one pass over the value by the operator or function that consumes it.
+        // This charge also pays for the operator or function that receives the value to read it once.
         self.budget.spend(value.bytes_len())?;
         Ok(value)
     }
@@ -123,8 +123,8 @@ fn apply_operator(operator: Operator, left: &Value, right: &Value) -> Result<Val
     }
 }
 
-/// Compares as Redis's operators do: NaN equals every number, and lists compare by their first items. If one side is a number and the other cannot be
-/// converted to one, returns that other value as the error.
+/// Compares two values as Redis's comparison operators do: NaN equals every number, and lists compare by their first items. Comparing a
+/// number with a non-null value that cannot be converted to a number fails, and the error holds that value.
 fn compare<'v>(left: &'v Value, right: &'v Value) -> Result<Ordering, &'v Value> {
     Ok(match (left, right) {
         (Value::Null, _) | (_, Value::Null) => left.cmp(right),

@@ -93,7 +93,8 @@ impl Function {
     }
 }
 
-/// The evaluated arguments of a function call. The budget has already been charged for one linear pass over them.
+/// The evaluated arguments of a function call. The evaluator has already charged the budget for reading each argument once, so a function
+/// charges only for additional work.
 pub(super) struct Call<'a> {
     pub(super) name: &'static str,
     pub(super) values: &'a [Value],

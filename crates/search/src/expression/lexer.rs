@@ -16,7 +16,7 @@ pub(super) enum Token<'a> {
     End,
 }
 
-/// The operator tokens. Each precedes its prefixes, so that the longest match wins.
+/// The operator tokens. An operator such as `<=` is listed before its prefix `<`, so that the lexer finds the longest match first.
 const OPERATORS: [(&[u8], Operator); 14] = [
     (b"&&", Operator::And),
     (b"||", Operator::Or),
@@ -38,7 +38,7 @@ pub(super) struct Lexer<'a> {
     text: &'a [u8],
     /// The next token for the parser.
     pub(super) token: Token<'a>,
-    /// `start..end` is the byte range of `token`; at the end of the input, of the last token.
+    /// `start..end` is the byte range of `token` in the input. At the end of the input, it remains the range of the last token.
     start: usize,
     end: usize,
     /// The last name or literal, which errors quote.
@@ -130,7 +130,7 @@ fn starts_with_escape(text: &[u8]) -> bool {
     matches!(text, [b'\\', next, ..] if next.is_ascii_punctuation() || next.is_ascii_whitespace())
 }
 
-/// The longest prefix whose bytes are allowed or escaped.
+/// Returns the longest prefix of `text` in which every byte passes `is_allowed` or belongs to a backslash escape.
 fn allowed_or_escaped_prefix(text: &[u8], is_allowed: impl Fn(u8) -> bool) -> &[u8] {
     let mut len = 0;
     loop {

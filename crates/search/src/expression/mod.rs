@@ -26,7 +26,8 @@ pub const EXPRESSION_DEPTH_MAX: usize = 128;
 
 /// The property that holds a document's key.
 pub(crate) const KEY_PROPERTY: &[u8] = b"__key";
-/// The property that `matched_terms` reads. No expression can name it.
+/// The internal property from which the `matched_terms()` function reads a document's matched terms. An expression cannot refer to it with
+/// `@name`.
 pub(crate) const MATCHED_TERMS_PROPERTY: &[u8] = b"(matched terms)";
 
 #[derive(Clone, Debug)]

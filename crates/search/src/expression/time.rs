@@ -10,7 +10,8 @@ use super::functions::Call;
 use crate::error::{Error, refuse};
 
 const DEFAULT_FORMAT: &str = "%FT%TZ";
-/// The maximum length of a time format. The limit also bounds the output, although a specifier may ask for padding.
+/// The maximum length of a time format string, in bytes. This also bounds the length of the formatted time, although padding can make that
+/// longer than the format string.
 pub(super) const FORMAT_BYTES_MAX: usize = 1024;
 const DAY_S: i64 = 86_400;
 
@@ -56,7 +57,8 @@ pub(super) fn parse(call: &Call<'_>) -> Result<Value, Error> {
     Ok(seconds.map_or(Value::Null, |seconds| Value::Number(seconds as f64)))
 }
 
-/// Converts a parsed time to Unix seconds. Like C's `timegm`, it ignores a UTC offset, and takes missing parts from day 0 of January 1900.
+/// Converts a parsed time to Unix seconds, ignoring any UTC offset as C's `timegm` does. A missing year defaults to 1900, a missing month
+/// to January, and any other missing part to 0. Day 0 is the last day of the previous month.
 fn to_unix_seconds(time: &BrokenDownTime) -> Option<i64> {
     if let Some(timestamp) = time.timestamp() {
         return Some(timestamp.as_second());

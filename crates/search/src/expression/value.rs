@@ -22,13 +22,13 @@ pub(crate) enum Value {
     Text(Bytes),
     List(Vec<Value>),
     Map(Vec<(Bytes, Value)>),
-    /// A JSON value from dialect 3 on: expressions use the first value at the path, while replies show the `Bytes`: a serialized array of
-    /// all values at the path.
+    /// The result of a JSON path in dialect 3 or later. Expressions compute with the `Value`, which is the first value at the path. Replies
+    /// show the `Bytes`, a serialized array of all values at the path.
     Printed(Box<Value>, Bytes),
 }
 
 impl Value {
-    /// Reads the field of a hash, or the first value at a path.
+    /// Reads the value that `locator` names in a document: a field of a hash, or the first value that a JSON path selects.
     pub(crate) fn load(
         locator: &FieldLocator,
         document: Document<'_>,
@@ -102,7 +102,8 @@ impl Value {
         }
     }
 
-    /// The value's approximate memory size. This also bounds the work to copy it, compare it, or read it once.
+    /// Returns the value's approximate size in memory, in bytes. The size also serves as an upper bound on the CPU cost of copying,
+    /// comparing or reading the value once.
     pub(crate) fn bytes_len(&self) -> usize {
         let inside = match self {
             Value::Null | Value::Number(_) => 0,
@@ -116,7 +117,7 @@ impl Value {
         size_of::<Value>() + inside
     }
 
-    /// Charges a budget for making and keeping the value.
+    /// Charges `budget` for the CPU cost of building the value and for the memory that it occupies. Returns the value unchanged.
     pub(crate) fn charged_to(self, budget: &dyn Budget) -> Result<Value, Error> {
         let bytes = self.bytes_len();
         budget.spend(bytes)?;

@@ -38,8 +38,8 @@ type FieldValueList<'a> = SmallVec<[FieldValue<'a>; 1]>;
 pub(crate) struct FieldValues<'a> {
     /// Each field's values in schema order; `None` if the field is missing. A null or an empty array is not missing, but has no items.
     fields: Vec<Option<FieldValueList<'a>>>,
-    /// Selects the synonyms that apply to the document, since those added with SKIPINITIALSCAN ignore older documents.
-    /// See `InitialScanSkips::latest_cutoff_at`.
+    /// The version of the last SKIPINITIALSCAN command at or before the document's last write; see `InitialScanSkips::latest_cutoff_at`. It
+    /// decides which synonyms apply, because a synonym added with that option does not apply to older documents.
     pub(crate) epoch: u64,
     pub(crate) language: Language,
     pub(crate) score: f32,
@@ -221,8 +221,8 @@ fn value_from_text<'a>(field: &Field, text: &'a [u8]) -> Result<FieldValue<'a>, 
     }
 }
 
-/// Converts the JSON values at a field's path to the field's type. A single array is flattened, unless it is a vector.
-/// The inner error describes a value of the wrong type.
+/// Converts the JSON values that a field's path selects to the field's type. If the path selects a single array and the field is not a
+/// VECTOR, each element becomes one value. The inner `Err` describes a value of the wrong type, and the outer `Err` comes from the budget.
 fn values_from_selection<'a>(
     field: &Field,
     selected: &[&'a Value],

@@ -30,9 +30,11 @@ use crate::segment::digest_of;
 use crate::segment::format::SEGMENT_FORMAT;
 use crate::tokenizer::{Language, StopWords, into_lowercase};
 
-/// The maximum size of a serialized index definition, including synonyms. It bounds parsing, which no budget meters.
+/// The maximum size of a serialized index definition, including synonyms. Parsing a definition is not charged to any budget, so this limit
+/// bounds the parsing time.
 pub const DEFINITION_BYTES_MAX: usize = 256 << 10;
-/// The maximum length of the name of an index or a synonym group. Names are repeated in stored commands and terms.
+/// The maximum length of the name of an index or a synonym group. Long names would be costly, because they are copied into the definition's
+/// stored commands and into synonym terms.
 const NAME_BYTES_MAX: usize = 1024;
 const DEFINITION_FORMAT_VERSION: u8 = 1;
 
@@ -73,8 +75,8 @@ pub(crate) struct IndexOptions {
 }
 
 impl IndexOptions {
-    /// Parses FT.CREATE's options, up to and including SCHEMA. Records the position of each SKIPINITIALSCAN in
-    /// `skips_at`, counted from the last argument.
+    /// Parses FT.CREATE's options, up to and including SCHEMA. For each SKIPINITIALSCAN, adds the option's distance from the end of the
+    /// arguments to `skips_at`.
     fn parse(args: &mut Arguments<'_>, skips_at: &mut BTreeSet<usize>) -> Result<IndexOptions, Error> {
         let mut options = IndexOptions { score: 1.0, ..IndexOptions::default() };
         let (mut language_field, mut score_field, mut payload_field) = (None, None, None);
@@ -171,7 +173,8 @@ impl IndexDefinition {
         })
     }
 
-    /// Completes a creation or change. If the command had SKIPINITIALSCAN, its additions apply only to documents written at `version` or later.
+    /// Finishes an FT.CREATE, FT.ALTER or FT.SYNUPDATE. If that command had SKIPINITIALSCAN, the index, fields or synonyms that it added
+    /// will apply only to documents written at `version` or later.
     ///
     /// # Errors
     ///
@@ -186,7 +189,8 @@ impl IndexDefinition {
         check_definition_size(self.encode().len())
     }
 
-    /// Whether the index has a GEOSHAPE field or its language is Chinese. The first release with search cannot read such a definition.
+    /// Whether the index has a GEOSHAPE field or its language is Chinese. This matters during upgrades: the first release that supported
+    /// search cannot read such a definition.
     pub fn has_shapes_or_chinese(&self) -> bool {
         self.options.language == Language::Chinese
             || self.schema.fields.iter().any(|field| matches!(field.kind, FieldKind::Shape(_)))
@@ -290,13 +294,14 @@ impl IndexDefinition {
         self.schema.source
     }
 
-    /// The commands that recreate the index, here or in Redis. They lack SKIPINITIALSCAN, which would leave out all copied documents.
+    /// Returns the commands that recreate the index in this store or in Redis. They omit SKIPINITIALSCAN, so that the new index includes
+    /// documents that were copied to the target before it was created.
     pub fn to_create_commands(&self) -> Vec<Vec<Bytes>> {
         let mut updates: BTreeMap<&Bytes, Vec<Bytes>> = BTreeMap::new();
         for (word, groups) in &self.synonyms {
             for group in groups {
                 let update = updates.entry(group).or_insert_with(|| {
-                    // A first synonym spelled "skipinitialscan" would be parsed as the option, so the option is written before it.
+                    // If the first synonym is the word "skipinitialscan", write it twice: the parser takes the first copy as the option.
                     let option = (word == "skipinitialscan").then(|| word.clone());
                     ["FT.SYNUPDATE".into(), self.name.clone(), group.clone()].into_iter().chain(option).collect()
                 });

@@ -27,8 +27,8 @@ impl InitialScanSkips {
         self.since.iter()
     }
 
-    /// The version of the latest SKIPINITIALSCAN command at or before `version`, or 0. Documents with the same result
-    /// are indexed with the same fields and synonyms.
+    /// Returns the version of the latest SKIPINITIALSCAN command at or before `version`, or 0 if there is none. If two documents' versions
+    /// give the same cutoff, the same fields and synonyms apply to both.
     pub(crate) fn latest_cutoff_at(&self, version: u64) -> u64 {
         self.versions.range(..=version).next_back().copied().unwrap_or(0)
     }

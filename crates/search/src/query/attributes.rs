@@ -13,7 +13,7 @@ use crate::schema::{Algorithm, FieldKind};
 
 /// The maximum number of named distances in a query, since each match carries all of them.
 const NAMED_DISTANCES_MAX: usize = 64;
-/// Redis's limit for K. In practice, the search's memory budget limits the number of neighbours.
+/// The largest K that a KNN clause accepts, as in Redis. In practice, the search's memory budget allows far fewer neighbours.
 const NEIGHBOURS_MAX: usize = 1 << 58;
 
 #[derive(Clone, Copy)]

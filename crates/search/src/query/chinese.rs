@@ -17,7 +17,7 @@ impl Parser<'_> {
 
     /// Tokenizes a text in the same way as a Chinese document.
     fn tokenize_chinese<'t>(&self, text: &'t [u8]) -> Result<Vec<&'t [u8]>, Error> {
-        // Each bigram may become two leaves, so it is charged twice.
+        // Charge the budget twice: a bigram may become two query leaves.
         word_ranges(text, Language::Chinese)
             .map(|word| self.charge_leaf(0).and(self.charge_leaf(0)).map(|()| &text[word]))
             .collect()
@@ -36,8 +36,9 @@ impl Parser<'_> {
         leaves
     }
 
-    /// Builds the query for unquoted Chinese text. Word boundaries are unknown, so the query only requires that each character
-    /// occurs in one of its two bigrams. The query's words can thus match in different places of a document.
+    /// Builds the query for unquoted Chinese text, whose word boundaries are unknown. For each character, a document must contain the
+    /// bigram that the character forms with its left or its right neighbour. The words of the text can therefore match at different places
+    /// in the document.
     pub(super) fn unquoted_chinese_node(&mut self, text: &[u8]) -> ParseResult {
         let mut parts = Vec::new();
         for run in self.tokenize_chinese(text)?.split_inclusive(|word| han_count(word) < 2) {

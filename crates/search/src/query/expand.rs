@@ -77,7 +77,7 @@ impl Expander<'_> {
             .then(|| phonetic_code(&word))
             .flatten()
             .map(|phonetic_code| prefixed_term(PHONETIC_MARK, &phonetic_code));
-        // A document word that is its own stem is indexed without `STEM_TERM_PREFIX`, so the unmarked stem is searched too.
+        // Also search for the stem without `STEM_TERM_PREFIX`: a word that equals its own stem is indexed without that prefix.
         let stem = self.language.stem(&word);
         let stems = [Some(prefixed_term(STEM_TERM_PREFIX, &stem)), (*stem != word).then(|| stem.to_vec())];
         for term in synonyms.chain(phonetic_code).chain(stems.into_iter().flatten()) {

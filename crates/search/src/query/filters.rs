@@ -53,7 +53,7 @@ impl<'a> Parser<'a> {
             [name] if self.lexer.accept(b'{') => self.parse_tag_list(name).map(Some),
             [name] if self.lexer.accept(b'[') => self.parse_bracket_clause(name).map(Some),
             _ => {
-                // A syntax error takes precedence over a wrong field type, so the latter is returned only after parsing the operand.
+                // Parse the operand before reporting a wrong field type, because a syntax error takes precedence.
                 let mask = |name| {
                     Ok(self
                         .resolve_field_of_type(name, "TEXT")?

@@ -41,7 +41,8 @@ pub(super) struct Lexer<'a> {
     near: &'a [u8],
     /// Whether the lexer is inside square brackets, where `.5` is a number.
     in_range: bool,
-    /// For `"` and `'`: whether an unclosed quote was seen. No later one can be closed, and rescanning for each would take quadratic time.
+    /// Whether the lexer has met a `"` or a `'`, respectively, that has no closing quote. Later quotes of that kind cannot be closed
+    /// either, so the lexer does not scan for their ends, which would take quadratic time.
     unclosed: [bool; 2],
 }
 

@@ -106,7 +106,7 @@ impl QueryOptions {
                 Err(OptionError::Missing) => return refuse("Need an argument for DIALECT"),
                 _ => return refuse("DIALECT requires a non negative integer >=1 and <= 4"),
             },
-            // TIMEOUT is validated but ignored: the budget bounds the time, and results are never partial.
+            // TIMEOUT is validated but ignored: the CPU budget limits the run time, and results are never partial.
             "TIMEOUT" => match rest.next_unsigned() {
                 Ok(_) => {}
                 Err(OptionError::Missing) => return refuse("Need argument for TIMEOUT"),

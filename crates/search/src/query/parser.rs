@@ -21,7 +21,7 @@ use crate::schema::FieldMask;
 use crate::tokenizer::{Language, Pattern, PatternKind, into_lowercase, word_ranges};
 
 const FUZZY_EDITS_MAX: usize = 3;
-/// The budget charge for parsing and matching one query leaf, both in work units and in bytes.
+/// The cost of parsing and matching one query leaf. The budget is charged this many units of CPU work, and this many bytes of memory.
 pub(super) const LEAF_COST: usize = 500;
 
 pub(super) type ParseResult = Result<Option<Node>, Error>;

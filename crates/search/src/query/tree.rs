@@ -23,7 +23,7 @@ pub(crate) struct Node {
     pub(super) height: usize,
 }
 
-/// The predicate of a query node. A `field` is a position in the schema, and has the type that the condition needs.
+/// The predicate of a query node. In each variant, `field` is the index of a schema field whose type suits that predicate.
 #[derive(Debug)]
 pub(crate) enum Condition {
     Everything,

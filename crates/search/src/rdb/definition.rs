@@ -7,8 +7,8 @@ use bytes::Bytes;
 use super::numbers::field;
 use crate::arguments::uppercase_keyword;
 
-/// The keywords of field options. FT.CREATE would parse a field with such a name as an option of the previous field, so
-/// FT.ALTER adds it instead.
+/// The keywords of field options. FT.CREATE would mistake a field named like one of these for an option of the previous field, so the
+/// import adds such a field with FT.ALTER.
 const FIELD_OPTION_KEYWORDS: &str =
     "NOSTEM PHONETIC WITHSUFFIXTRIE INDEXEMPTY INDEXMISSING SORTABLE UNF NOINDEX WEIGHT SEPARATOR CASESENSITIVE";
 

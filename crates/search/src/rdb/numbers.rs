@@ -35,7 +35,8 @@ pub(super) mod index {
     pub(crate) const HAS_GEOSHAPE_FIELD: u64 = 1 << 18;
     /// Set if any TEXT or TAG field of the index lacks INDEXEMPTY.
     pub(crate) const HAS_FIELD_WITHOUT_INDEXEMPTY: u64 = 1 << 19;
-    /// The flags above, plus bits 11 and 12: ASYNC and SKIPINITIALSCAN. Redis indexes all keys of an RDB file despite those two.
+    /// All index flags that the import accepts: the flags above, plus ASYNC (bit 11) and SKIPINITIALSCAN (bit 12). These two can be
+    /// ignored, because Redis indexes all keys of an RDB file even when they are set.
     pub(crate) const KNOWN_FLAGS: u64 = 0b1101_1101_1111_1101_1011;
 }
 

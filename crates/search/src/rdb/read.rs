@@ -1,4 +1,5 @@
-//! Decodes the indexes and dictionaries of an RDB file into commands. The server that executes these validates the definitions.
+//! Decodes the indexes and dictionaries of an RDB file into the commands that recreate them. Validating the definitions is left to the
+//! server that executes the commands.
 
 use bytes::Bytes;
 use dstore_rdb::{ModuleName, ModuleParts};

@@ -30,7 +30,7 @@ pub fn check_savable(index: &IndexDefinition, aliases: &[Bytes]) -> Result<(), E
     Writer(ModuleWriter::new(ModuleName::INDEXES, numbers::INDEXES_VERSION)).write_index(index, aliases)
 }
 
-/// Encodes indexes, each with its aliases. The result belongs before the keys of the RDB file.
+/// Encodes index definitions and their aliases for an RDB file. The caller must write the result before the file's keys.
 ///
 /// # Errors
 ///
@@ -44,7 +44,7 @@ pub fn save_indexes(indexes: &[(IndexDefinition, Vec<Bytes>)]) -> Result<ModuleW
     Ok(writer.0)
 }
 
-/// Encodes dictionaries, each with its name. The result belongs after the keys of the RDB file.
+/// Encodes named dictionaries for an RDB file. The caller must write the result after the file's keys.
 ///
 /// # Errors
 ///

@@ -111,7 +111,8 @@ impl ScalarType {
     }
 }
 
-/// Converts an `f16` to `f32`. Unlike `f16::to_f32`, this has no branches, which would prevent SIMD.
+/// Converts an `f16` to `f32` without branches, so that the compiler can vectorize the calling loop. The branches in `f16::to_f32` would
+/// prevent that.
 fn widen_f16(bytes: [u8; 2]) -> f32 {
     /// The difference between the biases of the exponents: 2 to the power of 127 - 15.
     const EXPONENT_BIAS_SCALE: f32 = (1u128 << 112) as f32;

@@ -18,7 +18,7 @@ pub(crate) struct Field {
     pub(crate) sortable: bool,
     /// Whether a sortable field keeps its case for sorting: UNF.
     pub(crate) unnormalized: bool,
-    /// False after NOINDEX: no query matches the field.
+    /// Whether queries can match the field. This is false if the field was declared with NOINDEX.
     pub(crate) indexed: bool,
     pub(crate) indexes_empty: bool,
     pub(crate) indexes_missing: bool,

@@ -57,8 +57,8 @@ impl FieldLocator {
         fields.add(&self.identifier, self.path.clone().map(|path| FieldPath { path, is_only_shown: false }));
     }
 
-    /// Adds this field to the set to load, for a field outside the schema: JSON arrays and objects stay unparsed. A
-    /// path that does not begin with `$` selects nothing.
+    /// Adds this field, which is not in the schema, to the fields to load from a document. Its JSON arrays and objects are loaded without
+    /// being parsed. A JSON path that does not begin with `$` selects nothing.
     pub(crate) fn add_unparsed_to(&self, fields: &mut FieldsToLoad) {
         let path = self.path.clone().filter(|_| self.identifier.starts_with(b"$"));
         fields.add(&self.identifier, path.map(|path| FieldPath { path, is_only_shown: true }));
@@ -96,7 +96,8 @@ impl FieldLocator {
         Ok(document.hash_field(&self.identifier))
     }
 
-    /// The field of a hash, or the first value at the path if that is a string.
+    /// Returns this field's text in `document`. For a hash, that is the field's value. For JSON, it is the first value that the path
+    /// selects, provided that value is a string.
     pub(crate) fn text<'a>(&self, document: Document<'a>, budget: &dyn Budget) -> Result<Option<&'a [u8]>, Error> {
         Ok(match document.content {
             Content::Hash(_) => self.hash_field_value(document, budget)?.map(|value| &value[..]),

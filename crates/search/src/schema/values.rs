@@ -26,7 +26,8 @@ impl OwnedSortValue {
     }
 }
 
-/// Formats a field or path for RETURN. For JSON, dialects 1 and 2 return the first value unless it is null, and later dialects an array of all.
+/// Formats the value of a hash field or JSON path for RETURN. For JSON, dialects 1 and 2 return the first selected value, or nothing if
+/// that value is null. Later dialects return an array of all selected values.
 pub(crate) fn load_return_value(
     locator: &FieldLocator,
     document: Document<'_>,
@@ -42,7 +43,7 @@ pub(crate) fn load_return_value(
     }
 }
 
-/// Copies a value. A slice would keep its whole document in memory.
+/// Copies a value, and charges the cost to `budget`. Sharing the bytes instead would keep the value's whole document in memory.
 fn copy_within_budget(value: &[u8], budget: &dyn Budget) -> Result<Bytes, Error> {
     budget.spend(30 + value.len() / 4)?;
     Ok(Bytes::copy_from_slice(value))

@@ -30,10 +30,10 @@ pub(super) enum CacheKey {
     /// Consecutive pages as one entry, by the number of the first page. See [`SegmentCache::bundle_pages`].
     PageBundle(u32),
     Footer,
-    /// The rows whose keys a user may not read, by the digest of the user's ACL permissions.
+    /// The rows whose keys a user is not allowed to read. The entry is keyed by the digest of the user's ACL permissions.
     Forbidden(Digest),
-    /// The ordinal of the earliest expiry-time term that has a live document. Keyed by the digest of the live-row
-    /// bitmap.
+    /// The ordinal of the first expiry-time term whose postings include a live document. Deletions can change that ordinal, so the entry is
+    /// keyed by the digest of the live-row bitmap.
     FirstDeadline(Digest),
 }
 

@@ -14,8 +14,7 @@ use super::cache::{CacheKey, Digest, SegmentCache};
 use crate::budget::Budget;
 use crate::error::{Error, damaged_segment_error};
 
-/// The target page size: a page is closed once it reaches this size. A full table chunk is larger, so different tables rarely
-/// share a page.
+/// The size at which the writer closes a page. It is smaller than a full chunk of a table, so different tables rarely share a page.
 const PAGE_TARGET_BYTES: usize = 6 << 10;
 const PAGE_BYTES_MAX: usize = 128 << 10;
 /// The cost of one cache lookup, in budget units.

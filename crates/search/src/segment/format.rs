@@ -90,7 +90,8 @@ pub(crate) const WHOLE_DOCUMENT_PSEUDO_FIELD: usize = 0x7fff;
 /// The type of a term, stored as its first byte.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum TermKind {
-    /// Marks rows that match no query through the segment: documents that were filtered out, failed to index, or are oversized.
+    /// Marks the rows that a search of the segment's postings must skip: documents that were filtered out, failed to index, or are too
+    /// large to index.
     Excluded = 0,
     /// Marks documents that failed to index because the term's field has a value of the wrong type.
     Failed = 1,
@@ -99,7 +100,8 @@ pub(crate) enum TermKind {
     /// An expiry time. Its postings are the documents whose earliest expiry, of the key or of a field, is at that time.
     Deadline = 3,
     Number = 4,
-    /// A geo point. The value is the latitude, so that a circle lies within one range of terms, followed by the point as in the value column.
+    /// A geo point. The term's value is the latitude, followed by the point as encoded in the value column. The latitude comes first so
+    /// that a radius query scans one contiguous range of terms.
     Point = 5,
     Tag = 6,
     /// A term of any TEXT field.

@@ -10,8 +10,8 @@ use super::lists::{IvfField, IvfGroupWriter};
 use super::table::Column;
 use crate::error::Error;
 
-/// A merge aims to divide the vector space into at most this many regions, which it clusters separately. Their centroids are trained on up
-/// to `TRAINING_SAMPLE_ROWS_MAX` vectors per region.
+/// The target maximum number of regions into which a merge divides the vector space, in order to cluster each region separately. The
+/// regions' centroids are trained on a sample of up to `TRAINING_SAMPLE_ROWS_MAX` vectors per region.
 const CLUSTERING_REGIONS_MAX: usize = 16;
 const TRAINING_SAMPLE_ROWS_MAX: usize = 1_000;
 
@@ -44,7 +44,7 @@ impl IvfRebuild {
         IvfRebuild { ivf_field, codes_bytes: 0, regions: None, region: 0, rows_read: 0 }
     }
 
-    /// Adds the size of a kept row's codes to `codes_bytes`. `items` is the row's entry in the field's value column.
+    /// Adds the size of a live row's 8-bit quantized vectors to `codes_bytes`. `items` is the row's entry in the field's value column.
     pub(super) fn add_row_code_bytes(&mut self, items: &[u8]) {
         self.codes_bytes += items.len().saturating_sub(1);
     }
@@ -54,8 +54,8 @@ impl IvfRebuild {
             || self.region >= self.regions.as_ref().map_or(0, Vec::len).max(1)
     }
 
-    /// Collects the next batch of 8-bit codes to cluster: those of the current region, up to the memory limit.
-    /// `columns` is the field's value column in each input segment.
+    /// Collects the next batch of 8-bit quantized vectors to cluster from the current region of the vector space, up to the memory limit.
+    /// `columns` holds the field's value column from each input segment.
     pub(super) fn next_codes_to_cluster(
         &mut self,
         rows: impl Iterator<Item = LiveRow> + Clone,

@@ -23,12 +23,12 @@ const LIST_TARGET_ENTRIES: usize = 128;
 const LIST_PAGE_BYTES: usize = 96 << 10;
 /// The minimum number of IVF lists that clustering aims for, even with few vectors.
 const LISTS_MIN: usize = 4;
-/// Limits on the vectors that are clustered in memory at once: their number, and the size of their codes as a multiple
-/// of the indexing batch size, `step_bytes`.
+/// The maximum number of vectors that are clustered together in memory. `GROUP_INDEXING_BATCHES_MAX` also limits the total size of their
+/// 8-bit codes, as a multiple of the indexing batch size (`step_bytes`).
 const GROUP_VECTORS_MAX: usize = 1 << 17;
 const GROUP_INDEXING_BATCHES_MAX: usize = 8;
-/// A segment has no IVF lists for a field whose 8-bit codes take at most `1 / IVF_THRESHOLD_DIVISOR` of an indexing batch. Such a field is
-/// searched by brute force.
+/// Determines when a vector field is too small for IVF lists, and is searched by brute force. That is the case if the field's 8-bit codes
+/// in a segment take at most `1 / IVF_THRESHOLD_DIVISOR` of the indexing batch size.
 const IVF_THRESHOLD_DIVISOR: usize = 32;
 
 /// A vector field that is indexed with IVF lists: one declared HNSW or SVS-VAMANA.
@@ -75,8 +75,8 @@ pub(super) struct StoredIvfGroup {
     unquantized_rows: Option<Extent>,
     #[prost(message, optional, tag = 6)]
     centroid_index: Option<Extent>,
-    /// For each IVF list, the location of its entries' second quantization bits; empty if they were not written. A
-    /// search reads few of these, so they use small pages.
+    /// The location of each IVF list's refinements, which add a second quantization bit per vector element. This is empty if no refinements
+    /// were written. They are stored in small pages, because a search reads only a few.
     #[prost(message, repeated, tag = 7)]
     refinements: Vec<Extent>,
 }
@@ -219,7 +219,7 @@ pub(crate) struct IvfListReader<'a> {
     file: FileReader<'a>,
     extents: &'a [Extent],
     first_page: u32,
-    /// The pages from `first_page` on, if all are cached.
+    /// The lists' pages, starting at `first_page`, as a single cache entry. This is set only if all of those pages are cached.
     bundle: Option<Arc<PageBundle>>,
 }
 

@@ -176,8 +176,9 @@ impl Segment {
         Ok(rows & &*self.visible)
     }
 
-    /// The first of these expiry terms that has a row in the stored live-row bitmap. The result is cached: keys are removed in expiry order, so many
-    /// leading terms may have no live row.
+    /// Returns the ordinal of the first expiry-time term in `terms` that has a live row according to the stored bitmap, or 0 if the segment
+    /// stores no bitmap. The result is cached because finding it can be slow: keys are removed in expiry order, so many leading terms may
+    /// have no live row.
     fn first_live_expiry_term(&self, terms: Range<u32>, pages: &dyn PageSource) -> Result<u32, Error> {
         let Some(mask) = &self.stored.mask else { return Ok(0) };
         let first = self.file_reader(pages).get_or_load(CacheKey::FirstDeadline(mask.digest()?), || {
@@ -252,9 +253,9 @@ impl Segment {
             .collect()
     }
 
-    /// Marks as deleted the rows whose postings are missing or stale: documents too large to index, and those whose key
-    /// or any field has expired at `time_ms`. Passes their keys to `each`, to be matched directly. Returns the next
-    /// expiry time, and a key that expires then.
+    /// Marks rows as deleted if their postings are missing or stale, because the document is too large to index or because its key or a
+    /// field has expired by `time_ms`. Passes each such key to `each`, so that the caller can match the document itself against the query.
+    /// Returns the next expiry time and a key that expires then.
     pub fn hide_oversized_and_expired(
         &mut self,
         time_ms: u64,

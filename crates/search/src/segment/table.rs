@@ -150,7 +150,7 @@ impl<'a> Column<'a> {
         Ok((self.rows.contains(&row) && self.get(row)? == string).then_some(row))
     }
 
-    /// The range of rows from the value `first` through all values with the prefix `last`. The table must be sorted.
+    /// Returns the rows whose values are at least `first`, and either sort before `last` or start with `last`. The table must be sorted.
     pub(crate) fn rows_between_prefixes(&mut self, first: &[u8], last: &[u8]) -> Result<Range<u32>, Error> {
         let behind = last.iter().rposition(|&byte| byte < u8::MAX).map(|at| [&last[..at], &[last[at] + 1]].concat());
         Ok(self.lower_bound(first)?..behind.map_or(Ok(self.row_count()), |behind| self.lower_bound(&behind))?)

@@ -7,7 +7,8 @@ use rphonetic::{DoubleMetaphone, Encoder};
 
 use crate::error::{Error, refuse};
 
-/// A longer word gets neither a stem nor a phonetic code. No language has such words, and the libraries do not report their work to a budget.
+/// The maximum length of a word that gets a stem or a phonetic code. Natural words are shorter, and the limit bounds the time spent in the
+/// libraries, which cannot be charged to a budget.
 const WORD_BYTES_MAX: usize = 128;
 
 /// A language that Redis supports. The Cargo features of the `frostem` dependency select the available stemmers.
@@ -40,7 +41,7 @@ impl Language {
 
     pub(crate) fn name(self) -> &'static str {
         match self {
-            // Redis's "dutch" is the Porter variant. Snowball 3 gave that name to a different algorithm.
+            // Redis's "dutch" is the Porter variant. In Snowball 3, "dutch" names a different algorithm.
             Language::Stemmed(Algorithm::DutchPorter) => "dutch",
             Language::Stemmed(algorithm) => algorithm.name(),
             Language::Chinese => "chinese",

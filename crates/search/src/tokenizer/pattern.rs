@@ -3,7 +3,7 @@
 use crate::budget::Budget;
 use crate::error::Error;
 
-/// A shorter prefix, suffix or infix matches nothing: Redis's MINPREFIX.
+/// The minimum length of a prefix, suffix or infix pattern, like Redis's MINPREFIX. A shorter pattern matches nothing.
 const AFFIX_BYTES_MIN: usize = 2;
 /// The maximum length of a non-exact pattern. A fuzzy comparison takes time quadratic in the length, and cannot be interrupted.
 pub(crate) const PATTERN_BYTES_MAX: usize = 1024;

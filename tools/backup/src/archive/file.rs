@@ -68,9 +68,10 @@ impl LogFile {
         Ok(found)
     }
 
-    /// Whether the file names prove that a backup at log index `index` does not need this file.
+    /// Whether a restore from a backup taken at log index `index` certainly does not need this file. The check uses only the log positions
+    /// in the archive's file names.
     pub(super) fn is_obsolete(&self, index: u64) -> bool {
-        // The writer's next file covers a later time. So this file is needed only if it has entries after `index`.
+        // If the same writer has a later file, this file is needed only if it has entries after `index`.
         let is_superseded = self.next_after.is_some_and(|next| next <= index || next == self.after);
         is_superseded || self.end.is_some_and(|end| end.last < index)
     }

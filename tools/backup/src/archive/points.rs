@@ -121,8 +121,8 @@ struct Frame {
 pub struct ReplayPlan {
     /// The segments to replay, in order. Only the last segment may end at a partial restore point.
     segments: Vec<ReplaySegment>,
-    /// The name of a file after a gap in the archive. The file has later restore points up to the requested time, but does
-    /// not continue the last segment.
+    /// The name of a file that follows a gap in the archive, if the plan stopped at one. The file has later restore points within the
+    /// requested time, but the entries that connect them to the plan's last segment are missing.
     gap: Option<String>,
 }
 
@@ -130,7 +130,7 @@ pub struct ReplayPlan {
 #[derive(Debug)]
 struct ReplaySegment {
     files: Vec<LogFile>,
-    /// The replay covers the frame numbers after `from`, up to and including `to`. Both frames have restore points.
+    /// The replay starts after frame number `from`, and ends with frame number `to`. Each of these two frames contains a restore point.
     from: u64,
     to: u64,
     end: RestorePoint,
@@ -140,7 +140,7 @@ struct ReplaySegment {
 enum PlanExtension {
     Nothing,
     ReplaySegment(ReplaySegment),
-    /// The files have later restore points, but lack the entries that lead to them.
+    /// The files contain restore points beyond the plan's end, but the log entries needed to reach those points are missing.
     AfterGap,
 }
 
@@ -160,8 +160,8 @@ impl ReplayPlan {
         self.segments.iter().map(|segment| &segment.end).rfind(|end| end.is_complete())
     }
 
-    /// Advances a manifest's log positions to this plan's last complete restore point, so that the next replay begins
-    /// there. The manifest loses its chunks, and serves only as a cursor.
+    /// Advances the log positions in `position` to this plan's last complete restore point, so that the next replay begins there. The
+    /// manifest then no longer lists the backup's data chunks, and is usable only as a replay cursor.
     pub(crate) fn advance_manifest_positions(&self, position: &mut Manifest) {
         let Some(point) = self.last_complete_point() else { return };
         let stamp = Stamp::from_ms(point.at_ms.min(Stamp::MS_MAX)).as_u64();
@@ -199,9 +199,8 @@ impl Store {
     pub fn plan_replay(&self, backup: &Manifest, until_ms: u64) -> Result<ReplayPlan, StoreError> {
         let route = self.plan_replay_until_gap(backup, until_ms)?;
         let Some(next) = &route.gap else { return Ok(route) };
-        // The gap may be spurious. A writer's first restore point has the time of the last write before its backup,
-        // which may lie between two restore points of another writer. Plan beyond `until_ms` to see whether that writer
-        // covers the time.
+        // The gap may not be real. An archiver dates its first restore point at the last write before its backup, which may fall between
+        // another archiver's restore points. Plan past `until_ms` to see if the other one covers that time.
         if self.plan_replay_until_gap(backup, u64::MAX)?.end_ms().is_some_and(|end_ms| end_ms >= until_ms) {
             return Ok(route);
         }
@@ -224,8 +223,8 @@ impl Store {
         loop {
             let (mut segments, now_ms) = (Vec::new(), reached.at_ms.max(backup.snapshot_time_ms()));
             route.gap = None;
-            // Each restart of the archiver adds a series of files. A series that cannot extend the plan now cannot
-            // extend it later, so it is dropped.
+            // Each archiver restart begins a new series of files. Drop a series that has nothing to add to the plan now, since it never
+            // will.
             for run in std::mem::take(&mut runs) {
                 match self.find_replay_segment(&run, (&reached, now_ms), until_ms, &mut partial_ends)? {
                     PlanExtension::Nothing => continue,
@@ -250,8 +249,9 @@ impl Store {
         Ok(route)
     }
 
-    /// Finds the segment of `run` (one writer's consecutive files) that leads from `state`, the log positions reached at `now_ms`, to the
-    /// last complete restore point up to `until_ms`. If a partial restore point follows, its segment is pushed to `partial_ends`.
+    /// Finds the part of `run` (one writer's consecutive files) to replay next. That part starts from `state`, the log positions reached at
+    /// `now_ms`, and ends at the last complete restore point at or before `until_ms`. If a partial restore point (one that is not
+    /// consistent across all ranges) follows, a segment that ends there is added to `partial_ends`.
     fn find_replay_segment(
         &self,
         run: &[LogFile],
@@ -281,7 +281,8 @@ impl Store {
             .map_or(Ok(PlanExtension::Nothing), |last| self.trim_replay_segment_start(last, (state, now_ms)))
     }
 
-    /// Trims the start of a replay segment so that it continues from `state`, the log positions reached at `now_ms`.
+    /// Drops the leading files and frames of a segment that a replay from `state` does not need. `state` holds the log positions that the
+    /// plan has reached at time `now_ms`.
     fn trim_replay_segment_start(
         &self,
         ReplaySegment { files, to, end, .. }: ReplaySegment,
@@ -303,8 +304,8 @@ impl Store {
         })
     }
 
-    /// Finds where a replay from `state` starts: the last complete restore point up to `now_ms` whose log positions do not exceed those of
-    /// `state`. Returns the position of that point's file in `run`, and its frame number.
+    /// Finds where in `run` to start replaying from the log positions in `state`. The start is the last complete restore point that is
+    /// neither later than `now_ms` nor ahead of `state`. Returns the index of that restore point's file in `run`, and the frame number.
     fn find_replay_start(
         &self,
         run: &[LogFile],
@@ -320,8 +321,8 @@ impl Store {
         Ok(start.map(|(file, number, _)| (file, number)))
     }
 
-    /// Finds the last restore point in `run` for which `fits` is true. Returns its file's position, its frame number
-    /// and the point.
+    /// Finds the last restore point that satisfies `fits` in `run`, one writer's consecutive files. Returns the file's index in `run`, the
+    /// frame number, and the restore point.
     fn find_last_restore_point(
         &self,
         run: &[LogFile],
@@ -365,8 +366,9 @@ impl Store {
         .map(drop)
     }
 
-    /// The open transactions and lagging ranges that a restore must resolve or report after [`Store::replay`]. None
-    /// unless the replay plan ends at a partial restore point.
+    /// Returns the open transactions that a restore must resolve after [`Store::replay`], and the ranges that it must report because their
+    /// archived logs end early. Returns `None` unless the plan ends at a partial restore point, one that is not consistent across all
+    /// ranges.
     ///
     /// # Errors
     ///
@@ -386,7 +388,7 @@ impl Store {
                 .map_err(|why| self.damaged_file_error(&restore_points_directory(&backup.cluster), why))
         })?;
         let complete_ms = complete.at_ms.max(backup.snapshot_time_ms());
-        // A range of the backup that the archiver never saw counts as lagging too.
+        // A range that is in the backup but was never archived also counts as lagging.
         let unseen = reached.into_keys().filter(|range| !last.end.indexes.contains_key(range));
         let behind = behind.iter().map(|(range, end_ms)| (*range, complete_ms.max(*end_ms)));
         Ok(Some(
@@ -424,7 +426,7 @@ impl Store {
                         return Err(damaged("a recovered range has another log in it than in the backup".to_owned()));
                     }
                     for ((range, index), payload) in frame.entries.into_iter().filter(|_| frame.number > *from) {
-                        // The backup already contains this entry, or the merge that absorbed its range.
+                        // Skip the entry if it is already restored, or its range was already merged away.
                         if reached.get(&range).is_none_or(|last| index <= *last) {
                             continue;
                         }
@@ -437,7 +439,7 @@ impl Store {
                 })?;
                 Ok::<_, E>(ControlFlow::Continue(()))
             })?;
-            // The replay must have reached `end`. It may be beyond `end`, if the backup itself is newer.
+            // The replay must have reached `end`. It can be past `end` if the backup is newer than `end`.
             if !end.is_at_or_before(&reached) {
                 let name = files.last().map_or("", |file| &file.listed.name);
                 return Err(self.damaged_file_error(name, "entries before its point are missing".to_owned()).into());
@@ -468,7 +470,7 @@ impl Store {
         }
         for (at, backup) in backups.iter().enumerate().filter(|(_, backup)| backup.uses_restore_points()) {
             let mut later = backups[at + 1..].iter().filter(|later| later.cluster == backup.cluster);
-            // A gap between two runs of the archiver is not corruption, since the later run begins with a new backup.
+            // A gap before the next backup is not corruption: a restarted archiver begins again from a new backup.
             let route = match later.next() {
                 Some(next) => self.plan_replay_until_gap(backup, next.snapshot_time_ms())?,
                 None => self.plan_replay(backup, u64::MAX)?,
@@ -478,8 +480,8 @@ impl Store {
         Ok(count)
     }
 
-    /// Fails unless a file is the first of its writer: only a first file begins with a restore point of the time in its
-    /// name.
+    /// Checks that `file` is the first file that its writer created, and otherwise reports the preceding file as missing. Only a writer's
+    /// first file begins with a restore point whose time equals the time in the file's name.
     fn check_is_writers_first_file(&self, file: &LogFile) -> Result<(), StoreError> {
         self.for_each_multi_range_frame(file, &self.read_log_file(file, FILE_BYTES_MAX)?, |frame| match frame.point {
             Some(point) if point.at_ms == earliest_restore_point_ms(file) => Ok(ControlFlow::Break(())),
@@ -515,15 +517,14 @@ impl Store {
     fn count_obsolete_leading_files(&self, run: &[LogFile], backup: &Manifest) -> Result<usize, StoreError> {
         let state @ RestorePoint { at_ms, .. } = &backup.restore_point();
         let Some(last) = run.last() else { return Ok(0) };
-        // In a bucket, only the age of the last file shows that its writer has stopped.
+        // In object storage, only the last file's age shows that its writer has stopped.
         let has_writer_stopped = is_abandoned(&LogFile { end: None, ..last.clone() });
         if has_writer_stopped
             && self.find_last_restore_point(run, |_| true)?.is_none_or(|(_, _, end)| end.at_ms < *at_ms)
         {
             return Ok(run.len());
         }
-        // Search from the backup's last write, not its start time: a replay that ends between the two needs earlier
-        // files.
+        // Search from the time of the backup's last write, not its start: a restore to a time in between needs earlier files.
         Ok(self.find_replay_start(run, (state, *at_ms))?.map_or(0, |(first, _)| first))
     }
 

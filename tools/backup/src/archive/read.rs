@@ -19,11 +19,11 @@ use crate::point::RestorePoint;
 use crate::read_ahead::read_files_in_order;
 use crate::store::Store;
 
-/// An archiver writes every few seconds. After this time without a write, it counts as stopped.
+/// An archiver counts as stopped once its file has not been modified for this long. A running archiver writes every few seconds.
 const FILE_ABANDONED_AFTER_MS: u64 = 60 * 60_000;
 
-/// Whether `file` is the last appendable file of an archiver that has stopped writing. File names do not give such a
-/// file's end index.
+/// Whether `file` is the file that an archiver was appending to when it stopped. The last log index of such a file cannot be derived from
+/// file names.
 pub(super) fn is_abandoned(file: &LogFile) -> bool {
     (file.end, file.next_after) == (None, None) && file.listed.changed_ms + FILE_ABANDONED_AFTER_MS < now_ms()
 }
@@ -31,7 +31,8 @@ pub(super) fn is_abandoned(file: &LogFile) -> bool {
 /// How far the archived log after a backup extends without a gap.
 struct GaplessLogExtent<'a> {
     end: LogFileEnd,
-    /// The file after the first gap, and whether its writer has files before the gap too.
+    /// The file that follows the first gap in the log. The flag is true if the archiver that wrote this file also wrote files before the
+    /// gap.
     gap: Option<(&'a LogFile, bool)>,
 }
 
@@ -59,8 +60,9 @@ fn backup_log_indexes_by_dir(backups: &[Manifest]) -> BTreeMap<String, Vec<u64>>
 }
 
 impl Store {
-    /// Passes the archived entries after a backup to `take`, in order, until `take` breaks or all writes acknowledged until `until_ms` are passed.
-    /// Returns the time, in milliseconds, up to which the frames that were read hold all acknowledged writes; 0 if no frame was read.
+    /// Passes the log entries archived after a backup to `take`, in order. It stops when `take` returns `Break`, or once it has passed
+    /// every write acknowledged up to `until_ms`. Returns the time, in milliseconds, up to which the frames it read contain all
+    /// acknowledged writes, or 0 if it read no frame.
     ///
     /// # Errors
     ///
@@ -95,8 +97,8 @@ impl Store {
         Ok(end.covered_ms)
     }
 
-    /// For each backup, the time until which the logs of all its ranges are archived, in milliseconds; 0 if nothing is archived after the
-    /// backup. Trusts the names of files, and reads at most the last file of each writer.
+    /// Returns, for each backup, the time in milliseconds up to which the logs of all its ranges are archived, or 0 if nothing is archived
+    /// after the backup. The times are taken from file names, so at most the last file of each archiver run is read.
     ///
     /// # Errors
     ///
@@ -265,7 +267,8 @@ impl Store {
         read_files_in_order(files, FILE_BYTES_MAX, |file, bytes_max| self.read_log_file(file, bytes_max), take)
     }
 
-    /// Checks the frames of a file, and passes the time and the entries of each to `take`. Returns the file's end, unless `take` breaks.
+    /// Verifies each frame (a batch of log entries) in an archive file, and passes the frame's time and entries to `take`. Returns the log
+    /// index and time at which the file ends, unless `take` stops early with `Break`.
     fn for_each_log_frame<E: From<StoreError>>(
         &self,
         file: &LogFile,

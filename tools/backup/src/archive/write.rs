@@ -13,7 +13,8 @@ use crate::files::{StorageBackend, random_id};
 
 /// A file is rotated when it reaches this size.
 const FILE_ROTATION_BYTES: usize = 4 << 20;
-/// After this time, a file is uploaded even if it is below `FILE_ROTATION_BYTES`. Uploads are batched because each request costs money.
+/// The writer uploads its buffered entries after this time, even if they are smaller than `FILE_ROTATION_BYTES`. It batches uploads because
+/// each S3 request costs money.
 const UPLOAD_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The writer of an archived log. It syncs each frame to a directory, or batches frames into files for a bucket.
@@ -22,11 +23,12 @@ pub(crate) struct ArchiveWriter {
     files: Arc<dyn StorageBackend>,
     directory: String,
     writer: u64,
-    /// The current file: the index before its first entry, its size and its end.
+    /// The log index just before the current file's first entry. The next two fields hold that file's size and end position.
     after: u64,
     bytes: usize,
     end: LogFileEnd,
-    /// With several ranges: the time of the last complete restore point. Later frames lack the writes of some ranges.
+    /// In a multi-range archive, the time of the last complete restore point, at which all ranges are consistent. After this time, the
+    /// archive may lack the writes of some ranges.
     complete_ms: Option<u64>,
     /// The frames that await upload to a bucket. None for a local directory, where each frame is written at once.
     batch: Option<UploadBatch>,

@@ -27,7 +27,8 @@ pub(super) struct CredentialCache {
 }
 
 impl CredentialCache {
-    /// The credentials to sign with. If `find` fails, the current ones serve until they expire.
+    /// Returns the credentials for signing a request, and calls `find` when they need renewal. If `find` fails, the cached credentials are
+    /// used until they expire.
     pub(super) fn get(
         &mut self,
         now: Timestamp,

@@ -45,7 +45,7 @@ pub(super) fn signing_context(variables: HashMap<String, String>) -> Context {
 /// needless indentation, which `reqsign` would parse as continuation lines.
 fn normalize_aws_config(text: &str) -> String {
     let mut out = String::new();
-    // The indentation of a line such as `s3 =`, while its nested settings follow.
+    // While in nested settings, the indentation of their parent line, such as `s3 =`.
     let mut parent = None;
     let lines = text.trim_start_matches('\u{feff}').lines();
     let has_profiles = lines.clone().any(|line| line.trim_start().starts_with('['));

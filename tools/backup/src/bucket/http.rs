@@ -94,7 +94,8 @@ impl HttpClient {
         HttpClient { agent: self.agent.clone(), timeout: METADATA_SERVICE_TIMEOUT, uses_proxy: false }
     }
 
-    /// Sends a request once. A successful answer of more than `bytes_max` is [`ErrorKind::FileTooLarge`]; a long error body is truncated.
+    /// Sends a request without retries. Fails with [`ErrorKind::FileTooLarge`] if the body of a successful response exceeds both
+    /// `bytes_max` and `SMALL_RESPONSE_BYTES_MAX`. The body of an error response is truncated instead.
     pub(super) fn send(&self, request: Request<&[u8]>, bytes_max: u64) -> io::Result<HttpResponse> {
         let proxy = if self.uses_proxy { proxy_for(request.uri()) } else { None };
         let request = request.with_agent(&self.agent).configure().proxy(proxy).timeout_global(Some(self.timeout));

@@ -47,7 +47,8 @@ const LEASE_TTL_MS: u64 = 10 * 60_000;
 pub(crate) struct Bucket {
     remote: Arc<S3Client>,
     running: Arc<InFlightRequests>,
-    /// A cache of file names for `has`, by top-level directory. The first lookup fills it, writes add to it, and `sync` clears it.
+    /// The cached names of existing files, grouped by top-level directory. The method `has` fills the cache on its first lookup, writes add
+    /// names, and `sync` clears the cache.
     known: Mutex<HashMap<String, HashSet<String>>>,
 }
 
@@ -156,7 +157,7 @@ impl StorageBackend for Bucket {
         self.remote.list(directory, false)
     }
 
-    /// Does nothing: S3 creates an object atomically.
+    /// Does nothing. S3 creates objects atomically, so this backend uses no temporary files.
     fn remove_temp_files(&self) -> Result<(), StoreError> {
         Ok(())
     }

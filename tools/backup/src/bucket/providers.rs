@@ -1,4 +1,5 @@
-//! [`CredentialProviderChain`]: asks `reqsign`'s credential providers, in order: variables, profile, web identity, container, machine.
+//! [`CredentialProviderChain`] finds AWS credentials through the providers of `reqsign`. It tries environment variables, the AWS profile,
+//! web identity, the ECS container and the EC2 instance, in that order.
 //!
 //! The first source that is configured decides. `reqsign`'s default chain goes on after an error, which hides the cause and may sign with the role of
 //! the machine instead.
@@ -17,7 +18,7 @@ use reqsign_core::{Context, Error, ProvideCredential, Signer};
 
 use super::http::HttpClient;
 
-/// Maximum length of a chain of `source_profile`s. A longer one is a cycle.
+/// The maximum number of AWS profiles chained through `source_profile`. A longer chain is assumed to be a cycle.
 const PROFILE_CHAIN_DEPTH_MAX: usize = 8;
 const ROLE_SESSION_NAME: &str = "dstore";
 const NO_CREDENTIALS_MESSAGE: &str =
@@ -87,7 +88,7 @@ impl CredentialProviderChain {
             (None, Some("EcsContainer")) => self.ecs_credentials(),
             (None, Some("Ec2InstanceMetadata")) => self.ec2_credentials(),
             (None, Some(other)) => bail!("credential_source {other} is unknown"),
-            // Some login tools note the role beside the keys that they have fetched for it.
+            // Use the profile's own keys: some login tools store a role's keys next to `role_arn`.
             (None, None) => {
                 return self.direct_profile_credentials(&profile)?.context("role_arn needs a source_profile").map(Some);
             }

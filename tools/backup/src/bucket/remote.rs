@@ -63,7 +63,8 @@ pub(super) struct S3Client {
     providers: CredentialProviderChain,
     credentials: Mutex<CredentialCache>,
     backoff: ExponentialBuilder,
-    /// Whether the service has answered yet. Until then, a wrong address or key is likelier than an outage, and is reported at once.
+    /// Whether the S3 service has ever responded to this client. Before the first response, a wrong address or access key is more likely
+    /// than an outage, so the client reports such failures without retrying.
     is_reached: AtomicBool,
 }
 
@@ -124,7 +125,7 @@ impl S3Client {
 
     pub(super) fn delete(&self, name: &str) -> Result<(), StoreError> {
         self.retry(("remove", name), &|_| {}, || {
-            // The removal must be certain: a surviving manifest would lose its chunks. S3 confirms with 204.
+            // Confirm the deletion by status 204 or a listing. Otherwise a manifest could outlive its chunks.
             let is_confirmed = self.send(Method::DELETE, &self.url(name), &[], 0).map(|answer| answer.status() == 204);
             if none_if_missing(is_confirmed)? == Some(true) || self.fetch_listing_page(name, "")?.lacks_file(name) {
                 return Ok(());
@@ -185,7 +186,7 @@ impl S3Client {
         })
     }
 
-    /// Sends a request once. A missing file is [`ErrorKind::NotFound`].
+    /// Signs and sends a request without retries. Fails with [`ErrorKind::NotFound`] if the file does not exist.
     fn send(&self, method: Method, url: &str, body: &[u8], bytes_max: u64) -> Result<HttpResponse, RequestFailure> {
         use ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, FileTooLarge, TimedOut, UnexpectedEof};
         let was_reached = self.is_reached.load(Ordering::Relaxed);
@@ -196,7 +197,7 @@ impl S3Client {
                 FileTooLarge => false,
                 _ => was_reached,
             };
-            // A service that refuses a key may hang up before it has read the body, and then its answer is lost.
+            // Renew the credentials: a service that rejects them may disconnect mid-upload, so its error is lost.
             if matches!(error.kind(), BrokenPipe | ConnectionReset) {
                 lock(&self.credentials).handle_refusal();
             }

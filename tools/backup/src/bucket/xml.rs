@@ -23,7 +23,7 @@ const PAGES_MAX: usize = 20_000;
 const ERROR_TEXT_CHARS_MAX: usize = 500;
 
 fn parse(body: &[u8]) -> Option<Document<'_>> {
-    // Amazon sends spaces to keep a connection open while it works.
+    // Trim the spaces that S3 sends as a keep-alive during slow requests.
     let text = str::from_utf8(body.trim_ascii()).ok()?;
     Document::parse_with_options(text, ParsingOptions { nodes_limit: XML_NODES_MAX, ..ParsingOptions::default() }).ok()
 }
@@ -66,7 +66,8 @@ pub(super) struct ListObjectsPage {
 }
 
 impl ListObjectsPage {
-    /// Parses a page of the names that begin with `prefix` and then `beginning`. Strips `prefix` from each name.
+    /// Parses one page of an S3 listing, and strips `prefix` from each object name. Fails unless every name starts with `prefix` followed
+    /// by `beginning`.
     pub(super) fn parse(body: &[u8], prefix: &str, beginning: &str) -> Result<ListObjectsPage, &'static str> {
         let document = parse(body).filter(|document| document.root_element().tag_name().name().starts_with("List"));
         let document = document.ok_or("the answer is no listing")?;

@@ -30,11 +30,11 @@ const RESTORE_POINT_PAUSE_MAX: Duration = Duration::from_secs(2);
 /// When complete restore points have failed for this long, the archiver writes partial ones, in which some ranges may lag.
 /// The delay is enough for an election, or for failover to another node.
 const PARTIAL_POINT_DELAY: Duration = Duration::from_secs(2);
-/// While a range has no leader, a complete restore point is tried at this interval. After a failure the archiver
-/// changes to another node, which may reach more ranges.
+/// While some range has no leader, the archiver requests a complete restore point (consistent log positions of all ranges) at this
+/// interval. After a failed request it switches to another node, which may reach more ranges.
 const RESTORE_POINT_RETRY_INTERVAL: Duration = Duration::from_secs(30);
-/// Losing and recovering a range takes at least this time. If two complete restore points are closer in time, idle logs
-/// need no divergence check.
+/// The minimum time in which a range can fail and go through disaster recovery. If two complete restore points are closer together, no
+/// recovery fits between them, so the archiver need not check idle logs for divergence.
 const RANGE_RECOVERY_TIME_MIN: Duration = Duration::from_secs(3);
 /// Interval at which the archiver looks for new nodes.
 const NODE_DISCOVERY_INTERVAL: Duration = Duration::from_secs(30);
@@ -49,9 +49,11 @@ pub(super) struct MultiRangeState {
     failing_since: Option<Instant>,
     /// No complete restore point is requested before this time.
     retry_at: Instant,
-    /// The last restore point of the resumed archive, with the ranges whose logs are not yet checked against it.
+    /// After the archiver resumes, it must check that each range's log matches the archive's last restore point. This is that restore
+    /// point, reduced to the ranges that are still unchecked.
     unconfirmed: Option<RestorePoint>,
-    /// Whether a later backup is left to resume from if this resumption fails. Cleared at the first complete restore point.
+    /// Whether the archiver can try a later backup if it fails to resume from the current one. The flag is cleared once the archiver
+    /// reaches its first complete restore point.
     has_fallback: bool,
 }
 
@@ -95,8 +97,8 @@ impl MultiRangeState {
         Ok(())
     }
 
-    /// Notes a failed request for a complete restore point. True if the failures have lasted for `PARTIAL_POINT_DELAY`, so that
-    /// partial points take over.
+    /// Records that a request for a complete restore point has failed. Returns true once such requests have been failing for
+    /// `PARTIAL_POINT_DELAY`. The archiver then writes partial restore points, in which some ranges may lag.
     fn record_restore_point_failure(&mut self, asked: Instant) -> bool {
         let is_lasting = self.failing_since.get_or_insert(asked).elapsed() >= PARTIAL_POINT_DELAY;
         if is_lasting {
@@ -105,8 +107,8 @@ impl MultiRangeState {
         is_lasting
     }
 
-    /// Whether to archive a restore point of this time: the logs have grown, an upload is due, or `IDLE_FRAME_INTERVAL_MS` has
-    /// passed.
+    /// Whether the archiver should write a restore point for the time `at_ms`. It should if there are new log entries, if an upload is due,
+    /// or if `IDLE_FRAME_INTERVAL_MS` has passed since the last restore point.
     fn is_restore_point_due(&self, at_ms: u64) -> bool {
         let archive = &self.logs.sequence.archive;
         archive.is_flush_due()
@@ -156,7 +158,7 @@ impl BackupSession<'_> {
             let after_pause = confirmed_at.replace(asked).is_none_or(|at| at.elapsed() >= RANGE_RECOVERY_TIME_MIN);
             points.verify_resume_position(client)?;
             self.archive_restore_point(client, (&point, after_pause || ends), points, control)?;
-            // Any range whose log is still not checked against the resumed archive was merged away.
+            // Nothing is left to verify: any range that is still unchecked was merged into another.
             points.unconfirmed = None;
             points.has_fallback = false;
             control.finish_polling_round(&mut points.logs.sequence.archive);
@@ -168,8 +170,8 @@ impl BackupSession<'_> {
         }
     }
 
-    /// Archives a complete restore point. If `is_forced`, it does so even if all logs are idle, and checks the idle
-    /// logs for divergence.
+    /// Archives all logs up to the complete restore point `point`. If `is_forced` is set, the restore point is written even when no log has
+    /// new entries, and logs without new entries are checked for divergence from the archive.
     fn archive_restore_point(
         &mut self,
         client: &mut Client,

@@ -26,13 +26,14 @@ const LATER_BACKUP_CANDIDATES_MAX: usize = 3;
 pub struct ArchiveResumePosition {
     backup: Manifest,
     tail: ArchiverState,
-    /// The gaps that remain if the resumption succeeds.
+    /// The periods that will still be missing from the archive after the archiver has resumed successfully. `None` if they could not be
+    /// determined.
     gaps: Option<Gaps>,
 }
 
 impl ArchiveResumePosition {
-    /// The names of the backups from which to try resuming, in order: the cluster's last backup with an archive, and
-    /// then later backups.
+    /// Returns the names of the backups from which the archiver should try to resume, in the order to try them. The cluster's newest backup
+    /// that has a log archive comes first, followed by the last few backups taken after it.
     ///
     /// # Errors
     ///
@@ -57,8 +58,8 @@ impl ArchiveResumePosition {
         Ok(names)
     }
 
-    /// Finds where the archive of the backup `name` ends. `is_last` says that no later backup is left to try. Only then does the
-    /// archiver, during an outage, carry on with the other ranges if one range's log is lost.
+    /// Finds the end of the log archive that follows the backup `name`. Set `is_last` if there is no later backup to fall back on. If one
+    /// range's log is lost during an outage, the archiver continues with the other ranges only if `is_last` is set.
     ///
     /// # Errors
     ///

@@ -24,7 +24,7 @@ use crate::point::range_created_by;
 use crate::store::Store;
 use crate::take::{BackupSession, CATCH_UP_TIMEOUT, SHARDED_ERROR_CODE};
 
-/// The archived log of an unsplit cluster's range.
+/// Archives the Raft log of a cluster that has only one range.
 pub(super) struct SingleRangeArchiver {
     range: u64,
     /// The Raft term at the backup's log index.
@@ -77,8 +77,8 @@ impl SingleRangeArchiver {
         Ok(())
     }
 
-    /// Appends entries to the archive. If they reach the timestamp `newest`, the archive is marked complete up to
-    /// `now_ms`.
+    /// Appends log entries to the archive. `newest` is the cluster's latest timestamp as of `now_ms`. If the entries reach that timestamp,
+    /// the archive records that it has every write acknowledged up to `now_ms`.
     fn append_entries(&mut self, entries: &[u8], (newest, now_ms): (u64, u64)) -> anyhow::Result<()> {
         let (mut last, mut stamp) = (self.archive.last_index(), self.stamp);
         for (index, payload) in Records::parse(entries).map_err(anyhow::Error::msg)? {
@@ -132,7 +132,7 @@ impl BackupSession<'_> {
             let stamp = client.call_text(&["KV.STAMP"])?.parse()?;
             log.verify_resume_position(client, "LOG", log.archived_log_end())?;
             if log.stamp >= stamp {
-                // No new entries may also mean that disaster recovery has truncated the log, so check for that.
+                // The log looks idle, but so would a log that disaster recovery has truncated. Rule that out.
                 check_no_recovery_since_term(client, log.range, log.term)?;
             }
             loop {

@@ -58,16 +58,16 @@ struct PreparedWrites {
     changes: HashMap<Bytes, Option<Bytes>>,
 }
 
-/// Decodes log entries into effects on keys, and tracks prepared transactions. Reading must start where no transaction
-/// has prepared writes, as at a backup.
+/// Decodes log entries into their effects on keys, and tracks prepared transactions. The caller must start at a log position at which no
+/// transaction has prepared writes, such as the position of a backup.
 #[derive(Default)]
 pub(super) struct EffectReader {
     prepared: BTreeMap<RangeId, BTreeMap<[u64; 3], PreparedWrites>>,
 }
 
 impl EffectReader {
-    /// The effects of a range's next entry. Each has the last timestamp of the entry, or that of its transaction across
-    /// ranges.
+    /// Decodes a range's next log entry into its effects on keys, each with a timestamp. An effect of a cross-range transaction gets the
+    /// transaction's timestamp; any other effect gets the entry's last timestamp.
     pub(super) fn decode_entry_effects<'a>(
         &mut self,
         range: RangeId,
@@ -75,8 +75,8 @@ impl EffectReader {
     ) -> anyhow::Result<Vec<(Stamp, KeyEffect<'a>)>> {
         let prepared = self.prepared.entry(range).or_default();
         let records = entry.ops.iter().filter_map(|op| Some((local::decode_transaction(op.key()?)?, op)));
-        // A commit keeps the transaction record, so deleting a prepared record means an abort. Handle aborts first:
-        // other commands in this entry may write the same keys.
+        // Only an abort deletes a prepared transaction's record; a commit keeps it. Handle aborts first, since other commands in this entry
+        // may write the same keys.
         for (id, _) in records.clone().filter(|(_, op)| matches!(op, WriteOp::Delete { .. })) {
             prepared.remove(&id);
         }
@@ -113,9 +113,9 @@ impl EffectReader {
 /// The evidence in a log entry for why its keys were removed: expiry, eviction or FLUSHALL.
 #[derive(Default)]
 struct RemovalCauses<'a> {
-    /// The keys that leave the expiry index with a deadline that has passed.
+    /// The keys that this log entry removes from the expiry index after their expiry time has passed.
     expired: HashSet<&'a [u8]>,
-    /// The positions of the operations that evict, ascending.
+    /// The positions, within the log entry, of the operations that evict keys, as ascending ranges.
     evictions: Vec<Range<u64>>,
     flushes_all: bool,
 }

@@ -15,7 +15,8 @@ use super::key_counts::KeyCounts;
 use super::walk::{ArchiveItem, Period, walk_archive};
 use crate::store::Store;
 
-/// At most this many flushes are listed, and as many bursts. The earliest ones are left out.
+/// The maximum number of listed events, applied separately to flushes and to deletion bursts. Beyond this limit, the oldest events are
+/// omitted.
 const LISTED_EVENTS_MAX: usize = 10_000;
 
 /// Which events to list.
@@ -54,7 +55,7 @@ pub enum Event {
 pub struct Events {
     /// The events, oldest first.
     pub listed: Vec<Event>,
-    /// The number of earlier events that the list has no room for.
+    /// The number of older events that were omitted to keep `listed` within its size limit.
     pub omitted: u64,
     /// The number of deletions that pass the filter, within bursts or not.
     pub deletions: u64,
@@ -77,7 +78,8 @@ struct EventSearch {
 }
 
 impl Store {
-    /// Finds the events that pass a filter. `show` is told the time of each entry that is read.
+    /// Searches the archive for the events that match `filter`. Reports progress by calling `show` with the time of each log entry that it
+    /// reads.
     ///
     /// # Errors
     ///
@@ -138,7 +140,7 @@ impl EventSearch {
                         self.add_bursts(detector.add_deletion(stamp, name.db, &name.key), filter.period);
                     }
                 }
-                // The key counts date from before this entry, so count only the entry's first flush of each database.
+                // Count each database's flush once per entry: `key_counts` does not yet reflect this entry's earlier flushes.
                 KeyEffect::Flushed { db, .. }
                     if db.is_none_or(is_wanted) && filter.period.contains(stamp.ms()) && !flushed.contains(&db) =>
                 {

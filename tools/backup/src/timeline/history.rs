@@ -28,7 +28,7 @@ pub struct KeyChange {
     pub before: Option<KeyState>,
     /// The key's state after the change; none if it was removed.
     pub after: Option<KeyState>,
-    /// Why the key was removed, if it was. The same entry may have created it again.
+    /// Why the log entry removed the key; `None` if it did not. The key may still exist afterwards, because the same entry can recreate it.
     pub removal: Option<RemovalCause>,
     /// Number of sub-records of a large value that were written: members, pages or chunks.
     pub records_written: u64,
@@ -39,13 +39,14 @@ pub struct KeyChange {
 /// One item of a key's history.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum KeyHistoryItem {
-    /// A backup's time, and the key's state in that backup. Comes at the beginning and after a gap.
+    /// The time of a backup, and the key's state in that backup. This item appears at the start of the history and after a gap in the
+    /// archive.
     Backup(u64, Option<KeyState>),
     /// A log entry has changed the key.
     Change(Box<KeyChange>),
     /// The writes of this period are not archived.
     Gap(Period),
-    /// The archive is read up to this time.
+    /// A progress report: the scan of the archive has reached this time.
     Progress(u64),
 }
 
@@ -57,7 +58,8 @@ impl KeyState {
 }
 
 impl Store {
-    /// Passes the history of a key to `take`, in order. Returns the part of the period that the backups span.
+    /// Calls `take` with each item of a key's history, oldest first. Returns the part of `period` that the backups and their archived logs
+    /// cover.
     ///
     /// # Errors
     ///
@@ -112,7 +114,7 @@ impl Store {
     }
 }
 
-/// What the effects of one entry do to a key, if anything.
+/// Combines the effects of one log entry into a single change of the key `data_key`. Returns `None` if the entry does not change that key.
 fn key_change_from_effects(
     data_key: &[u8],
     before: Option<&KeyState>,

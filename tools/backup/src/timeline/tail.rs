@@ -35,7 +35,7 @@ pub struct ChangeReader {
     start: Stamp,
     /// The name of the newest backup whose manifest was read.
     last_name: String,
-    /// The read cursor: a manifest whose log positions advance with each read.
+    /// The position reached in the archive. It starts as a backup's manifest, and each read advances the log positions in this copy.
     position: Option<Manifest>,
     /// The time until which the archive was read, in milliseconds since the Unix epoch.
     pub end_ms: u64,
@@ -56,7 +56,7 @@ impl ChangeReader {
         }
     }
 
-    /// Passes the changes to `take` that were archived since the last call. It may repeat some.
+    /// Calls `take` with each change that was archived since the last call. Some changes may be delivered more than once.
     ///
     /// # Errors
     ///
@@ -67,7 +67,7 @@ impl ChangeReader {
                 continue;
             }
             let backup = match store.manifest(&name) {
-                // A damaged backup that is not needed must not prevent an undo.
+                // Skip a damaged backup instead of failing: the undo may not need it.
                 Err(StoreError::Damaged { .. }) => continue,
                 backup => backup?,
             };

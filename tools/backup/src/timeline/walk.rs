@@ -1,4 +1,4 @@
-//! Reads all archived entries of a period once, across backups and gaps.
+//! Reads each archived log entry of a time period exactly once, even if the period spans several backups or gaps in the archive.
 
 use std::ops::ControlFlow;
 
@@ -33,15 +33,15 @@ impl Period {
 
 /// An item that `walk_archive` passes to its callback.
 pub(super) enum ArchiveItem<'a> {
-    /// The next entries continue this backup.
+    /// A backup. The log entries that follow apply on top of its snapshot.
     Backup(&'a Manifest),
     Entry(RangeId, Entry),
     /// The writes of this period are not archived.
     Gap(Period),
 }
 
-/// Passes the backups, log entries and gaps of `period` to `take`, including some just outside it. Returns the part of
-/// the period that the backups and their archives cover.
+/// Calls `take` with each backup, log entry and archive gap in `period`, and with some items just outside the period. Returns the part of
+/// the period that the backups and their archived logs cover.
 pub(super) fn walk_archive(
     store: &Store,
     period: Period,
@@ -79,7 +79,8 @@ pub(super) fn walk_archive(
     Ok(Period { from_ms, to_ms: end_ms.min(period.to_ms) })
 }
 
-/// Passes the entries after a backup to `take`, up to a time or the first gap. Returns the time until which they are complete.
+/// Calls `take` with the archived log entries that follow `backup`, up to `until_ms` or the first gap in the archive. Returns the time up
+/// to which no entry is missing.
 fn replay_after_backup(
     store: &Store,
     backup: &Manifest,

@@ -26,7 +26,7 @@ use crate::upgrade::UpgradeProgress;
 /// A healthy node may be this many entries behind.
 const HEALTHY_LAG_ENTRIES_MAX: u64 = 1000;
 
-/// The time limit and the interval for polling again while all problems may be transient.
+/// While all problems may be transient, the tool polls the status again every `POLL_INTERVAL`, for at most this long.
 const POLL_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -41,7 +41,7 @@ pub struct ClusterStatus {
     pub verdict: HealthVerdict,
     /// A one-line summary.
     pub summary: String,
-    /// The leader that a majority follows in the first range.
+    /// The node id of the first range's leader, if a majority of that range's voters follows one.
     pub leader: Option<String>,
     /// The nodes, ordered by id.
     pub nodes: Vec<NodeStatus>,
@@ -65,7 +65,7 @@ pub struct ClusterStatus {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum HealthVerdict {
-    /// Every node answers and follows the same leader closely.
+    /// Every node replies, agrees on the leader, and has little replication lag.
     Healthy,
     /// A majority works: the cluster is available, but one more failure may stop it.
     Degraded,
@@ -102,8 +102,8 @@ impl NodeStatus {
         (self.state != "ok").then(|| format!("node {} {}", self.node, self.state))
     }
 
-    /// Whether the node's state is stable enough to display. An unreachable node is shown at once, and so is a stuck
-    /// replica, which was already observed over time.
+    /// Whether the node's state is stable enough to display: the node is healthy, or its problem has persisted. An unreachable node is
+    /// displayed without delay. So is a stuck replica, because detecting it has already taken several polls.
     pub fn is_state_stable(&self, lasting: &ProblemDebouncer) -> bool {
         self.info.is_none()
             || self.state.starts_with(STUCK_STATE_PREFIX)
@@ -157,7 +157,7 @@ impl ClusterStatus {
             .collect()
     }
 
-    /// One problem name for each range without a quorum.
+    /// Returns a problem name for each range that has no quorum. `ProblemDebouncer` tracks the age of each problem by this name.
     pub fn quorum_loss_problems(&self) -> impl Iterator<Item = String> {
         self.down.iter().map(|range| format!("range {range} is down"))
     }
@@ -208,8 +208,8 @@ impl ClusterStatus {
         }
     }
 
-    /// Evaluates the health of the cluster at the first address that replies, ignoring the others. Meant for the default addresses, which
-    /// may belong to different clusters.
+    /// Finds the first address that replies, and evaluates the health of that node's cluster, ignoring the other addresses. Use this for
+    /// the default addresses, which may belong to different clusters.
     ///
     /// # Errors
     ///
@@ -245,8 +245,8 @@ impl ClusterStatus {
         }
     }
 
-    /// Records that the metadata range, or an unsplit cluster's only range, has no quorum. Nodes do not report on the
-    /// system range, but it has the same voters, so its state is inferred.
+    /// Records that the metadata range, or an unsplit cluster's only range, has no quorum. Also marks the system range as down unless a
+    /// majority of the voters has replied. Nodes do not report the system range's state, but both ranges have the same voters.
     fn record_metadata_outage(&mut self, is_split: bool) {
         self.down.insert(if is_split { METADATA_RANGE.0 } else { USER_RANGE.0 });
         let voters = || self.nodes.iter().filter(|node| node.part == VOTER);
@@ -273,7 +273,8 @@ impl ClusterStatus {
         text
     }
 
-    /// Whether a learner may soon be promoted: there is one, and the number of voters is even or below three.
+    /// Whether the cluster may soon promote a learner to voter. That is the case if it has a learner, and the number of voters is even or
+    /// below three.
     pub fn may_gain_voter(&self) -> bool {
         let count = |part| self.nodes.iter().filter(|node| node.part == part).count();
         count(LEARNER) > 0 && (count(VOTER) < 3 || count(VOTER).is_multiple_of(2))
@@ -339,8 +340,8 @@ pub fn evaluate_health(asked: &[NodeQueryResult]) -> ClusterStatus {
     let (view, overview) = (MembershipView::from_replies(&core), newest_placement(asked));
     let live_nodes = overview.iter().flat_map(|it| &it.nodes).filter(|node| node.silent_ms.is_none());
     let live_nodes = BTreeSet::from_iter(live_nodes.map(|node| node_text(NodeId(node.node))));
-    // Use the metadata range's own voters. `Member::part` says `voter` only once a node also votes in the system range,
-    // whose membership changes slightly later.
+    // Use the metadata range's own voter list, because `Member::part` lags: it says `voter` only once the node votes in the system range
+    // too.
     let (core_voters, _) = replicas.voters_and_learners(METADATA_RANGE.0, None);
     let mut status = evaluate_range(
         &core,
@@ -446,8 +447,8 @@ impl<'a> Replicas<'a> {
         )
     }
 
-    /// Whether a split is creating the range, or a merge is removing it. Nodes apply either at different times, so some
-    /// may lack a replica.
+    /// Whether a split is creating the range, or a merge is removing it. Each node applies a split or merge at its own pace, so some nodes
+    /// may have no replica of the range meanwhile.
     fn is_being_created_or_removed(
         &self,
         range: u64,

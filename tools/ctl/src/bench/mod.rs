@@ -70,7 +70,7 @@ impl Bench {
     pub fn run(self) -> anyhow::Result<ExitCode> {
         let stop_flag = Arc::new(AtomicBool::new(false));
         for signal in [SIGINT, SIGTERM] {
-            // The second signal ends the process, the first one only the measurement.
+            // The first signal only stops the measurement. A second signal ends the process.
             flag::register_conditional_shutdown(signal, 130, stop_flag.clone())?;
             flag::register(signal, stop_flag.clone())?;
         }

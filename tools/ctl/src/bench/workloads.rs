@@ -245,7 +245,8 @@ impl BulkKeyJob {
         self.stop_flag.as_ref().is_some_and(|stop_flag| stop_flag.load(Ordering::Relaxed))
     }
 
-    /// Whether the job has completed or was cancelled. Otherwise the caller may repeat it from the start.
+    /// Whether the job has completed or was cancelled. After a lost connection or a timeout, the job is not complete, and the caller may
+    /// rerun it from the start.
     pub(super) fn is_done(&self) -> bool {
         self.is_stopped() || self.next == self.count && !self.has_lost_connection && !self.has_timed_out()
     }

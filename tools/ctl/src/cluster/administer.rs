@@ -56,8 +56,7 @@ impl FromStr for NodeSelector {
             let address: PeerAddress = text.parse().map_err(|_| {
                 format!("`{text}` names no node: give its id, the beginning of that, or one of its addresses")
             })?;
-            // The cluster may know the node by its IP address. A DNS failure is ignored, since the cluster may know the
-            // host name.
+            // Add the host's IP addresses, since the cluster may know the node by one of them. If DNS fails, the host name may still match.
             names.extend(address.look_up().unwrap_or_default().iter().map(ToString::to_string));
         }
         Ok(NodeSelector { id: 0, names })
@@ -73,11 +72,11 @@ const FAILED_POLLS_MAX: usize = 50;
 /// Maximum number of retries while the reported leader is unreachable and a new one may be elected.
 const ELECTION_WAIT_RETRIES_MAX: usize = 50;
 
-/// How long a consistency check waits for a range to have a leader. Other requests wait twice as long for the system
-/// range's leader.
+/// How long a consistency check waits for the checked range to elect a leader. Other administrative requests need a leader of the system
+/// range, and wait twice as long for one.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// How long to wait for an upgrade to be finalized. Each node only writes one small file.
+/// How long to wait for the cluster to finalize an upgrade. Finalizing is quick, because each node only writes one small file.
 const UPGRADE_FINALIZE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Maximum number of redirections in a row.
@@ -90,7 +89,7 @@ pub(crate) enum RemovalOverride {
     Nothing,
     /// `--yes`: allows the removal to leave ranges with fewer replicas.
     FewerCopies,
-    /// `--force`: allows fewer replicas, and also an apparent loss of quorum.
+    /// `--force`: removes the node even if that leaves ranges with fewer replicas, or appears to leave them without a quorum.
     Force,
 }
 
@@ -112,7 +111,7 @@ enum Transport {
 /// A client for the peer protocol, which authenticates with the cluster's secret.
 struct PeerClient {
     non_member: NonMember,
-    /// The secrets that `non_member` uses, and their file.
+    /// The cluster secrets with which `non_member` authenticates. The client reads them from `secret_file`.
     secrets: Secrets,
     secret_file: PathBuf,
     /// The seed addresses, and the peer addresses learned from replies.
@@ -297,7 +296,8 @@ impl AdminClient {
         Ok(policy)
     }
 
-    /// Finalizes the upgrade, and waits until the feature level has risen. Returns a description of the result.
+    /// Finalizes the upgrade, and waits until the cluster has enabled the new release's features by raising its feature level. Returns a
+    /// description of the result.
     ///
     /// # Errors
     ///
@@ -312,7 +312,8 @@ impl AdminClient {
         })?)
     }
 
-    /// Sets or withdraws the delay after which the upgrade is finalized.
+    /// Tells the cluster to finalize the upgrade automatically once all nodes have run the new version for `delay_ms`. `None` cancels the
+    /// automatic finalization.
     ///
     /// # Errors
     ///
@@ -352,13 +353,13 @@ impl AdminClient {
     /// No node answers, a range has no leader, replicas differ, or an index differs from its documents.
     pub(crate) fn check_consistency(&mut self, report: impl FnMut(&str)) -> anyhow::Result<String> {
         let (mut outcomes, mut lacks_some, mut report) = (Vec::new(), false, deduplicate_lines(report));
-        // Ranges may split and merge meanwhile, so each comparison begins at the key where the last one has ended.
+        // Ranges may split and merge during the check, so advance by key: each request starts where the previous one ended.
         let mut next = [USER_RANGE, SYSTEM_RANGE].map(|range| Check { range: range.0, ..Check::default() }).to_vec();
         let mut wrong_indexes = Vec::new();
         while let Some(check) = next.pop() {
             let answer = self.check_range_consistency(&check, &mut report)?;
             if answer.rebuilds_indexes {
-                // Continue after an inconsistent search index: later ranges may need theirs rebuilt too.
+                // Do not stop at an inconsistent search index: the indexes of later ranges may need a rebuild too.
                 wrong_indexes.push(answer.error.clone());
             } else {
                 outcomes.push(outcome_text(&answer)?);
@@ -391,7 +392,7 @@ impl AdminClient {
             }
             // A leader change aborts the check. The reply then has the check id 0, and sending 0 starts a new check.
             *next = request(pending.check);
-            // Print no progress that lists checksums: the final result repeats them.
+            // Skip progress messages that list checksums, since the final result lists them too.
             let has_checksums = pending.replicas_missing.is_some();
             if !pending.done.is_empty() && !has_checksums {
                 report(&pending.done);
@@ -400,7 +401,8 @@ impl AdminClient {
         })
     }
 
-    /// Repeats a request until it is done. `on_pending` gets every answer before the last, and may change the request or give up.
+    /// Resends a request until the cluster reports that the operation has ended. Each pending answer goes to `on_pending`, which may change
+    /// the next request, or stop the polling by returning an error.
     fn poll_until_done(
         &mut self,
         mut request: Administer,
@@ -517,8 +519,8 @@ fn outcome_text(answer: &Administered) -> anyhow::Result<String> {
     if answer.error.is_empty() { Ok(answer.done.clone()) } else { bail!("{}", answer.error) }
 }
 
-/// Whether a pending consistency check is waiting for a leader. A leader's reply has either a check id or no progress
-/// text.
+/// Whether a pending consistency check is waiting for the range to elect a leader. Such a reply has progress text but no check id, a
+/// combination that a leader never sends.
 fn is_waiting_for_leader(answer: &Administered) -> bool {
     answer.check == 0 && !answer.done.is_empty()
 }

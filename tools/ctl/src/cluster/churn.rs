@@ -15,7 +15,7 @@ const RANGES_MIN: usize = 4;
 const RANGES_MAX: usize = 12;
 /// On average, one change in this many moves a replica, provided that some node has no replica of the chosen range.
 const CHANGES_PER_MOVE: usize = 3;
-/// Pauses after a change, and after a failure.
+/// How long to pause after a successful split, merge or move. `PAUSE_AFTER_FAILURE` applies after a failed one.
 const PAUSE_AFTER_CHANGE: Duration = Duration::from_millis(100);
 const PAUSE_AFTER_FAILURE: Duration = Duration::from_millis(500);
 /// Split keys are truncated to this length.

@@ -24,7 +24,8 @@ use super::operations;
 use super::policy::{self, PolicyArgs};
 use super::ranges::{self, ShardingClient, SplitKey};
 
-/// The default addresses of a node and of a demo.
+/// The client addresses to try if the user gives none: a node's default address, followed by the default addresses of the `dstore demo`
+/// nodes.
 pub(crate) const DEFAULT_NODES: &str = "127.0.0.1:6379,127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003";
 
 /// The interval at which `status --wait` polls a cluster that is not healthy yet.
@@ -510,7 +511,7 @@ impl UpgradeCluster {
             return self.access.admin_client()?.finalize_upgrade();
         }
         if let Some(delay) = self.finalize_after {
-            // A shorter delay could end before the cluster has confirmed it.
+            // A shorter delay could elapse before the cluster has acknowledged this request.
             anyhow::ensure!(delay.0 >= 5000, "--finalize-after takes at least 5s: to finalize now, use --finalize");
             self.access.admin_client()?.set_upgrade_finalize_delay(Some(delay.0))?;
             return Ok(format!("the upgrade becomes final when all nodes have run the new version for {delay}"));

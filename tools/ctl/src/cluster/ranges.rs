@@ -21,7 +21,8 @@ use serde::Serialize;
 const BACKOFF_MIN: Duration = Duration::from_millis(2);
 const BACKOFF_MAX: Duration = Duration::from_millis(100);
 
-/// Each merge attempt may block requests to the ranges' keys, so retries are few and spaced apart.
+/// The maximum number of retries of a merge that the cluster has declined. Retries are few and spaced apart, because each attempt may block
+/// requests to both ranges.
 const MERGE_RETRIES: u32 = 5;
 const MERGE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -304,8 +305,8 @@ impl ShardingClient {
         Ok(self.ranges()?.iter().any(|range| range.start() == *split_key))
     }
 
-    /// Waits until the ranges on both sides of a key have leaders and have finished their split or merge. At the
-    /// timeout, leaders are enough, since ranges serve during their cleanup.
+    /// Waits until the ranges on both sides of `split_key` have leaders and have finished their split or merge. After the timeout, the call
+    /// still succeeds if the ranges have leaders, because a range serves requests while it cleans up.
     fn wait_until_serving(&mut self, split_key: &SplitKey) -> anyhow::Result<()> {
         let until = Instant::now() + RETRY_TIMEOUT;
         loop {

@@ -27,13 +27,14 @@ use self::node::NodeProcess;
 use crate::cluster::churn::RangeChurn;
 use crate::cluster::ranges::ShardingClient;
 
-/// Time for the nodes to become ready: they open empty databases and elect a leader.
+/// How long the demo waits for its nodes to open their databases, elect a leader and become ready.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Interval between checks of readiness.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Time for a node to stop before it is killed: the amount of data that it flushes is bounded.
+/// How long the demo waits for its nodes to stop before it kills them. A fixed timeout is enough, because a node flushes only a bounded
+/// amount of data at shutdown.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The events that the demo waits for.
@@ -92,7 +93,7 @@ impl Demo {
         for (place, node) in layout.nodes.iter().enumerate() {
             let sender = sender.clone();
             let ended = move || {
-                // Fails only after the demo has ended.
+                // Sending fails only if the demo has already ended.
                 let _ = sender.send(Event::Ended(place));
             };
             self.nodes.push(NodeProcess::start(node, ended)?);
@@ -147,7 +148,8 @@ impl Demo {
         }
     }
 
-    /// Makes the first splits, and starts a thread that splits, merges and moves ranges until the process exits.
+    /// Enables sharding and creates the initial ranges. Then starts a thread that keeps splitting, merging and moving ranges until the
+    /// process exits.
     fn start_churn(&self, layout: &Layout) -> anyhow::Result<()> {
         // Connect to the last node: most users inspect the first node, whose client list and counters should show only
         // their own activity.

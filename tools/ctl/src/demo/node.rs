@@ -14,7 +14,7 @@ use rustix::process::{Pid, WaitId, WaitIdOptions, waitid};
 
 use super::layout::NodeLayout;
 
-/// Time for a node to report its readiness.
+/// The timeout for connecting to a node's `/readyz` endpoint, and for reading its reply.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The process of a node.
@@ -43,13 +43,13 @@ impl NodeProcess {
             .stdin(Stdio::piped())
             .stdout(log_file.try_clone()?)
             .stderr(log_file)
-            // Ctrl-C must only reach the demo, which then stops its nodes orderly.
+            // Keep Ctrl-C from reaching the node, so that the demo can stop it gracefully.
             .process_group(0)
             .spawn()
             .with_context(|| format!("cannot start node {}", place.number))?;
         let pid = Pid::from_child(&child);
         let wait = move || {
-            // Does not reap the process, so that its id cannot be reused yet.
+            // `NOWAIT` leaves the child unreaped, so the OS cannot reuse its pid yet.
             let noticed = || waitid(WaitId::Pid(pid), WaitIdOptions::EXITED | WaitIdOptions::NOWAIT);
             while noticed().is_err_and(|error| error == rustix::io::Errno::INTR) {}
             ended();

@@ -25,7 +25,7 @@ const FSYNC_SAMPLES_MAX: u64 = 5000;
 const BLOCK_BYTES: usize = 4096;
 /// The size of the test file, in blocks.
 const TEST_FILE_BLOCKS: u64 = 256;
-/// No real disk has a lower median fsync latency: below it, writes are not being made durable.
+/// The lowest median fsync latency that a real disk can reach. A lower result means that fsync does not make writes durable.
 const PLAUSIBLE_FSYNC_MS_MIN: f64 = 0.005;
 /// A p99 fsync latency above this threshold causes a warning.
 const FSYNC_P99_WARNING_MS: f64 = 20.0;
@@ -48,7 +48,7 @@ impl FsyncProbe {
         let dir = nearest_existing_dir(dir);
         let (done, result) = channel();
         let at = dir.clone();
-        // The thread may hang with the disk; it ends with the process.
+        // Never join the thread: it blocks forever if the disk hangs.
         let _ =
             std::thread::Builder::new().name("syncs".to_owned()).spawn(move || done.send(measure_fsync_latency(&at)));
         FsyncProbe { dir, result }

@@ -40,7 +40,7 @@ impl ClockStepDetector {
 /// Whether the kernel's clock is synchronized with a time server. `None` if `adjtimex` fails.
 #[allow(unsafe_code)] // no library has a safe form
 fn is_clock_synchronized() -> Option<bool> {
-    // SAFETY: the structure has only numbers, for which 0 is valid. Without modes, the call changes nothing.
+    // SAFETY: `timex` holds only integers, so all zeros is a valid value. With `modes` 0, `adjtimex` changes no setting.
     let (answer, status) = unsafe {
         let mut state: libc::timex = std::mem::zeroed();
         (libc::adjtimex(&raw mut state), state.status)

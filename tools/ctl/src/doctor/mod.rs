@@ -84,7 +84,7 @@ impl Doctor {
 
 fn run_all_checks(config: &Config, version: &str) -> Vec<CheckResult> {
     let clock = machine::ClockStepDetector::begin();
-    // The disk is measured while the peers are asked.
+    // Measure fsync latency in the background while probing the peers.
     let syncs = disk::FsyncProbe::start(&config.data_dir);
     let peers = network::probe_peers(config);
     let mut results = vec![syncs.finish(Duration::from_millis(config.node.disk_stall_ms))];

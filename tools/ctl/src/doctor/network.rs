@@ -23,7 +23,8 @@ use super::CheckResult;
 const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
 /// The deadline for probing all peers. A peer that takes longer is reported as unreachable.
 const PEER_PROBES_TIMEOUT: Duration = Duration::from_secs(4);
-/// A node whose clock skew against most other nodes exceeds this limit does not act as a leader.
+/// Clock skew above this limit is reported as critical. A node does not act as a leader if its clock differs this much from the clocks of
+/// most other nodes.
 const CLOCK_SKEW_MAX: Duration = Duration::from_secs(2);
 /// Clock skew above this threshold causes a warning: synchronized clocks differ by much less.
 const CLOCK_SKEW_WARNING: Duration = Duration::from_millis(100);
@@ -59,7 +60,7 @@ pub(super) fn probe_peers(config: &Config) -> PeerProbes {
     let (tell, answers) = channel();
     for address in &others {
         let (address, credentials, tell) = (address.to_string(), credentials.clone(), tell.clone());
-        // A thread that hangs ends with the process.
+        // Never join the thread, because the probe may hang.
         let _ = std::thread::Builder::new().name("peer".to_owned()).spawn(move || {
             let state = probe_peer(&address, &credentials);
             tell.send(PeerProbe { address, state })

@@ -1,4 +1,4 @@
-//! The cluster's side of `dstore undo`: gives keys the values of an earlier state, while clients write.
+//! The part of `dstore undo` that writes to the cluster. It restores keys to their earlier values while clients continue to write.
 //!
 //! Each key goes through one loop: read it, decide, and write under a condition that the cluster checks. If the condition fails or the reply is lost,
 //! the loop begins again. So no write is repeated blindly, and nothing needs to be remembered between two runs.
@@ -26,7 +26,7 @@ pub struct UndoOptions {
     pub overwrites: bool,
     /// Whether this is a dry run, which writes nothing.
     pub is_dry: bool,
-    /// A key with this version or a higher one is never changed.
+    /// The undo never changes a key whose current version is at least this value, so that newer writes are kept.
     pub protected_version: u64,
     /// The undo's id, which follows [`TEMPORARY_PREFIX`] in temporary keys. It is the same in all runs of one undo.
     pub id: String,

@@ -135,7 +135,8 @@ impl<'a> Writer<'a> {
         PAYLOAD_BYTES_MAX.min(self.value_bytes_max.unwrap_or(VALUE_LIMIT_BYTES_MIN) / 2)
     }
 
-    /// Reads the keys' versions, compares values where the version is not the old one, and sets the outcome of keys that need no write.
+    /// Compares the keys in the cluster with their earlier state, and sets the outcome of each key that needs no write. Compares versions
+    /// first, and values only where the versions differ.
     fn compare_keys(&mut self, database: u64, tasks: &mut [KeyUndoTask], is_first: bool) -> anyhow::Result<()> {
         let names = Vec::from_iter(tasks.iter().map(|task| &task.key.name));
         let (versions, mut now_ms) = self.cluster.run_with_retries(database, |client| {
@@ -176,7 +177,7 @@ impl<'a> Writer<'a> {
         }
         let (tasks, commands): (Vec<_>, Vec<_>) = additions.into_iter().unzip();
         for (task, written) in tasks.into_iter().zip(conditional::add(&mut self.cluster, &commands)?) {
-            // A client has created the key. If it deletes the key before the next read, that deletion wins too.
+            // If not executed, a client created the key first. Leave the key alone, even if it is deleted again.
             task.has_moved |= written == Attempt::NotExecuted;
             task.record_write_outcome(written);
         }
@@ -188,8 +189,9 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    /// Returns the single command that restores a key, for the caller to batch. None if the key is handled here: in a dry run, or with a large,
-    /// oversized or expired value.
+    /// Returns the single command that restores a key, so that the caller can send it in a batch. Returns `None` if the caller has nothing
+    /// to send: in a dry run, if the value has expired or exceeds the cluster's limit, or if the value is large and this method writes it
+    /// in pieces.
     fn prepare_key_revert(&mut self, task: &mut KeyUndoTask) -> anyhow::Result<Option<Command>> {
         let limit = self.value_bytes_max.unwrap_or(STRING_BYTES_MAX);
         let written = match task.old.map(|old| OldValue { past: self.past, key: &task.key, old }) {
@@ -243,7 +245,7 @@ impl<'a> Writer<'a> {
         let [start, end] = [':', ';'].map(|last| format!("{TEMPORARY_PREFIX}{}{last}", self.rules.id));
         loop {
             let names = match self.read_key_name_page(database, start.as_bytes(), end.as_bytes()) {
-                // A user who is denied this prefix has created no temporary keys.
+                // A user without access to this prefix cannot have created temporary keys.
                 Err(error) if is_permanent_error_reply(error.root_cause().to_string().as_bytes()) => return Ok(()),
                 Ok(names) if names.is_empty() => return Ok(()),
                 names => names?,
@@ -252,8 +254,8 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Creates an index, alias or dictionary with `commands`, unless the command `probe` finds it. If the definition is missing and
-    /// `is_wanted` is false, creates nothing and returns `None`.
+    /// Runs `commands` to create a search index, alias or dictionary, unless the command `probe` shows that it already exists. If the
+    /// definition is missing and `is_wanted` is false, creates nothing and returns `None`.
     ///
     /// # Errors
     ///
@@ -274,7 +276,7 @@ impl<'a> Writer<'a> {
                     Reply::Error(text) if text.starts_with(b"NOPERM ") => {
                         Ok(Err(String::from_utf8_lossy(&text).into_owned()))
                     }
-                    // The errors of search commands have no common code.
+                    // Search has no common "not found" code, so other errors mean missing.
                     Reply::Error(text) if !text.starts_with(b"NOQUORUM") && !text.starts_with(b"LOADING") => {
                         Ok(Ok(false))
                     }

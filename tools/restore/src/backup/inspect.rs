@@ -71,7 +71,8 @@ pub(super) fn print_backups(store: &Store) -> anyhow::Result<()> {
     Ok(read?)
 }
 
-/// Describes the end of a backup's log archive if the ranges' logs end at different times there. None if they end at a consistent snapshot.
+/// Describes when a backup's log archive ends, and which ranges' logs end earlier. Returns `None` if all logs end at a consistent snapshot,
+/// or if the end cannot be read.
 fn describe_uneven_archive_end(store: &Store, backup: &Manifest) -> Option<String> {
     let route = store.plan_replay_until_gap(backup, u64::MAX).ok()?;
     let RestorePoint { at_ms, behind, .. } = route.last_restore_point()?;

@@ -130,7 +130,7 @@ impl TakeBackupArgs {
         }
         let (is_stopped, ends_at_once) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicBool::new(true)));
         for signal in [SIGINT, SIGTERM] {
-            // While a backup is taken, a signal ends the program at once.
+            // During a backup, a signal terminates the process immediately.
             flag::register_conditional_default(signal, ends_at_once.clone())?;
             flag::register(signal, is_stopped.clone())?;
         }
@@ -198,8 +198,8 @@ fn create_spool_file() -> std::io::Result<(std::fs::File, u64)> {
     Ok((file, SPOOL_BYTES_MAX.min(space.f_bavail.saturating_mul(space.f_frsize) / 4)))
 }
 
-/// Resumes log archiving from an existing backup whose later log entries the nodes still have. Returns why archiving ended, or none if there is no
-/// backup to resume from.
+/// Resumes log archiving for an existing backup, if the nodes still have the log entries that its archive needs next. Returns the reason
+/// why archiving ended, or `None` if no backup can be resumed.
 fn resume_log_archiving(
     place: &StoreLocation,
     cluster: &SourceCluster<'_>,
@@ -234,8 +234,8 @@ fn resume_log_archiving(
     Ok(followed)
 }
 
-/// Runs `step` on the backup store, and retries transient errors: giving up would force a new backup and leave a gap in the log archive. None if the
-/// archive is damaged.
+/// Runs `step` on the backup store, and returns `None` if the log archive is damaged. Transient errors are retried, because giving up would
+/// force a new backup and leave a gap in the archive.
 fn read_with_retries<T>(
     place: &StoreLocation,
     mut step: impl FnMut(&Store) -> anyhow::Result<T>,
@@ -259,7 +259,8 @@ fn read_with_retries<T>(
     }
 }
 
-/// Finds the log archive's gaps, for the cluster's backup metrics. None if `place` has no archive, since the cluster may be archived elsewhere.
+/// Finds the gaps in the log archive, for the cluster's backup metrics. Returns `None` if the check fails or `place` has no archive. A
+/// missing archive is not a gap, because the cluster's log may be archived in another store.
 fn find_gaps_for_metrics(place: &StoreLocation, backup: &Manifest) -> Option<Gaps> {
     let gaps = Store::open(place, AccessMode::Reads).and_then(|store| store.find_archive_gaps(backup.cluster_id()));
     let gaps = gaps.inspect_err(|error| complain(&format!("note: the archive was not checked for gaps: {error}")));
@@ -284,7 +285,8 @@ fn report_archiving_end(followed: ArchiverOutcome) -> anyhow::Result<ControlFlow
     Ok(ControlFlow::Continue(()))
 }
 
-/// Whether `--follow` retries after this error. Before the first backup is complete, a locked store or an I/O error counts as a misconfiguration.
+/// Whether `--follow` retries after this error. Until the first backup is complete, a locked store or an I/O error suggests a
+/// misconfiguration, and is not retried.
 fn is_transient(error: &anyhow::Error, place: &StoreLocation, is_first: bool) -> bool {
     match error.downcast_ref() {
         Some(StoreError::Unavailable { .. } | StoreError::LeaseExpired { .. }) => true,
@@ -315,7 +317,8 @@ pub(crate) fn back_up(place: &StoreLocation, cluster: &SourceCluster<'_>) -> any
     complete_or_take_backup(place, cluster, false, &mut None)
 }
 
-/// Takes a backup, or completes `unconfirmed`: an earlier attempt whose manifest write failed, but may have reached the store.
+/// Completes the backup in `unconfirmed` if possible, and otherwise takes a new backup. `unconfirmed` holds an earlier attempt whose
+/// manifest may have reached the store although the write returned an error.
 fn complete_or_take_backup(
     place: &StoreLocation,
     cluster: &SourceCluster<'_>,

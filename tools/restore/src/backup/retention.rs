@@ -7,7 +7,8 @@ use dstore_backup::{AccessMode, Store, StoreError, StoreLocation};
 use dstore_config::Period;
 use dstore_config::terminal::say;
 
-/// With `--follow`, one automatic backup per day counts towards `--keep`. If none counted, a store with only automatic backups would grow for ever.
+/// Of the backups that `--follow` takes automatically, only one per day counts towards its `--keep` limit. If none of them counted, a store
+/// with only such backups would grow for ever.
 const DAY_MS: u64 = 24 * 3_600_000;
 
 /// A backup stays if any of the given rules keeps it.
@@ -43,7 +44,8 @@ impl Retention {
         }
         let store = Store::open(place, AccessMode::Reads)?;
         let (names, mut backups) = (store.backup_names()?, Vec::new());
-        // Several clusters may share a store. Keep each cluster's last backup before the retention period, as the base for its log replay.
+        // Clusters may share a store. For each cluster, keep the last backup before the retention period: log replay starts from that
+        // backup.
         let mut bases = BTreeMap::new();
         for (at, name) in names.iter().enumerate() {
             match store.manifest(name) {

@@ -205,7 +205,8 @@ fn describe_event(event: &Event, filter: &EventFilter, archive: &ArchiveSelectio
     format!("{}  {what}\n  {undo}", time(stamp.ms()))
 }
 
-/// The `--match` pattern that undoes a burst of deletions with this key prefix. It matches no key that the user's pattern, `given`, excludes.
+/// Builds the `--match` pattern for undoing a burst of deletions of keys that start with `prefix`. If the user has passed a pattern,
+/// `given`, the result matches only keys that `given` also matches.
 fn undo_pattern(prefix: &[u8], given: Option<&[u8]>) -> Vec<u8> {
     let literal = escape_glob(prefix);
     let is_wider = |given: &[u8]| given.strip_suffix(b"*").is_some_and(|start| literal.starts_with(start));
@@ -230,7 +231,7 @@ fn describe_change(change: &KeyChange) -> String {
         (0, 0) => String::new(),
         (written, removed) => format!("; records: {} written, {} removed", HumanCount(written), HumanCount(removed)),
     };
-    // One storage record holds several members of a collection, so only the member count shows that some were removed.
+    // Show the member count too: a record holds several members, so the record counts can hide the removal of a member.
     let members = match [before, Some(after)].map(|state| dstore_kv::member_count(&state?.head, &state?.value)) {
         [Some(old), Some(new)] if old != new => format!("; members: from {} to {}", HumanCount(old), HumanCount(new)),
         _ => String::new(),
@@ -265,7 +266,7 @@ fn describe_expiry_changes(before: Option<&KeyState>, after: &KeyState) -> Strin
 fn escape_glob(name: &[u8]) -> Vec<u8> {
     let mut pattern = Vec::new();
     for &byte in name {
-        // A leading dash would begin a flag.
+        // A leading dash would parse as a CLI flag.
         if b"*?[]\\".contains(&byte) || byte == b'-' && pattern.is_empty() {
             pattern.push(b'\\');
         }

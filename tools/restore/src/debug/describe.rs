@@ -1,4 +1,4 @@
-//! Formats keys, values and operations for people. Every byte string has a representation.
+//! Formats storage keys, values and write operations as readable text. The functions accept any bytes, even damaged or unknown records.
 
 use std::fmt::Write as _;
 
@@ -10,10 +10,10 @@ use dstore_storage::layout::head::Head;
 use dstore_storage::layout::{Generation, Stamp, chunk, collection, index, key, local, system};
 use dstore_storage::{Bytes, RangeId, WriteOp};
 
-/// Bytes shown of a value unless the whole is requested.
+/// The maximum number of bytes shown of a value, unless the user asks for whole values.
 pub(crate) const VALUE_BYTES_SHOWN_MAX: usize = 48;
 
-/// Operations listed per entry unless all are requested.
+/// The maximum number of operations listed for a log entry, unless the user asks for all of them.
 const OPS_SHOWN_MAX: usize = 3;
 
 /// Formats a range's id with its role: system, metadata or user data.
@@ -187,7 +187,7 @@ fn format_range_local_key(bytes: &[u8]) -> Option<String> {
     }
 }
 
-/// Describes the value of a key; at most `bytes_max` bytes of user values.
+/// Formats `bytes`, the value stored under the key `of`. User data and unknown records are truncated to `bytes_max` bytes.
 pub(crate) fn format_value(of: &[u8], bytes: &Bytes, bytes_max: usize) -> String {
     if key::is_head(of) == Ok(true) {
         return match Head::decode(bytes) {

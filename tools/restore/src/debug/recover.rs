@@ -1,6 +1,6 @@
-//! `dstore debug recover`: after the permanent loss of a majority, a node continues alone as the first node of a new
-//! cluster. [`dstore_node::offline::Recovery`] changes log and data; this module prints the plan and runs it.
-//! Survivors that have only some ranges continue together, by a [`JointRecovery`].
+//! `dstore debug recover`: turns a surviving node into the first node of a new cluster, after the permanent loss of a majority. This module
+//! prints the plan, and runs [`dstore_node::offline::Recovery`] to rewrite the Raft log and the data. If each survivor has only some of the
+//! ranges, a [`JointRecovery`] combines the survivors into one cluster.
 //!
 //! The old cluster must not be running, or the two would diverge. So all its nodes are checked, including this one: the
 //! directory may be a copy whose original was started again.

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 /// Buffered standard output.
 pub(crate) type BufferedStdout = BufWriter<StdoutLock<'static>>;
 
-/// Prints what `text` writes. A closed pipe (`| head`) is not an error.
+/// Calls `text` with a buffered standard output, and then flushes the buffer. A pipe that is closed early, as by `| head`, is not an error.
 ///
 /// # Errors
 ///

@@ -36,8 +36,8 @@ fn decode_inventory(content: &[u8]) -> Option<(ClusterId, Inventory)> {
     Some((ClusterId(u128::from_be_bytes(*cluster)), Inventory::decode(inventory).ok()?))
 }
 
-/// Reads the surviving nodes' inventory files, and derives the new cluster's id from them. So nodes that were given different files refuse each
-/// other.
+/// Reads the surviving nodes' inventory files (their lists of replicas), and derives the new cluster's id from the contents. Nodes that
+/// were given different files get different cluster ids, and so reject each other.
 pub(super) fn read_inventories(paths: &[PathBuf], old: ClusterId) -> anyhow::Result<(Vec<Inventory>, ClusterId)> {
     let mut all = Vec::<Inventory>::new();
     for path in paths {

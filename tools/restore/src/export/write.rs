@@ -94,7 +94,7 @@ pub(super) struct ExportSummary {
     pub(super) needs_search: bool,
     pub(super) suggestions_left_out: CappedListing,
     pub(super) vector_sets_left_out: CappedListing,
-    /// The commands for the indexes and dictionaries that are left out.
+    /// The commands that recreate the search indexes and dictionaries which the RDB file omits.
     pub(super) search_commands: Vec<String>,
 }
 
@@ -102,8 +102,8 @@ pub(super) struct ExportSummary {
 #[error("a value needs a newer format")]
 struct FormatTooOldError(RdbFormat);
 
-/// Writes the data, as of the timestamp `last`, to an RDB file. Without a `chosen` format, uses the oldest that holds every value. The version is in
-/// the file's header, so the export restarts, at most twice, when a value needs a newer one.
+/// Writes the data, as of the timestamp `last`, to an RDB file. If `chosen` is `None`, the export uses the oldest format that can hold
+/// every value. It starts over, at most twice, when a value needs a newer format, because the file's header states the version.
 pub(super) fn write_rdb_file(
     (engine, last): (&RocksEngine, Stamp),
     chosen: Option<RdbFormat>,
@@ -202,7 +202,7 @@ impl RdbExporter<'_> {
                         continue;
                     }
                 },
-                // Only Valkey refuses this library, and the user has not asked for Valkey: restart in a format for Redis only.
+                // Only Valkey rejects this library, and the user did not ask for Valkey, so restart the export in a Redis-only format.
                 Err(_) if self.may_upgrade && loaded.is_some() => {
                     return Err(FormatTooOldError(RdbFormat::Redis74).into());
                 }

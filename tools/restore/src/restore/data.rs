@@ -13,7 +13,7 @@ impl OfflineView<'_> {
     /// Calls `read` with a command context for database `db` at the timestamp `at`, without limits on reply size or work.
     pub(crate) fn with_read_context<T>(&self, db: u8, at: Stamp, read: impl FnOnce(&dyn View, Context<'_>) -> T) -> T {
         thread_local! {
-            /// The range state holds a cache and the ACL users. It is reused, so that they are not built again for each key.
+            /// The cache and the ACL users that commands need. Each thread reuses one instance, to avoid rebuilding both for every key.
             static STATE: RangeState = RangeState::default();
         }
         let limits = &Limits { reply_bytes_max: usize::MAX, ..Limits::default() };

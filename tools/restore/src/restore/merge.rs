@@ -53,8 +53,8 @@ impl TargetRanges {
         (*end > data_key).then_some(*range)
     }
 
-    /// Translates a put or delete in an old range's expiry index into one in the target range's index. None if the key is outside `owned`, the old
-    /// range's span, or outside all targets.
+    /// Rewrites a put or delete in an old range's expiry index so that it applies to the target range's index. `owned` is the old range's
+    /// key span. Returns `None` if the expiring key lies outside `owned`, or in no target range.
     fn translate_expiry_index_write(&self, owned: &Range<Bytes>, key: &[u8], value: Option<Bytes>) -> Option<WriteOp> {
         let (_, data_key) = local::decode_expiry(key).filter(|(_, key)| owned.start <= *key && *key < owned.end)?;
         let key = local::moved_to(self.range_of_key(data_key)?, key);
@@ -69,7 +69,8 @@ struct SourceRange {
     keys: BTreeMap<u8, u64>,
 }
 
-/// Exposes only the range's key counts: `dstore_kv::settle` reads nothing else to apply a transaction's change.
+/// A view that holds only the range's key counts. That is enough for `dstore_kv::settle`, which reads nothing else when it applies a
+/// transaction's write.
 impl View for SourceRange {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ViewError> {
         let db = local::range_of(key).and_then(|range| database_of_count_key(range, key));
@@ -199,8 +200,9 @@ impl<'a> MultiRangeRestore<'a> {
         Ok(write_batch_with_retries(self.engine, &batch)?)
     }
 
-    /// Applies one write of a transaction that is committed, but only prepared in this range. It is idempotent, since the log may have applied the
-    /// write already. `staged_at` is the timestamp at which a large value's records were written ahead of the commit, if any were.
+    /// Applies one write of a committed transaction that is still in the prepared state in this range. The call is idempotent, because log
+    /// replay may have applied the write already. If a large value's records were written before the commit, `staged_at` is the timestamp
+    /// of that earlier write.
     pub(super) fn roll_forward_write(
         &mut self,
         range: RangeId,
@@ -219,7 +221,8 @@ impl<'a> MultiRangeRestore<'a> {
             Change::Key { key, record, was } => {
                 *was = self.engine.get(key)?.and_then(|stored| Head::decode(&stored).ok());
                 let generation = record.as_ref().and_then(|record| Head::decode(record).ok()?.sub_records());
-                // Records written ahead of the commit are listed for garbage collection. Unlist them, or the new cluster would delete them.
+                // Records written before the commit have a garbage collection entry. Remove that entry, or the new cluster would delete the
+                // records.
                 if let Some((generation, at)) = generation.zip(staged_at) {
                     ops.push(WriteOp::Delete { key: local::expiry_key(range, at.ms(), &generation.prefix(key)) });
                 }
@@ -242,7 +245,7 @@ impl<'a> MultiRangeRestore<'a> {
         self.ranges.get(&range).map(|owner| owner.span.clone())
     }
 
-    /// Removes the keys of one range from the new expiry index.
+    /// Deletes the expiry records for all keys of the old range `range` from the target ranges' expiry indexes.
     fn clear_expiry_index(&mut self, range: RangeId) -> Result<(), RestoreError> {
         let (owned, mut batch) = (self.source_range_mut(range)?.span.clone(), Vec::new());
         for (_, (target, _)) in
@@ -289,7 +292,8 @@ impl<'a> MultiRangeRestore<'a> {
         Ok(None)
     }
 
-    /// Updates the old ranges' spans after a split or merge. The same log entry has already corrected the key counts of `range`.
+    /// Updates the key spans of the old cluster's ranges after a replayed split or merge. The key counts of `range` need no update here,
+    /// because earlier writes in the same log entry have corrected them.
     fn apply_split_or_merge(&mut self, range: RangeId, shape: LocalDescriptor) -> Result<(), RestoreError> {
         match (&shape.phase, shape.split_child()) {
             (Some(SplitMergePhase::Divided(divided)), Some((child, LocalDescriptor { span, .. }))) => {
@@ -315,12 +319,14 @@ impl<'a> MultiRangeRestore<'a> {
         Ok(self.last)
     }
 
-    /// The feature level of the restored cluster. A restore does not finalize an upgrade.
+    /// The feature level (cluster format version) of the restored cluster: the backed-up level, but at least `AUTO_UPGRADE_LEVEL_MAX`. A
+    /// restore raises it no further, because only the operator may finalize an upgrade.
     pub(super) fn feature_level(&self) -> u32 {
         self.level.as_deref().map_or(0, decode_level).max(AUTO_UPGRADE_LEVEL_MAX)
     }
 
-    /// Completes a restore into a single range: writes the summed key counts and the feature level.
+    /// Completes a restore into a single range. Writes each database's key count, summed over the old ranges, and the feature level
+    /// (cluster format version).
     pub(super) fn finish(self) -> Result<(), RestoreError> {
         let mut counts = BTreeMap::<u8, u64>::new();
         for (db, keys) in self.ranges.values().flat_map(|owner| &owner.keys).filter(|(_, keys)| **keys > 0) {

@@ -115,8 +115,8 @@ enum ReplayExtent {
     Nothing,
     /// For a cluster with one range: replay the entries up to this time, in milliseconds since the Unix epoch.
     ToTime(u64),
-    /// For a cluster with several ranges: replay up to a restore point, an archived set of log positions of all ranges. If those are not a
-    /// consistent snapshot, the second field resolves the open transactions.
+    /// For a cluster with several ranges, the replay ends at a restore point: an archived set of log positions, one for each range. If
+    /// these positions do not form a consistent snapshot, the second field says how to resolve the unfinished transactions.
     ToPoint(ReplayPlan, Option<TransactionResolution>),
     BetweenPoints(Box<LogPrefixes>),
 }
@@ -125,7 +125,7 @@ enum ReplayExtent {
 pub(crate) struct RestoreSummary {
     /// The newest write timestamp in the restored data.
     pub last: Stamp,
-    /// The time of the state, in milliseconds since the Unix epoch.
+    /// The point in time that the restored data represents, in milliseconds since the Unix epoch.
     pub state_ms: u64,
     entries: u64,
 }
@@ -367,8 +367,8 @@ fn fill_data_dir(
     }
     engine.flush()?;
     drop(engine);
-    // Reopening makes RocksDB write a MANIFEST without the earlier states. Otherwise a truncated MANIFEST could fall back to one of them, and there
-    // is no Raft log yet to detect that.
+    // Reopen RocksDB so that its MANIFEST holds only the final state. Otherwise a truncated MANIFEST could revert to a partial restore, and
+    // no Raft log exists yet to reveal the loss.
     drop(RocksEngine::open(&dir.engine_dir(), &RocksOptions::default())?);
     dir.set_identity(identity)?;
     Ok((restored, keys))
@@ -429,8 +429,8 @@ pub(crate) fn backup_before(
     let mut resumes_ms = None;
     for name in store.backup_names()?.into_iter().rev() {
         let manifest = store.manifest(&name)?;
-        // Compare the time of the backup's data, not its name: a restored cluster may have taken a backup here whose data is older, and follows
-        // another history.
+        // Use the snapshot time, not the time in the name: a restored cluster may have added a later backup that holds older data from a
+        // different history.
         if manifest.snapshot_time_ms() > until_ms {
             resumes_ms = Some(manifest.snapshot_time_ms().min(resumes_ms.unwrap_or(u64::MAX)));
         } else if fits(&manifest) {
@@ -458,7 +458,8 @@ pub(crate) fn backup_by_name_prefix(store: &Store, beginning: &str) -> anyhow::R
     Ok((name, manifest))
 }
 
-/// Checks that the archived log goes on until a time, before anything is written. `resumes_ms` is the time of the next backup.
+/// Checks that the log archive reaches `until_ms`, so that a restore fails before it writes anything. `resumes_ms` is the time of the next
+/// backup, for the error message.
 fn check_log_archived_until(
     store: &Store,
     manifest: &Manifest,
@@ -531,7 +532,7 @@ impl<'a> SingleRangeRestore<'a> {
         self.write_records(&mut byte_progress_callback(line, self.backup.1.bytes))?;
         let &ReplayExtent::ToTime(until_ms) = replay else { return Ok(0) };
         let entries = self.replay(until_ms, &mut |at| show_replay_progress(line, at))?;
-        // Files may have been removed since the log was checked.
+        // Check again: archive files may have been deleted meanwhile.
         ensure!(
             until_ms == u64::MAX || self.state_ms == until_ms,
             "{} UTC is not archived: the log ends at {} UTC",
@@ -583,7 +584,7 @@ impl<'a> SingleRangeRestore<'a> {
             }
             let Entry { stamp, last_stamp, ops } = Entry::decode(&Bytes::copy_from_slice(payload))?;
             seen_ms = seen_ms.max(last_stamp.ms());
-            // Skip the whole entry if its last write is too late: none of its writes was acknowledged before that one.
+            // Omit the whole entry if its last write is after the target time: no write in the entry was acknowledged earlier.
             if last_stamp.ms() > until_ms {
                 return Ok(ControlFlow::Break(()));
             }

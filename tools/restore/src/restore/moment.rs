@@ -9,8 +9,8 @@ use dstore_storage::layout::Stamp;
 
 const TIME_SYNTAX_ERROR: &str = "this is no time such as 2026-12-23 16:29:04, or 2026-12-23T17:29:04.5+01:00";
 
-/// A cutoff between two hybrid timestamps. A plain time means the end of its millisecond. `TIME#N` means just before the logical counter N within
-/// that millisecond.
+/// A point in time that lies between two hybrid logical timestamps. In the text form, a plain `TIME` means the end of that millisecond.
+/// `TIME#N` means just before logical counter N within that millisecond.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Cutoff {
     /// The first timestamp after the cutoff.
@@ -57,7 +57,7 @@ fn split_logical_counter(text: &str) -> Option<(&str, u64)> {
     Some((time, counter.trim_end_matches("UTC").trim().parse().unwrap_or(u64::MAX)))
 }
 
-/// Parses a [`Cutoff`], and rounds it down to the last millisecond that lies completely before it.
+/// Parses a [`Cutoff`], and returns the last millisecond whose timestamps all precede the cutoff.
 pub(super) fn parse_cutoff_floor_ms(text: &str) -> Result<u64, String> {
     match split_logical_counter(text) {
         Some(_) => Ok(text.parse::<Cutoff>()?.end.ms().saturating_sub(1)),

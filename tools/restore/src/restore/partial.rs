@@ -31,7 +31,8 @@ pub(super) fn roll_forward_transactions(
     Ok(())
 }
 
-/// Fails if a committed transaction would be restored in only some of its ranges, unless the user accepts that.
+/// Fails if a committed transaction would be torn, that is, restored in only some of the ranges that it wrote to. With `accepts_torn`, the
+/// user has allowed such a restore.
 pub(crate) fn check_torn_transactions(settlement: &TransactionResolution, accepts_torn: bool) -> anyhow::Result<()> {
     ensure!(
         accepts_torn || settlement.torn.is_empty(),

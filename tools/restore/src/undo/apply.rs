@@ -1,5 +1,5 @@
-//! [`WritePhase`]: writes the old keys of an undo to the running cluster, over several connections. Newer keys are deleted only afterwards,
-//! and only if no old key has failed.
+//! [`WritePhase`]: writes the old values of an undo to the running cluster, over several connections. Keys created after the undo's target
+//! time are deleted only afterwards, and only if no key has failed to restore.
 
 use std::panic::resume_unwind;
 use std::sync::atomic::Ordering;
@@ -53,7 +53,7 @@ impl WritePhase<'_> {
         let mut writer = Writer::new(self.target, self.state, self.rules)?;
         self.remove_temporary_keys(&mut writer)?;
         self.run_batches_in_parallel(|send| self.send_old_keys(send))?;
-        // Delete newer keys only if no restore has failed: after a RENAME, the newer key may be the only copy of a value.
+        // Delete newer keys only if no old key failed to restore: after a RENAME, a newer key may hold a value's only copy.
         if removes_newer && lock(self.tally).failures() == 0 {
             self.run_batches_in_parallel(|send| self.send_newer_keys(&mut writer, send))?;
         }
@@ -102,7 +102,7 @@ impl WritePhase<'_> {
                     }
                 }
                 send((db, keys))?;
-                // Asking until a page is empty might never end while clients add keys.
+                // Stop at a short page: an empty one may never come while clients add keys.
                 if names.len() < Writer::PAGE_KEYS {
                     break;
                 }
@@ -118,7 +118,7 @@ impl WritePhase<'_> {
         produce: impl FnOnce(&mut BatchSink<'_>) -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
         let ((queue, batches), failure) = (sync_channel(self.connections), Mutex::new(None));
-        // The last worker drops the receiver, so that the producer does not wait for ever.
+        // The last worker to exit drops the receiver, which unblocks the producer.
         let batches = Arc::new(Mutex::new(batches));
         let note = &|result: anyhow::Result<()>| {
             if let Err(error) = result {
@@ -158,7 +158,8 @@ impl WritePhase<'_> {
         }
     }
 
-    /// Creates the missing indexes, aliases and dictionaries, unless a pattern limits the undo. False if one is refused.
+    /// Recreates the search indexes, aliases and dictionaries that the cluster lacks. With `--match`, it only reports them as missing.
+    /// Returns false if the cluster refuses to create any of them.
     fn restore_search_definitions(&self, writer: &mut Writer<'_>) -> anyhow::Result<bool> {
         let (SearchDefinitions { indexes, dictionaries }, mut all) =
             (SearchDefinitions::read(&self.state.engine)?, Vec::new());

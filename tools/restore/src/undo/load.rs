@@ -41,8 +41,8 @@ fn check_feature_level(key: &[u8], value: &[u8]) -> Result<(), RestoreError> {
     if level > LEVEL_MAX { Err(RestoreError::Level(level)) } else { Ok(()) }
 }
 
-/// Whether `op` writes a member record that does not belong to its key's current value. Such a record is invisible, unless a transaction commits the
-/// value that it belongs to.
+/// Whether `op` writes a collection's member record that is not part of the key's current value. A transaction may have written the record
+/// ahead of its commit. Clients cannot see the record unless that transaction commits the new value.
 fn may_write_staged_member(engine: &RocksEngine, op: &WriteOp) -> anyhow::Result<bool> {
     let Some(record) = op.key().filter(|key| key::is_users(key) && key::is_head(key) == Ok(false)) else {
         return Ok(false);
@@ -67,7 +67,7 @@ impl<'a> OldStateLoader<'a> {
     /// Copies the selected keys from a backup into `engine`. Returns the number of backup bytes read.
     pub(super) fn add_backup(&mut self, backup: &Manifest, engine: &RocksEngine) -> anyhow::Result<u64> {
         let mut spans = self.spans.clone();
-        // Read the feature level from the last range. With several ranges, that is the small metadata range.
+        // Read the cluster format version from the last range: the small metadata range, if there are several.
         let level = backup.ranges.last().map(|last| local::level_key(RangeId(last.range)));
         spans.extend(level.map(|key| key.clone()..[&key[..], &[0]].concat().into()));
         let (mut batch, mut batch_bytes, mut found_bytes, mut read_bytes) = (Vec::new(), 0, 0, 0);
@@ -127,7 +127,7 @@ impl<'a> OldStateLoader<'a> {
             }
             anyhow::Ok(())
         })?;
-        // Files may have been removed since the log was checked.
+        // Check again: archive files may have been deleted meanwhile.
         ensure!(
             replayed.end_ms >= moment.physical_ms(),
             "{moment} UTC is not archived: the log ends at {} UTC",

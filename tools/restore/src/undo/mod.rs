@@ -1,4 +1,4 @@
-//! `dstore undo`: brings keys back into a running cluster, as they were at an earlier moment.
+//! `dstore undo`: restores keys in a running cluster to the values that they had at an earlier time.
 //!
 //! ```text
 //! backup, archive ──load──> OldState, in a WorkDir ──apply──> dstore_import::undo::Writer ──> cluster
@@ -135,7 +135,7 @@ fn register_stop_signals() -> std::io::Result<Arc<AtomicBool>> {
 }
 
 impl Undo {
-    /// Brings the keys back.
+    /// Runs the undo: restores the selected keys in the running cluster to their state at the target time.
     ///
     /// # Errors
     ///
@@ -184,7 +184,8 @@ impl Undo {
         Ok(ExitCode::SUCCESS)
     }
 
-    /// Records the start time of this undo's first run, for reruns. Returns the time after which clients' writes must not be reverted.
+    /// Saves the time at which this undo was first started, so that a rerun after an interruption uses the same time. Returns the cutoff
+    /// for client writes: the undo must not revert any write made after it.
     fn record_first_run_start(&self, work: &WorkDir, now: Cutoff) -> anyhow::Result<Cutoff> {
         let began = work.read_start_time().unwrap_or(now);
         if !self.dry_run {

@@ -28,11 +28,13 @@ const NEWER_CHANGE_MARKER_PREFIX: &[u8] = &[0xfe];
 pub(super) struct OldState {
     pub(super) engine: RocksEngine,
     pub(super) moment: Cutoff,
-    /// The undo's start time. Values are read as of this time, so hash fields that have expired since the target time are left out.
+    /// The time at which the undo started. Reads of old values use it as the current time, and so omit the hash fields that have expired
+    /// since the undo's target time.
     now: Stamp,
     /// Whether the backup is of the running cluster, so that key versions can be compared.
     is_same_cluster: bool,
-    /// The key spans of newer FLUSHDB and FLUSHALL commands, which the undo must not revert.
+    /// The key spans that FLUSHDB or FLUSHALL has emptied after the `--keep-after` time, which defaults to the undo's start. The undo must
+    /// not restore keys in these spans.
     flushed: Mutex<BTreeSet<[Vec<u8>; 2]>>,
 }
 
@@ -41,8 +43,8 @@ impl OldState {
         OldState { engine, moment, now, is_same_cluster, flushed: Mutex::default() }
     }
 
-    /// Records a newer deletion, flush or stream write, so that the undo does not revert it. Other writes need no record, since they raise the key's
-    /// version.
+    /// Records a client's deletion, database flush or stream write that is too recent for the undo to revert. Other writes need no record,
+    /// because the undo detects them by the key's higher version.
     pub(super) fn record_newer_change(&self, change: ClientChange<'_>) -> anyhow::Result<()> {
         let is_stream = |record: Bytes| Head::decode(&record).is_ok_and(|head| head.kind == Kind::Stream);
         let data_key = match change {
@@ -133,7 +135,7 @@ impl OldState {
         }
         Ok(OldKey {
             kind: head.kind,
-            // Consumer groups do not change the version of a stream.
+            // A stream's version misses changes to its consumer groups.
             version: (self.is_same_cluster && head.kind != Kind::Stream).then_some(head.version),
             deadline_ms: head.expires_at_ms.map(|ms| i64::try_from(ms).unwrap_or(i64::MAX)),
             bytes,

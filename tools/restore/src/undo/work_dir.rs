@@ -28,7 +28,7 @@ impl WorkDir {
         fs::create_dir_all(&root)?;
         let about = fs::symlink_metadata(&root)?;
         ensure!(about.is_dir() && about.uid() == user, "{} is no directory of this user", root.display());
-        // Lock the parent, so that another undo cannot delete the new directory as abandoned before it is locked.
+        // Lock the parent until the new directory has its own lock, or another undo could delete that directory as abandoned.
         let turn = File::open(&root)?;
         turn.lock()?;
         for entry in fs::read_dir(&root)? {
@@ -61,7 +61,7 @@ impl WorkDir {
     }
 
     pub(super) fn remove_start_time(&self) {
-        // The error is ignored: with a stale start time, a later undo only leaves more keys alone, and says so.
+        // Ignore errors: a stale start time only makes a later undo skip more keys, and that undo reports it.
         let _ = fs::remove_file(self.start_time_path());
     }
 }

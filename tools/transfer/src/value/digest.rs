@@ -7,9 +7,11 @@ use dstore_rdb::{Element, Kind, RdbError, StreamPart};
 
 use crate::types::vector_set::VectorSetDecoder;
 
-/// Fields that expire within this time of a comparison may be gone on one side only.
+/// A digest tracks hash fields separately if they expire within this time of a comparison. Such a field may already have expired in only
+/// one of the two compared copies.
 const EXPIRES_SOON_MS: i64 = 600_000;
-/// Fields that expire within `EXPIRES_SOON_MS` are summed in time buckets of this width, which bounds the size of a digest.
+/// The width of the time buckets for hash fields that expire within `EXPIRES_SOON_MS`. A digest keeps only one sum of hashes per bucket,
+/// which bounds its size.
 const EXPIRY_BUCKET_MS: i64 = 100;
 
 /// An incremental hash of a value's elements.
@@ -21,17 +23,17 @@ pub struct Digest {
     sequence: u64,
     /// The sum of the hashes of the unordered elements.
     sum: u64,
-    /// The sums of the hashes of fields that expire soon, by the start of their time bucket.
+    /// The fields that expire soon, grouped into buckets by expiry time. Maps each bucket's start time to the sum of its fields' hashes.
     expiring: BTreeMap<i64, u64>,
     /// The reference time for `EXPIRES_SOON_MS`. It must be equal in digests that are compared.
     now_ms: i64,
-    /// Maps a field's stored expiry time to the time that is hashed.
+    /// Converts a hash field's stored expiry time to the expiry time that goes into the digest.
     deadline: fn(i64) -> i64,
     /// The hashes of the names of the stream's current consumer group and consumer. `consumer` is `None` for an empty name.
     group: u64,
     consumer: Option<u64>,
     vectors: u64,
-    /// The first element of a vector set, as long as no element has attributes.
+    /// The name of a vector set's first element. It becomes `None` once any element with attributes is added.
     element_without_attributes: Option<Vec<u8>>,
 }
 
@@ -52,7 +54,7 @@ impl Digest {
         }
     }
 
-    /// The type of the value. None if there is no value, or nothing is left of it at `time_ms`.
+    /// The type of the value. Returns `None` if there is no value, or if the value is a hash whose fields have all expired by `time_ms`.
     pub fn kind_at(&self, time_ms: i64) -> Option<Kind> {
         self.kind.filter(|kind| *kind != Kind::Hash || self.content_hashes_at(time_ms) != (0, 0))
     }
@@ -95,8 +97,8 @@ impl Digest {
         }
     }
 
-    /// Adds a part of a module's value, in any order. The value counts as a string, since [`Kind::Module`] stands for the types that the
-    /// cluster lacks.
+    /// Adds one part of a Redis module's value to the digest; the order of the parts does not matter. The digest records the type as a
+    /// string, because [`Kind::Module`] is reserved for types that the cluster does not support.
     pub fn add_module_part(&mut self, part: impl Hash) {
         self.add_unordered(Kind::String, part);
     }
@@ -124,7 +126,8 @@ impl Digest {
         self.vectors
     }
 
-    /// The name of an element, if the value is a vector set without any attributes.
+    /// Returns the name of the first element, if the value is a vector set in which no element has attributes. Import queries the server
+    /// with this name, to detect attributes that DUMP has omitted.
     pub fn element_without_attributes(&self) -> Option<&[u8]> {
         self.element_without_attributes.as_deref()
     }
@@ -134,8 +137,8 @@ impl Digest {
         self.add_ordered(Kind::Stream, (id, name, value));
     }
 
-    /// Adds a part of a stream. Timestamps, counts of read entries and consumers without pending entries are ignored, because a source does not
-    /// replicate them all.
+    /// Adds a part of a stream to the digest. The digest ignores timestamps, `entries-read` counters, and consumers that have no pending
+    /// entries, because an import's source server does not replicate all of this state.
     fn add_stream(&mut self, part: StreamPart<'_>) {
         match part {
             StreamPart::Node(node) => {

@@ -1,4 +1,5 @@
-//! The operations on a value. Each looks up the code for the value's type in the table in [`types`], so no type can be left out.
+//! Reads, writes and digests a single value. Each operation finds its type-specific code in one table in [`types`], so no operation can
+//! miss a type.
 
 pub mod digest;
 pub mod module_value;

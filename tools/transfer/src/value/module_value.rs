@@ -39,7 +39,8 @@ fn decoder_for(start: &[u8]) -> Option<&'static ModuleDecoder> {
         .find(|decoder| (decoder.matches_prefix)(start))
 }
 
-/// Whether a value that begins with these bytes has to be buffered for [`decode`].
+/// Whether `start` begins a supported module value, and is still within the size limit. If so, the caller must buffer the whole value for
+/// [`decode`].
 pub fn matches_prefix(start: &[u8], string_bytes_max: usize) -> bool {
     start.len() <= string_bytes_max + JSON_OVERHEAD_BYTES_MAX && decoder_for(start).is_some()
 }

@@ -15,7 +15,7 @@ use crate::pieces::{CommandBuilder, CommandSink};
 use crate::reply::parse_string;
 use crate::{module_value, types};
 
-/// Every node accepts arguments of this size.
+/// The lowest possible limit on the size of a command argument. Every node accepts arguments up to this size, whatever its configuration.
 pub const VALUE_LIMIT_BYTES_MIN: usize = 1 << 20;
 /// An upper bound on the length of any string that a node stores.
 pub const STRING_BYTES_MAX: usize = 1 << 30;
@@ -51,7 +51,8 @@ pub trait BackupReader {
 pub struct OldKey {
     /// The type of the old value.
     pub kind: head::Kind,
-    /// The key's old version, if an equal version in the cluster proves an equal value.
+    /// The key's version at the target time. If the live key has the same version, its value is unchanged. `None` if versions cannot prove
+    /// that: for a stream, or for a backup of another cluster.
     pub version: Option<u64>,
     /// When the key expires, in milliseconds since the Unix epoch.
     pub deadline_ms: Option<i64>,
@@ -85,7 +86,7 @@ impl OldValue<'_> {
         self.old.bytes > types::transfer_ops_for(self.old.kind).small_bytes_max.unwrap_or(payload_bytes_max as u64)
     }
 
-    /// Whether the cluster can return a value of this type without DUMP.
+    /// Whether a value of this type can be read from the cluster by commands other than DUMP, such as HSCAN.
     pub fn supports_paged_reads(&self) -> bool {
         types::transfer_ops_for(self.old.kind).has_pages
     }
@@ -97,7 +98,7 @@ impl OldValue<'_> {
 
     fn decode_module(&self) -> anyhow::Result<Option<Box<dyn ModuleValue>>> {
         let Some(payload) = self.dump_payload()? else { return Ok(None) };
-        // The RDB version and the checksum follow the value.
+        // Strip the DUMP trailer: RDB version and checksum.
         let (value, _) = payload.split_last_chunk::<10>().context("a payload is cut short")?;
         module_value::decode(value, STRING_BYTES_MAX)?.context("a value has an unknown form").map(Some)
     }

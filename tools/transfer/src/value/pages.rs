@@ -13,7 +13,8 @@ use crate::types;
 const PAGE_ELEMENTS_MAX: usize = 1024;
 pub(crate) const PAGE_BYTES: usize = 1 << 20;
 
-/// A connection to the cluster that reconnects after network failures. It is a trait because the client is in a crate above this one.
+/// A connection to the cluster, which reconnects after network failures. This is a trait because the client that implements it is in a
+/// crate that depends on this one.
 pub trait PageSource {
     /// Runs a read-only command. Retries after a transient error reply, and fails on a permanent one.
     fn call(&mut self, command: &Command) -> anyhow::Result<Reply>;

@@ -11,7 +11,7 @@ use dstore_rdb::{
 use crate::command::{Command, Key};
 use crate::command_file::CommandFile;
 
-/// A command takes no more elements beyond these limits on its arguments and bytes.
+/// The limits on the argument count and the size of one generated command. Elements that do not fit go into the next command.
 const COMMAND_ARGS_MAX: usize = 1000;
 const COMMAND_BYTES_MAX: usize = 128 << 10;
 
@@ -27,8 +27,9 @@ pub struct CommandBuilder {
     stream: Option<StreamCommandBuilder>,
 }
 
-/// A large stream under construction. RESTORE first creates it with only its consumer groups, since no other command creates a pending entry whose
-/// message was deleted. The entries are added afterwards. The groups come last in an RDB, so the entries are buffered on disk.
+/// Builds the commands that create a large stream: a RESTORE with only the consumer groups, and then commands that add the entries. RESTORE
+/// is needed because no other command can create a pending entry whose message was deleted. An RDB stores the groups after the entries, so
+/// the builder buffers the entries on disk.
 struct StreamCommandBuilder {
     entries: CommandFile,
     writer: ValueWriter,

@@ -19,7 +19,8 @@ use crate::commit::queue::QueueId;
 use crate::commit::transaction::{Event, Transaction};
 use crate::evaluation::{BatchRequests, Evaluation, EvaluationRequest, MemberResult, Regroup};
 
-/// A batch is slow after one retry interval, plus one per this many commands. On a saturated node, a large batch takes long without any fault.
+/// A batch counts as slow after one retry interval, plus one more interval for each group of this many commands. Large batches get more
+/// time because, on a saturated node, they take long even when nothing has failed.
 const COMMANDS_PER_RETRY_INTERVAL: usize = 64;
 const SLOW_BATCH_INTERVALS_MAX: usize = 4;
 
@@ -33,7 +34,7 @@ pub(in crate::commit) struct BatchMember {
     pub(in crate::commit) refusals: u32,
     /// The number of failed scatter-gather attempts of this read.
     pub(in crate::commit) rounds: u32,
-    /// Whether the request exceeded the limits of a batch even when it was alone in it.
+    /// Whether the request is too expensive to batch: a batch that held only this request still exceeded the limits.
     pub(in crate::commit) is_long: bool,
     /// Whether the request must not share a batch with the requests before it.
     pub(in crate::commit) begins_batch: bool,
@@ -41,7 +42,7 @@ pub(in crate::commit) struct BatchMember {
     pub(in crate::commit) has_left: bool,
     /// Until this time the request waits for others to share its batch, instead of starting one.
     pub(in crate::commit) delayed_until: Time,
-    /// A key of this request that the batch's try-lock found locked, with the key's range.
+    /// If the batch could not try-lock one of this request's keys because another transaction holds it: the range and the key.
     pub(in crate::commit) taken: Option<(RangeId, Bytes)>,
 }
 
@@ -163,7 +164,8 @@ impl BatchClient {
         }
     }
 
-    /// Handles a try-lock that got only some keys: the batch goes on without the requests whose keys are locked by others.
+    /// Handles a leader's answer that it could try-lock only some of the batch's keys. The requests that need the other keys are postponed,
+    /// and the batch continues without them.
     fn handle_partial_try_lock(
         &mut self,
         range: RangeId,

@@ -27,7 +27,8 @@ use crate::evaluation::{Evaluation, EvaluationRequest};
 #[derive(Debug)]
 pub(super) struct BlockingClient {
     pub(super) single: UnbatchedClient,
-    /// If the command was forwarded: the range that it went to, and that leader's permission to commit it.
+    /// Set if the command was forwarded. Holds the range that the command was forwarded to, and the ticket with which that range's leader
+    /// permits the command to commit.
     forwarded: Option<(RangeId, Ticket)>,
     /// When the command times out.
     until: Time,
@@ -59,7 +60,8 @@ impl BlockingClient {
         }
     }
 
-    /// Takes over the commit permission and the timeout reply of a forwarded command whose first, batched attempt found no data.
+    /// Continues a forwarded command that first ran in a batch and found no data. `forwarded` holds the leader's permission to commit the
+    /// command, and `nothing` is the reply to send if the command times out.
     pub(super) fn with_batched_attempt(self, forwarded: Option<(RangeId, Ticket)>, nothing: Done) -> BlockingClient {
         BlockingClient { forwarded, nothing: Some(nothing), ..self }
     }
@@ -151,7 +153,7 @@ impl BlockingClient {
         context: &mut Context<'_>,
     ) {
         let (keys, mut wait) = self.begin_wait(transaction, context);
-        // Despite an error reply, the source of a BLMOVE may have data, so the leaders must check.
+        // A BLMOVE can fail although its source has data, so the leaders must check the keys for data.
         wait.is_unchecked = matches!(evaluation.done[0], Done::Reply(Reply::Error(_)))
             && self.single.request.batch.blocking_pop().is_some();
         for (participant, (locks, part)) in participants.iter().zip(evaluation.parts.values_mut()) {
@@ -169,8 +171,8 @@ impl BlockingClient {
         }
     }
 
-    /// Whether the client only has to rejoin the wait queues, after a split, a merge or a leader change. Running its
-    /// command again could steal an earlier client's element.
+    /// Whether the client should rejoin the wait queues without running its command again, after a split, a merge or a leader change.
+    /// Running the command could pop an element that is due to a client that has waited longer.
     fn only_needs_requeue(&self, context: &Context<'_>) -> bool {
         let BlockingClient { has_found_nothing, was_woken, until, .. } = *self;
         has_found_nothing
@@ -213,7 +215,8 @@ impl BlockingClient {
         })
     }
 
-    /// Makes the transaction idle. Returns the awaited encoded keys, and a template for the Wait of each range.
+    /// Makes the transaction idle while its client waits for data. Returns the encoded keys to wait on, and a template for the `Wait`
+    /// message to each range's leader.
     fn begin_wait(&mut self, transaction: &mut Transaction, context: &mut Context<'_>) -> (Vec<Bytes>, Wait) {
         let command = self.single.request.batch.waiting_command().expect("it has found nothing");
         transaction.locking.release_wait_queue_priority(&mut context.outbox);

@@ -18,7 +18,8 @@ use crate::commit::outbox::Outbox;
 use crate::commit::transaction::{Event, StallCause, Transaction};
 use crate::evaluation::{Evaluation, FeedRead};
 
-/// Drives a `KV.WATCH ... FROM`: catches up with the leaders, then replies or blocks for new changes.
+/// Drives a `KV.WATCH ... FROM` request. It first makes sure that its read includes every change that the leaders have acknowledged, and
+/// then replies or blocks for new changes.
 #[derive(Debug)]
 pub(super) struct FeedClient {
     pub(super) blocking: BlockingClient,
@@ -73,8 +74,8 @@ impl FeedClient {
             }
             Event::Timeout if is_behind => transaction.begin_attempt(context),
             Event::Reshaped { is_void } => {
-                // Start over: after a split, the target version may come from the parent range, which lacks the child's
-                // later changes.
+                // Start over: the target version may be too low, since a range that has split does not see later changes to the keys it
+                // gave up.
                 self.following = FeedCatchUp::default();
                 self.blocking.handle(Event::Reshaped { is_void: is_void || is_behind }, transaction, context);
             }
@@ -122,11 +123,11 @@ enum FeedAction {
     AwaitPrepared,
 }
 
-/// A change feed reader's progress in catching up. It asks each leader for its last version, and waits until all ranges
-/// reach the highest (`goal`).
+/// Tracks whether a `KV.WATCH` read includes all acknowledged changes yet. The reader asks each leader for its latest version, and waits
+/// until every range has reached the highest of these versions (`goal`).
 #[derive(Debug, Default)]
 struct FeedCatchUp {
-    /// The id of the FeedEnd messages, which ask for each range's last version; none before they are sent.
+    /// The id of the `FeedEnd` messages, which ask each range's leader for its latest version. It is `None` until these messages are sent.
     id: Option<Id>,
     /// The ranges that have not reported their last version yet.
     pending: Vec<RangeId>,
@@ -137,8 +138,8 @@ struct FeedCatchUp {
 }
 
 impl FeedCatchUp {
-    /// Asks the read's ranges for their last versions, then tells the lagging ones to reach the highest. Returns the
-    /// reader's next action.
+    /// Takes the next step in catching up, and returns what the reader should do next. It first asks each range in `read` for its latest
+    /// version, and then tells the lagging ranges to advance to the highest of these versions.
     fn advance(
         &mut self,
         read: &FeedRead,
@@ -146,7 +147,7 @@ impl FeedCatchUp {
         name: TransactionName,
         outbox: &mut Outbox<'_>,
     ) -> FeedAction {
-        // A remote read may reveal a split or a merge before the coordinator hears of it.
+        // Start over if the ranges changed: a remote read may be the first sign of a split or merge.
         let asked = Vec::from_iter(read.ranges.iter().map(|(range, state)| (*range, state.generation)));
         if asked != self.asked {
             *self = FeedCatchUp { asked, ..FeedCatchUp::default() };

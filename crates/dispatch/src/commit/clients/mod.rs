@@ -1,5 +1,5 @@
-//! The *clients* of a [`Transaction`]: one driver for each kind of request. Each handles the [`Event`]s, picks the next step, and answers its
-//! requests.
+//! The drivers of a [`Transaction`], also called its *clients*, with one type for each kind of request. A driver handles the transaction's
+//! [`Event`]s, picks the next step, and sends the replies.
 //!
 //! [`UnbatchedClient`] has the default reaction to each event. The drivers for blocking commands, `KV.WATCH`, searches and `KV.BACKUP
 //! POINT` handle the events that they treat differently, and delegate the rest to `UnbatchedClient`.
@@ -112,7 +112,7 @@ impl ActiveTransaction {
         ActiveTransaction::new(transaction, client(UnbatchedClient { request, is_long }, timeout))
     }
 
-    /// The transaction for one attempt of these requests, of which there is at least one.
+    /// Creates a transaction that makes one attempt to run `members` as a batch. `members` must not be empty.
     pub(super) fn for_batch(
         now: Time,
         name: TransactionName,
@@ -156,8 +156,7 @@ impl ActiveTransaction {
         let transaction = &mut self.transaction;
         while let Some(event) = transaction.poll_event() {
             match &mut self.client {
-                // Fail instead of retrying: taking a consistent backup position locks all keys, and the backup can use
-                // another node.
+                // This node's replica lags. Fail, because each retry would lock all keys again, and the backup can ask another node.
                 TransactionDriver::Point(_) if matches!(event, Event::Lagged) => {
                     transaction.fail("TRYAGAIN this node does not have all data yet")
                 }
@@ -239,7 +238,8 @@ impl ActiveTransaction {
         self.was_woken() && !self.may_be_served_by_batch()
     }
 
-    /// Registers a blocking command with the leaders after its batch. Its keys may have changed since, so the leaders check them again.
+    /// Registers a blocking command in the leaders' wait queues, after it ran in a batch and found no data. The leaders check the command's
+    /// keys again, because data may have arrived since then.
     pub(super) fn begin_wait(&mut self, context: &mut Context<'_>) {
         if let TransactionDriver::Blocking(blocking) = &mut self.client {
             self.transaction.timer = context.now + context.interval;
@@ -247,14 +247,14 @@ impl ActiveTransaction {
         }
     }
 
-    /// Resumes a blocked client after the batch that would have served it has failed. It may have missed wake-ups
-    /// meanwhile, so it renews its waits.
+    /// Resumes a blocked client after the batch that tried to pop an element for it has failed. The client renews its entries in the
+    /// leaders' wait queues, because it may have missed a wake-up while suspended.
     pub(super) fn resume_wait(&mut self, context: &mut Context<'_>) {
         blocking::renew_wait_queue_entries(&mut self.transaction, context);
     }
 
-    /// Refuses a forwarded command that the leader no longer permits to commit. If its Prepares are already sent, that
-    /// leader's vote decides instead.
+    /// Refuses a forwarded command after the leader has revoked its permission to commit. Does nothing if the Prepare messages are already
+    /// sent, because that leader's vote then decides the outcome.
     pub(super) fn cancel_forwarded(&mut self, context: &mut Context<'_>) {
         if let TransactionDriver::Blocking(blocking) = &self.client
             && !self.transaction.is_voting()

@@ -101,8 +101,8 @@ impl SearchClient {
             Some(context.shared_snapshots.join_next_snapshot(&self.keys, transaction.name(), &transaction.work));
     }
 
-    /// Resumes the search when its snapshot's transaction has ended. Ignores a snapshot that only an earlier request of
-    /// this connection waited for.
+    /// Resumes the search after the attempt to take its shared snapshot has ended. Does nothing if `ended` is a different snapshot, which
+    /// an earlier request on the same connection asked for.
     pub(super) fn handle_shared_snapshot(
         &mut self,
         ended: &SnapshotClient,
@@ -154,8 +154,8 @@ impl SearchClient {
         }
     }
 
-    /// Adds an evaluation's reads to `keys`. Searches share a snapshot only if their key sets are equal, so keys within the searched spans are
-    /// omitted.
+    /// Adds the keys that an evaluation has read to `keys`. Single keys inside the searched spans are left out: the spans already cover
+    /// them, and searches can share a snapshot only if their key sets are equal.
     fn add_read_keys(&mut self, evaluation: &Evaluation) {
         if evaluation.searched.is_empty() || !only_reads(evaluation) {
             self.keys = KeySet::default();

@@ -82,8 +82,8 @@ impl SnapshotClient {
         }
     }
 
-    /// Asks the snapshot rate limiter for permission to block writers. All nodes use the one at the leader of the
-    /// index's first key.
+    /// Asks the rate limiter for permission to take a snapshot, which blocks writers. All nodes ask the same limiter: the one on the node
+    /// that leads the range with the index's first key.
     fn request_snapshot_permit(&mut self, transaction: &mut Transaction, context: &mut Context<'_>) {
         let start = self.snapshot.keys.spans().first().map_or(&[][..], |span| &span.start);
         let (range, id) = (context.outbox.ranges.target_range_for_key(start), context.outbox.next_transaction_id());

@@ -34,7 +34,8 @@ impl Transaction {
         if !dstore_wire::planted!(context.commits, KeepHoldsWhileQueued) {
             self.locking.handle_lock_stalled(range, &mut context.outbox);
         }
-        // Metadata changes run one at a time. Without a fixed deadline, a client that gives up and retries would queue behind its own requests.
+        // The client has probably given up, so do not extend the deadline: metadata changes run one at a time, and its retry would queue
+        // behind this one.
         if self.changes_metadata && self.is_half_closed {
             self.obstacle = StallCause::Queue;
             self.deadline = self.first_item().arrived + context.request_timeout;
@@ -43,7 +44,8 @@ impl Transaction {
         }
     }
 
-    /// Extends the deadline of a metadata change after each participant's answer, because the change waits for two commits in every range.
+    /// Extends the deadline of a metadata change (scripts, functions, indexes, users or settings) whenever a participant answers. Such a
+    /// change needs more time because it waits for two Raft commits in every range.
     pub(super) fn extend_commit_deadline(&mut self, context: &Context<'_>) {
         if let Phase::Voting(id) = self.phase
             && self.changes_metadata

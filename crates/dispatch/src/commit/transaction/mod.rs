@@ -1,4 +1,4 @@
-//! [`Transaction`]: evaluates work over several ranges and commits it, through as many attempts as that takes.
+//! [`Transaction`]: executes commands whose keys lie in several ranges, and commits their writes atomically, retrying as needed.
 //!
 //! ```text
 //!  Locking ──> Evaluating ──> Validating, or Voting ──> confirmed
@@ -86,7 +86,8 @@ pub(super) enum Event {
     Obstructed(StallCause),
     /// The attempt has waited too long for a lagging local replica. Next: [`Transaction::back_off`].
     Lagged,
-    /// A range has split or merged. If that invalidates the attempt (`is_void`), next: [`Transaction::begin_attempt`].
+    /// A range has split or merged. `is_void` is true if this invalidates the current attempt, and the driver then calls
+    /// [`Transaction::begin_attempt`].
     Reshaped { is_void: bool },
     /// The transaction has failed without changing anything, and this is its reply.
     Failed(Done),
@@ -198,7 +199,7 @@ impl Transaction {
         matches!(self.phase, Phase::Evaluating { .. } | Phase::Validating { .. }) && self.evaluation.is_none()
     }
 
-    /// Whether the transaction has no evaluation under way, and will ask for one.
+    /// Whether the transaction is backing off or taking locks, and so has yet to execute the commands of its next attempt.
     pub(super) fn is_between_attempts(&self) -> bool {
         matches!(self.phase, Phase::Backoff | Phase::Locking(_))
     }
@@ -297,7 +298,8 @@ impl Transaction {
             EvaluationStatus::Regroup(how) => self.emit(Event::Regroup(how)),
             EvaluationStatus::Unavailable => self.emit(Event::Obstructed(StallCause::Replicas)),
             EvaluationStatus::Unreachable(range) => {
-                // Waiting for an unresponsive leader is no progress. Undo the deadline's extensions, unless execution itself was slow.
+                // Waiting for an unresponsive leader must not extend the deadline. Restore the earlier one, unless execution itself was
+                // slow.
                 let (began, deadline) = self.before_evaluation;
                 if context.now.since(began) < context.election_timeout * 2 {
                     self.deadline = self.deadline.min(deadline);
@@ -308,7 +310,7 @@ impl Transaction {
             }
             // The evaluation has restarted on a new snapshot, so the earlier validation does not count.
             EvaluationStatus::Frozen(_) if is_validated => self.phase = Phase::Evaluating { is_long: true },
-            // The locks were released while the commands waited for a thread. Without them, the attempt would conflict again.
+            // Start over: the locks were released while the commands waited for a thread, so this attempt would conflict again.
             EvaluationStatus::Frozen(_)
                 if matches!(self.phase, Phase::Evaluating { is_long: false })
                     && self.locking.lock_request_number() == 0
@@ -338,7 +340,8 @@ impl Transaction {
         }
     }
 
-    /// Checks that all participants have leaders and that no conflict is known. Replicates large values first, if there are any.
+    /// Checks that an attempt is worth sending to the leaders: every participating range must have a leader, and this node must know of no
+    /// conflict. If the attempt writes large values, they are replicated before the conflict check.
     pub(super) fn precheck_evaluation(&mut self, mut evaluation: Box<Evaluation>, context: &mut Context<'_>) {
         let participants = evaluation.parts.keys().map(|range| context.outbox.ranges.participant(*range).ok_or(*range));
         let participants: Vec<Participant> = match participants.collect() {
@@ -350,7 +353,8 @@ impl Transaction {
             return self.begin_staging_large_values(evaluation, context);
         }
         let lock_number = self.locking.lock_request_number();
-        // A metadata change left in doubt would block all later ones. So it first takes unreplicated locks, which show that all leaders answer.
+        // A metadata change takes unreplicated locks first, to check that all leaders answer. If it were left in doubt, it would block all
+        // later changes.
         let locks_all = evaluation.parts.values().any(|(_, part)| part.assumptions.changes_metadata);
         self.changes_metadata = locks_all;
         if let Some(keys) =
@@ -360,7 +364,8 @@ impl Transaction {
             return self.report_refusal(Refusal { why: None, keys }, context);
         }
         self.locking.release(&participants, &mut context.outbox);
-        // Reply only after the commit is applied: nodes read users and settings without checking locks, and applying sends tracking invalidations.
+        // These writes reply only once applied: nodes read users and settings without checking locks, and tracking invalidations are sent
+        // on apply.
         let flushes = evaluation.parts.values().any(|(locks, _)| !locks.writes.spans().is_empty());
         evaluation.set_participant_flags(locks_all || flushes || self.work.is_tracking(), false);
         for (_, part) in evaluation.parts.values_mut() {
@@ -393,7 +398,7 @@ impl Transaction {
 
     /// `Some` if this node already knows that a leader would refuse the evaluation. The list of conflicting keys may be empty.
     fn predicted_conflict(&self, evaluation: &mut Evaluation, context: &Context<'_>) -> Option<Vec<Bytes>> {
-        // Where this transaction holds a lock, ignore the locks of prepared transactions: this node's view of them may be stale.
+        // Predict no conflict in a range that this transaction has locked: this node's view of prepared transactions' locks may be stale.
         let is_unlocked = |range: &RangeId| match self.locking.is_for_batch() {
             true => !self.locking.has_request_in_range(*range),
             false => self.locking.lock_request_number() == 0,
@@ -406,7 +411,8 @@ impl Transaction {
         })
     }
 
-    /// Begins to replicate large values before the Prepare. Only locks protect them from garbage collection, so an attempt without locks is retried.
+    /// Begins to replicate the transaction's large values before its Prepare. Only the transaction's locks keep these values from being
+    /// garbage-collected, so an attempt that lacks the locks is refused and retried with them.
     fn begin_staging_large_values(&mut self, mut evaluation: Box<Evaluation>, context: &mut Context<'_>) {
         let is_locked = self.locking.lock_request_number() != 0 && self.locking.covers(&evaluation);
         let staged = evaluation.staged.take().filter(|staged| !staged.portions.is_empty() && is_locked);
@@ -530,7 +536,8 @@ impl Transaction {
         self.emit(Event::Refused(refusal));
     }
 
-    /// Prepares the next attempt so that it avoids a refusal, or fails if no attempt can.
+    /// Retries after a refusal, adapting the next attempt to the reason: for example, it takes locks after a conflict. Fails the
+    /// transaction if a retry cannot help.
     pub(super) fn retry(&mut self, refusal: Refusal, context: &mut Context<'_>) {
         match refusal.why {
             Some(RefusalReason::Stalled(range)) => {
@@ -553,8 +560,8 @@ impl Transaction {
             }
             Some(RefusalReason::Busy(range)) => {
                 mark!(TransactionBusy);
-                // Retry with locks: an overloaded leader still admits a Prepare that holds them. Otherwise other large transactions could starve this
-                // one.
+                // Retry with locks, so that other large transactions cannot starve this one: an overloaded leader still accepts a Prepare
+                // from a lock holder.
                 self.evaluation
                     .iter()
                     .for_each(|evaluation| self.locking.add_wanted_locks(evaluation, &context.outbox));
@@ -564,7 +571,7 @@ impl Transaction {
                 mark!(TransactionInDoubt);
                 self.emit(Event::Obstructed(StallCause::InDoubt(in_doubt)));
             }
-            // Treat these as conflicts. The drivers that can get `Observed` or `Dismissed` have handled them before.
+            // Treat these as conflicts. A driver that expects `Observed` or `Dismissed` handles it before calling `retry`.
             None | Some(RefusalReason::Observed(()) | RefusalReason::Dismissed(_)) => {
                 mark!(TransactionHolds);
                 self.evaluation
@@ -615,7 +622,7 @@ impl Transaction {
             {
                 self.emit(Event::Lagged)
             }
-            // A metadata change releases its locks even after its long evaluation has begun, because they block all clients.
+            // A metadata change's locks block all clients, so release them even if its commands already run on another thread.
             &Phase::Evaluating { is_long }
                 if (!is_long || self.changes_metadata) && self.is_evaluation_stuck(context) =>
             {
@@ -645,7 +652,8 @@ impl Transaction {
         self.emit(Event::Failed(Done::Reply(Reply::error(error.to_owned()))));
     }
 
-    /// Ends a confirmed transaction, and returns its evaluation. `requests`: the work of each client that it answers.
+    /// Ends a transaction that the range leaders have confirmed, and returns its evaluation. `requests` holds the commands of each client
+    /// that the transaction serves, and is used for statistics.
     pub(super) fn finish_and_take_evaluation<'a>(
         &mut self,
         has_written: bool,
@@ -675,7 +683,8 @@ impl Transaction {
         self.versions.get(name).copied()
     }
 
-    /// Ends the attempt, and gives up a woken client's priority over the other blocked clients.
+    /// Ends the current attempt. If the transaction runs a blocking command that was woken, the command also gives up its priority over the
+    /// other blocked clients.
     pub(super) fn end(&mut self, context: &mut Context<'_>) {
         self.end_attempt(context);
         self.locking.release_wait_queue_priority(&mut context.outbox);

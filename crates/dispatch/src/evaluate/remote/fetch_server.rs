@@ -40,8 +40,8 @@ const PIN_TTL_ELECTION_TIMEOUTS: u32 = 3;
 pub(crate) enum FetchServerOutput {
     /// Send this response to the node that asked for it.
     Page(Page),
-    /// Send this response, which was read for `KV.BACKUP POINT`. The range's state stays as read until the node handles
-    /// further input.
+    /// Send this response to a remote read made for `KV.BACKUP POINT`. The range remains in the state that was read until the node handles
+    /// its next input.
     Point(Page),
     /// Run this job on another thread.
     Job(Job<JobDone>),
@@ -50,7 +50,7 @@ pub(crate) enum FetchServerOutput {
 /// A snapshot of the node's storage engine.
 struct PinnedView {
     data: Box<dyn Reader + Send + Sync>,
-    /// The applied index of each range that the node led.
+    /// The applied log index of each range that this node led when the snapshot was taken.
     applied: BTreeMap<RangeId, u64>,
     _counted: Arc<()>,
 }
@@ -61,7 +61,7 @@ struct PinnedRangeState {
     frozen: Arc<PinnedView>,
     ownership: Arc<Ownership>,
     state: State,
-    /// The prepared transactions whose outcome is known. Empty if the state is kept for later fetches.
+    /// The prepared transactions that are known to have committed or aborted. This is empty if the snapshot is retained for later fetches.
     decided: DecidedTransactions,
     shard_executor: ShardExecutor,
 }
@@ -125,7 +125,7 @@ impl FetchServer {
         self.handle_pin(now, Pin { subject: fetch.subject, is_needed: true });
         let name = (transaction_and_range(fetch.subject), fetch.number);
         match self.open.get(&name) {
-            // Do not report the fetch as pending, which counts as progress: the range may lack a quorum.
+            // Stay silent: the requester takes "pending" as progress, but the range may lack a quorum.
             Some(FetchWait::Entries) => None,
             Some(FetchWait::Turn | FetchWait::Thread) => Some(Page { is_pending: true, ..refusal_response(&fetch) }),
             None if self.open.len() + self.pins.len() >= FETCHES_MAX => Some(refusal_response(&fetch)),
@@ -164,13 +164,13 @@ impl FetchServer {
         }
     }
 
-    /// Time until [`FetchServer::poll`] has work.
+    /// Returns zero if [`FetchServer::poll`] has queued fetches to try now, and `Duration::MAX` otherwise.
     #[inline]
     pub(crate) fn poll_timeout(&self) -> Duration {
         if self.due > 0 { Duration::ZERO } else { Duration::MAX }
     }
 
-    /// Works on the fetches until there is an action.
+    /// Processes queued fetches until one produces an output for the node: a response to send or a job to run.
     ///
     /// # Errors
     ///
@@ -212,8 +212,8 @@ impl FetchServer {
     ) -> Result<Result<FetchServerOutput, FetchWait>, NodeError> {
         let (range, refused) = (fetch.subject.range, || Ok(Ok(FetchServerOutput::Page(refusal_response(fetch)))));
         let pin = (Id { number: fetch.pinned_by.unwrap_or(fetch.subject.id.number), ..fetch.subject.id }, range);
-        // Writers are blocked while searches pin a snapshot, so that fetch does not wait for a thread. Other fetches do, to notice a
-        // stalled disk while they can still release their locks.
+        // A fetch that only pins a search snapshot holds up writers, so it skips the wait for a thread. Others wait, to detect a stalled
+        // disk while they can still release their locks.
         let is_empty = fetch.keys.is_empty() && fetch.scans.is_empty();
         let only_pins = fetch.purpose == Some(Purpose::SharedSnapshot(())) && is_empty && !self.pins.contains_key(&pin);
         if (is_cold || fetch.pins) && !only_pins && !self.has_thread_for(fetch) {

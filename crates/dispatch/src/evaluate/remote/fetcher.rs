@@ -17,8 +17,8 @@ use super::fetched_records::FetchedRecords;
 use crate::evaluate::misses::{RangeMisses, record_bytes};
 use crate::evaluate::source::Location;
 
-/// After this many fetches, the leader is asked to keep a snapshot for the following ones. That costs it a copy of its
-/// write buffer.
+/// After this many fetches, the fetcher asks the range's leader to pin a snapshot for all further fetches. Pinning is put off because it
+/// costs the leader a copy of its write buffer.
 const UNPINNED_FETCHES_MAX: u64 = 6;
 
 /// A fetch fails if the leader is silent for more than this many ticks.
@@ -98,7 +98,7 @@ impl Fetcher {
         } else if !self.fetch.pins {
             (self.excerpt, self.fetch.pins) = (None, self.fetch.number >= UNPINNED_FETCHES_MAX);
         }
-        // Always pin a snapshot for a remote search, which costs too much to be repeated with each fetch.
+        // Always pin a snapshot for a remote search. Otherwise each later fetch would repeat the costly search.
         self.fetch.pins |= wanted.keys.keys().next_back().is_some_and(|key| key.starts_with(&SHARD_REQUEST_PREFIX));
         self.keys.extend(wanted.keys);
         self.scans.extend(wanted.scans.into_iter().map(|(scan, _)| scan));
@@ -165,7 +165,7 @@ impl Fetcher {
     /// Counts a tick without an answer. Returns the fetch if it must be resent.
     pub(super) fn tick(&mut self, leader: Option<NodeId>, page_bytes: u64) -> Option<Fetch> {
         let Phase::Sent { silent_ticks } = self.phase else { return None };
-        // A leader change fails the fetch only if nothing was fetched yet, because a pinned snapshot outlasts the term.
+        // A leader change fails the fetch only if nothing was fetched yet: an old leader still serves its pinned snapshot.
         if silent_ticks >= SILENT_TICKS_MAX || (self.excerpt.is_none() && leader != Some(self.node)) {
             self.phase = Phase::Failed;
             return None;

@@ -36,8 +36,8 @@ const PREFETCH_AFTER_ROUNDS: u32 = 5;
 /// The read-ahead of continued scans is capped at this size, or at the total of all earlier rounds if that is more.
 const SCAN_READ_AHEAD_BYTES: u64 = 256 << 20;
 
-/// New scans read far ahead until the evaluation has fetched this much and has filled its memory budget. After that,
-/// many records would be fetched twice.
+/// New scans use a large read-ahead until the evaluation has both fetched this many bytes and filled its memory budget. The read-ahead then
+/// shrinks, because it would otherwise fetch many records twice.
 const EAGER_READ_AHEAD_BYTES_MIN: u64 = 8 << 20;
 
 /// The records that a spill job has written to disk, by range. Unset until the job has succeeded.
@@ -59,7 +59,8 @@ pub(crate) enum EvaluationOutput {
 pub(crate) enum FetchRoundOutcome {
     /// Every range has answered, or counts as unreachable.
     Done,
-    /// A short evaluation exceeds its limit, or a long one has no room on the disk.
+    /// The evaluation has exceeded the fetch limits for running on the event loop, or it is long-running and has no disk space for its
+    /// fetched records.
     TooMuch,
 }
 
@@ -74,7 +75,7 @@ struct FetchState {
     cost: u64,
     /// Charges the in-memory records and the index of the spilled ones to the reply budget.
     charge: Option<Charge>,
-    /// The temporary file for the fetched records that exceed a long evaluation's memory budget.
+    /// The temporary file to which a long-running evaluation spills the fetched records that exceed its memory budget.
     spill: Option<SpillFileHandle>,
     spilled_bytes: u64,
     index_bytes: usize,
@@ -145,7 +146,7 @@ impl Fetches {
         }
     }
 
-    /// The memory for the records of a long evaluation.
+    /// The maximum size, in bytes, of the fetched records that a long-running evaluation keeps in memory.
     fn fetched_bytes_max(&self) -> u64 {
         self.limits.fetched_bytes_max.min(self.limits.commands.reply_bytes_max / 4) as u64
     }
@@ -188,8 +189,8 @@ impl Fetches {
             FetchState { id: self.last_id, is_long, ..FetchState::default() }
         });
         (fetching.rounds, fetching.is_waiting) = (fetching.rounds + 1, true);
-        // Read-ahead is proportional to the cost of the execution pass. So the fetched data grows geometrically, and
-        // its limit bounds the total work.
+        // Read ahead in proportion to the last run's cost. Fetched data then grows geometrically, so its size limit bounds the cost of all
+        // reruns.
         let bytes = fetching.bytes() + fetching.spilled_bytes;
         let far = spent.min(bytes.max(SCAN_READ_AHEAD_BYTES));
         let near = (spent / if bytes < eager { 4 } else { 32 }).min(eager);

@@ -130,7 +130,7 @@ impl PageReader<'_> {
         })?;
         self.cost += record_bytes(&start, &end);
         let next = landing.unwrap_or_else(|| edge.clone());
-        // A fetch of key names needs no sub-records, so the skipped span counts as fetched.
+        // If only key names are wanted, the skipped records inside a value count as fetched.
         let edge = if self.pattern.is_some() { next.clone() } else { edge };
         match &mut self.page.bounds[..] {
             [.., last] if !is_backward && *last == start => *last = edge,

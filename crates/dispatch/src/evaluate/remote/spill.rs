@@ -56,7 +56,8 @@ struct BlockHandle {
     start: Bytes,
     address: BlockAddress,
     has_spans: bool,
-    /// One fingerprint for each key, used as a Bloom filter is: sorted runs of single-key reads overlap, and most lack a given key.
+    /// A fingerprint of each key in the block. Like a Bloom filter, the fingerprints let a lookup skip a block that lacks the key. That
+    /// case is common, because the sorted runs produced by single-key reads overlap.
     fingerprints: Box<[u16]>,
 }
 

@@ -25,7 +25,7 @@ struct BlockFileState {
     file: ScratchBlocks,
     /// The memory used by the caller's buffer and by the block index.
     memory_bytes: usize,
-    /// Charges `memory_bytes` to the reply memory budget, from the first write on.
+    /// Accounts for `memory_bytes` in the node's memory budget for replies. `None` until the first block is written.
     charge: Option<Charge>,
 }
 

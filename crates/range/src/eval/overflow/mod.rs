@@ -58,7 +58,8 @@ pub struct SpillingMemoryBudget {
 
 struct SpilledGeneration {
     prefix: Bytes,
-    /// The sorted runs, oldest first; at least one. A scan holds a clone, because its visitor may spill.
+    /// The value's sorted runs, oldest first; never empty. A scan clones the `Rc`, because the scan's callback may spill more records and
+    /// so change the list.
     runs: Rc<Vec<SortedRun>>,
 }
 
@@ -86,7 +87,7 @@ pub(super) fn chunk_bytes_max(limits: &NodeLimits) -> usize {
 impl SpillingMemoryBudget {
     /// Creates the memory budget of one evaluation, backed by the reservation `claim`.
     pub(super) fn new(claim: Claim, pool: NodeResources, limits: &NodeLimits) -> SpillingMemoryBudget {
-        // In a MULTI, values that stay in the buffer count against the size of an entry.
+        // Caps the buffer by the log entry size, since a MULTI's unspilled values count against that limit.
         let buffer_bytes_max = limits.fetched_bytes_max.min(limits.entry_bytes_max) / 2;
         let (records, bytes) = (limits.staged_records_max, chunk_bytes_max(limits).min(SPILLED_CHUNK_BYTES_MAX));
         SpillingMemoryBudget {

@@ -10,8 +10,9 @@ use dstore_transaction::messages::WireChange;
 
 use super::file::{BlockFile, BlockLocation};
 
-/// The index keeps a prefix of each block's first key, this many bytes longer than needed to separate it from the previous block. With
-/// this tighter bound, a merge loads a block only shortly before it needs the records.
+/// The number of bytes by which a block's separator key, a prefix of its first key, exceeds the shortest prefix that sorts after the
+/// previous block. A longer separator is closer to the first key, so a merge can put off loading the block until shortly before it needs
+/// the records.
 const SEPARATOR_EXTRA_BYTES: usize = 8;
 
 /// A number of records and their bytes, as a size or as a limit.
@@ -55,8 +56,8 @@ impl SortedRun {
         &self.blocks
     }
 
-    /// Whether `key` sorts after the run's last key, so that it can be appended. Otherwise closes the run to further
-    /// appends.
+    /// Returns whether `key` can be appended: the run must be open, and `key` must sort after its last key. A key that is out of order
+    /// closes the run to further appends.
     pub(super) fn check_appendable(&mut self, key: &[u8]) -> bool {
         if *key <= self.last_key[..] {
             self.last_key = Vec::new();

@@ -20,7 +20,8 @@ use crate::job::{JobOutput, Token};
 use crate::leader::sweep::SWEEP_INTERVAL;
 use crate::shares::{EvictionAllowance, divide_eviction_bytes};
 
-/// The memory for the candidates of all leaders on a node, and the least that one quota of one range gets.
+/// The memory limit for the eviction candidates of all leaders on a node. Each quota of each range gets a share of at least
+/// `CANDIDATES_BYTES_MIN`. A small cache lowers these limits.
 const CANDIDATES_BYTES_MAX: usize = 8 << 20;
 const CANDIDATES_BYTES_MIN: usize = 64 << 10;
 
@@ -30,8 +31,8 @@ const CANDIDATE_BYTES: usize = 128;
 /// The minimum number of candidates that a scan collects, so that a small range is not rescanned for each evicted key.
 const CANDIDATES_MIN: u64 = 16;
 
-/// Under `volatile-ttl`, a new key with a short TTL is the best candidate at once, and survives only until the next scan. This factor
-/// stretches the time between scans, so that such a key can be read before it is evicted.
+/// The factor that lengthens the time between candidate scans under `volatile-ttl`. A new key with a short TTL ranks first under that
+/// policy, so it survives only until the next scan. Scanning less often gives clients time to read such a key.
 const TTL_SAMPLING_FACTOR: u64 = 2;
 
 /// The next scan begins when only 1/N of the candidates are left.
@@ -40,7 +41,8 @@ const CANDIDATE_REFILL_DIVISOR: usize = 4;
 /// The sample is outdated when the range has gained or lost more than 1/N of its keys, not counting evictions.
 const STALE_SAMPLE_DIVISOR: u64 = 4;
 
-/// Any write also outdates a sample that is older than both this age and `SAMPLE_AGE_IN_SCANS` times the duration of its scan.
+/// The minimum age at which a single write makes the key sample stale. The sample must also be older than `SAMPLE_AGE_IN_SCANS` times the
+/// duration of the scan that took it.
 const SAMPLE_AGE_MIN: Duration = Duration::from_secs(2);
 const SAMPLE_AGE_IN_SCANS: u32 = 50;
 
@@ -54,8 +56,8 @@ const EXPIRY_SCAN_DIVISOR: u64 = 8;
 /// lowest scores, which are evicted first.
 const BUCKET_START_RANKS: [usize; 18] = [0, 1, 2, 3, 4, 5, 6, 8, 11, 16, 22, 30, 40, 52, 72, 104, 152, 208];
 
-/// The maximum number of entries for evicted collections that await garbage collection. Their bytes count as freed, so
-/// an unbounded backlog would defeat the quota.
+/// The maximum length of `orphans`, the list of evicted collections that await garbage collection. The evictor counts their bytes as
+/// already freed, so an unbounded list would let the data grow far beyond the quota.
 const PENDING_CLEANUPS_MAX: usize = 100;
 
 /// The range's size and key counts in the quota's databases, including unapplied writes.
@@ -97,8 +99,8 @@ struct CompletedSample {
     fresh_until: Time,
     /// The number of keys evicted since the sample was taken.
     evicted: u64,
-    /// The score below which all keys are already evicted or deleted. Known only if the candidates are the lowest of
-    /// the whole range.
+    /// All keys with an eviction score below this value are already evicted or deleted. `None` unless the scan covered the whole range, and
+    /// so found the keys with the lowest scores.
     passed_score: Option<u64>,
 }
 
@@ -111,7 +113,8 @@ pub(super) struct Evictor {
     candidates: Vec<Candidate>,
     passed: usize,
     ranking: Option<Ranking>,
-    /// Whether a key was evicted since the last scan ended. `had_evicted` is the corresponding flag for the scan before.
+    /// Whether a key was evicted since the last scan ended. `had_evicted` is false only if the evictor tried candidates of the scan before
+    /// and evicted none of them.
     has_evicted: bool,
     had_evicted: bool,
     sampled: Option<CompletedSample>,
@@ -121,19 +124,21 @@ pub(super) struct Evictor {
     /// The keys evicted since the last scan ended. They must be removed from the next scan's sample.
     evicted: Vec<KeyHash>,
     pauses_until: Time,
-    /// While a scan waits for a burst of writes to be applied: the lowest key count, with unapplied writes, since the wait began.
+    /// The key count that the applied data must approach before the next scan starts, after a burst of writes. It is the lowest count seen
+    /// since the wait began, including unapplied writes. `None` if no scan is waiting.
     awaited_keys: Option<u64>,
     /// This range's share of the cluster's evictions. None if the key space is not split: the only range evicts the whole excess.
     allowance: Option<EvictionAllowance>,
-    /// Whether a random eviction policy still waits to learn the cluster's lowest score. Starting from zero would make
-    /// this range evict before all others.
+    /// Whether this evictor has a random policy and has not yet learned the lowest eviction score in the cluster. If its scores started
+    /// from zero instead, this range's keys would be evicted before those of all other ranges.
     lacks_floor: bool,
     /// Evicted collections that await garbage collection: their size, and when they become due; oldest first.
     orphans: VecDeque<(u64, Time)>,
 }
 
 impl Evictor {
-    /// Creates an evictor for a quota. `is_late` is true for a new leader: the other ranges may have begun to evict long ago.
+    /// Creates an evictor for a quota. A new leader sets `is_late`, because the other ranges may have been evicting for a long time. Under
+    /// a random policy, the evictor then waits to learn which score they have reached.
     pub(super) fn new(quota: Quota, is_split: bool, is_late: bool) -> Evictor {
         Evictor {
             quota,
@@ -163,7 +168,8 @@ impl Evictor {
         self.usage = usage;
     }
 
-    /// Notes that the expiry sweep has deleted the members of all evicted collections that were due by `now`.
+    /// Forgets the evicted collections whose garbage collection was due by `now`. Call this after the expiry sweep has deleted their
+    /// members.
     pub(super) fn record_sweep(&mut self, now: Time) {
         self.orphans.retain(|(_, due)| now < *due);
     }
@@ -178,15 +184,16 @@ impl Evictor {
         self.evictable_key_count() == 0 && self.orphans.is_empty()
     }
 
-    /// How many bytes to evict now. Members of evicted collections that await the expiry sweep are subtracted from
-    /// `excess`, so that no further keys are evicted for them.
+    /// Returns how many bytes this range should evict now, when the data is `excess` bytes over the quota. Evicted collections count as
+    /// freed even before the expiry sweep deletes their members, so that no extra keys are evicted meanwhile.
     pub(super) fn bytes_to_evict(&self, excess: u64) -> u64 {
         let excess = excess.saturating_sub(self.orphans.iter().map(|(bytes, _)| bytes).sum());
         self.allowance.map_or(excess, |allowance| excess.min(allowance.bytes))
     }
 
-    /// The remaining candidates, their ranking, and whether to skip candidates that were accessed since the scan. If all candidates of the
-    /// previous scan were skipped, every key is in use, so even recently accessed keys must be evicted.
+    /// Returns the remaining candidates, their ranking, and whether eviction should skip candidates that were accessed since the scan. The
+    /// flag is false if all candidates of the previous scan were skipped. In that case every key is in use, so even recently accessed keys
+    /// must be evicted.
     pub(super) fn remaining_candidates(&self) -> Option<(&[Candidate], Ranking, bool)> {
         let left = Some(&self.candidates[self.passed..]).filter(|left| !left.is_empty())?;
         Some((left, self.ranking?, self.had_evicted))
@@ -233,8 +240,9 @@ impl Evictor {
         scores
     }
 
-    /// The score histogram to report to nodes, which know only the `applied` size. That size still includes the keys that were just
-    /// evicted, so their bytes are added to the first bucket. Otherwise other ranges would evict more valuable keys in their place.
+    /// Returns the histogram of eviction scores to report to the nodes. The nodes know only the `applied` size, which still includes keys
+    /// that were just evicted, so this function adds those keys' bytes to the first bucket. Otherwise other ranges would evict more
+    /// valuable keys to free the same bytes again.
     pub(super) fn reported_score_histogram(
         &self,
         applied: &PerDatabase,
@@ -273,8 +281,9 @@ impl Evictor {
         is_written && (sample.is_empty() || is_old || (has_changed && self.lap.is_none()))
     }
 
-    /// Starts a scan if the candidates run low while the range must evict (`has_work`), or if the sample is outdated. A scan waits for
-    /// the cluster's lowest score only while the data `is_near` its limit, because nodes provide that score only then.
+    /// Starts a scan for eviction candidates if the sample is stale, or if few candidates remain and the range must evict (`has_work`). An
+    /// evictor that still needs the cluster's lowest score delays the scan. It does so only while the data is near its limit (`is_near`),
+    /// because the nodes report that score only then.
     pub(super) fn maybe_scan_candidates(
         &mut self,
         has_work: bool,
@@ -304,8 +313,7 @@ impl Evictor {
         // Without a sample, the distribution of scores is unknown, so the scan gets no upper score limit.
         let has_sample = self.sampled.as_ref().is_some_and(|sampled| !sampled.sample.is_empty());
         let ceiling = (is_low && has_sample && self.exceeds_candidate_budget(context)).then_some(ceiling);
-        // The cluster's lowest score may be stale. Assume that the other ranges have since evicted up to the same score
-        // as this one.
+        // The cluster's lowest score may be stale. Assume that the other ranges have reached the score of this range's last used candidate.
         let floor = self.candidates[..self.passed].last().map_or(floor, |last| floor.max(last.score));
         let mut lap = self.lap.take().filter(|_| ceiling.is_some()).unwrap_or_else(|| {
             let ranking = Ranking {

@@ -32,18 +32,21 @@ use crate::pool::data_size::DataSize;
 use crate::replica::Replica;
 use crate::shares::EvictionAllowance;
 
-/// Writes wait for eviction no longer than this, so that they do not fail when the limit is lowered by much.
+/// The longest time that a write waits for eviction to catch up. Without this bound, writes would fail after a large reduction of the
+/// quota.
 pub const THROTTLE_WAIT_MAX: Duration = Duration::from_millis(500);
 
-/// Keys are ranked for eviction once the data is within 1/N of its limit. Evictors are created, and large ranges begin to rank, already
-/// within 1/`EARLY_RANKING_DIVISOR` of the limit.
+/// A range starts to rank its keys for eviction when less than `limit / NEAR_LIMIT_DIVISOR` bytes of the quota are free. The leader creates
+/// the evictor earlier, when less than `limit / EARLY_RANKING_DIVISOR` bytes are free. Large ranges start to rank at that earlier
+/// threshold.
 pub const NEAR_LIMIT_DIVISOR: u64 = 64;
 const EARLY_RANKING_DIVISOR: u64 = 8;
 
 /// The maximum number of candidates in one eviction step. Bounds how long it blocks the event loop.
 const STEP_KEYS_MAX: usize = 1_000;
 
-/// The key names of one step may fill 1/N of a log entry. Each name is repeated in the expiry index, and in the keys of up to 64 chunks.
+/// The names of the keys evicted in one step may total `entry_bytes_max` divided by this number. The share is small because the log entry
+/// repeats each name in the expiry index, and in the keys of up to 64 chunks.
 const ENTRY_BYTES_DIVISOR: usize = 256;
 
 /// A leader's eviction state for all quotas.
@@ -53,7 +56,8 @@ pub(crate) struct Eviction {
     evictors: Vec<Evictor>,
     /// Whether the node has suspended expiry sweeps, which also suspends eviction.
     is_held: bool,
-    /// Whether this leader has checked the quotas before. If a quota nears its limit after that, all ranges begin to rank their keys together.
+    /// Whether this leader has checked the quotas at least once. If a quota is already near its limit at the first check, other ranges may
+    /// have been evicting for a long time. If it nears its limit later, all ranges start to rank their keys together.
     has_checked_quotas: bool,
     prefetches: PrefetchState,
 }
@@ -96,7 +100,7 @@ impl Eviction {
         self.evictors.iter().filter(|evictor| evictor.is_exhausted()).map(|evictor| evictor.quota.databases)
     }
 
-    /// Sets what the range may evict for a quota.
+    /// Sets this range's share of the bytes that the cluster must evict for `quota`.
     pub(crate) fn set_allowance(&mut self, quota: &Quota, allowance: EvictionAllowance) {
         self.evictors.iter_mut().filter(|it| it.quota == *quota).for_each(|evictor| evictor.set_allowance(allowance));
     }
@@ -128,7 +132,8 @@ impl Eviction {
             proposals.ownership().is_some(),
         );
         self.sync_evictors_with_quotas(context.executor.settings().state.shared.quotas(), &size, is_split);
-        // A background write may lock all keys. Eviction would then use up its candidates, and the quota would count as exhausted.
+        // Pause while a background write holds locks: eviction could skip all candidates as locked, and conclude that nothing can be
+        // evicted.
         let is_held =
             self.is_held || context.replica.state().has_apply_backlog() || concurrency.is_locked_by_background_write();
         for place in 0..self.evictors.len() {

@@ -15,8 +15,8 @@ use crate::format::feeds::{LocalFeeds, prefix_overlaps_span};
 use crate::format::spans::UNSPLIT_FEEDS_RANGE;
 use crate::tally::KeyStats;
 
-/// The operations for a cluster's first split: the only range begins to store its size, and to keep its change feeds
-/// under range-local keys.
+/// Returns the writes for a cluster's first split. They store the size of the range that held all keys so far, and copy the definitions of
+/// its change feeds to range-local keys.
 pub(super) fn first_split_ops(range: RangeId, all: &KeyStats, view: &dyn View) -> Result<Vec<WriteOp>, ViewError> {
     let mut ops = Vec::new();
     for (db, bytes) in (0..).zip(all.bytes()) {
@@ -41,8 +41,8 @@ pub(super) fn split_ops(range: RangeId, child: &KeyStats, view: &dyn View) -> Re
     Ok(ops)
 }
 
-/// The operations for a merge: they add the right range's counts, sizes, diverged replicas and change feeds to the left range's.
-/// `versions` are reserved for this entry: one for each change feed of the right range, and one more.
+/// Returns the writes that merge the right range's key counts, sizes, list of diverged replicas and change feeds into the left range. The
+/// caller must reserve `versions` for the merge entry: one for each change feed of the right range, plus one.
 pub(super) fn merge_ops(
     (left, left_span): (RangeId, &Range<Bytes>),
     (right, right_span): (RangeId, &Range<Bytes>),
@@ -56,7 +56,7 @@ pub(super) fn merge_ops(
     }
     ops.extend(match (expiring_counts(view, left)?, expiring_counts(view, right)?) {
         (Some(ours), Some(theirs)) => Some(combine_expiring_counts(left, ours, theirs, u64::saturating_add)),
-        // The right range has not counted its keys with an expiry. Deleting the left's count makes the leader recount.
+        // The right range has no count of its expiring keys. Delete the left range's count, so that the leader counts them anew.
         (Some(_), None) => Some(WriteOp::Delete { key: local::expiring_key(left) }),
         (None, _) => None,
     });
@@ -69,7 +69,8 @@ pub(super) fn merge_ops(
     let prefixes: BTreeSet<&Bytes> = ours.keys().chain(theirs.keys()).collect();
     let first = versions.start;
     for prefix in prefixes.into_iter().filter(|prefix| prefix_overlaps_span(prefix, right_span)) {
-        // A merged change feed is complete only from the version at which all ranges that overlap its prefix were recording changes.
+        // After the merge, a feed is complete only from the version at which every range that overlaps its prefix had begun to record
+        // changes.
         let merged = match (ours.get(prefix), theirs.get(prefix), prefix_overlaps_span(prefix, left_span)) {
             (Some(ours), Some(theirs), is_shared) => Feed {
                 from: if is_shared { ours.from.max(theirs.from) } else { theirs.from },

@@ -1,5 +1,6 @@
-//! The merge protocol, for the leaders of both ranges. Each acts on the other range's applied descriptor (`LocalDescriptor`). The
-//! right range *seals* itself (stops serving), and is *ready* once all its replicas have that entry.
+//! The merge protocol, as run by the leaders of both ranges. Each leader chooses its next step from the other range's applied
+//! `LocalDescriptor`. The right range *seals* itself by logging that it has stopped serving, and is *ready* once all its replicas store
+//! that log entry.
 //!
 //! A range *declines* by taking the plan's number as its generation, and keeping its span. The right range may decline until it is
 //! ready, and later only after the left one has. The left one absorbs only a ready range. So they never decide differently.
@@ -28,9 +29,10 @@ const MERGE_WAIT_ELECTION_TIMEOUTS: u32 = 3;
 pub(super) enum MergeFreeze {
     /// The range waits until it has no long-running work and no lagging replica.
     Waiting { plan: u64, until: Time },
-    /// The range refuses new transactions, and waits until it has no transaction record.
+    /// The range refuses new transactions, and waits until the existing ones have ended and their records are deleted.
     Draining { plan: u64, until: Time },
-    /// The range has stopped serving, and waits for all replicas to store the entry that says so. Holds the wait's start and that entry.
+    /// The range has logged that it no longer serves, and waits for all replicas to store that log entry. The fields are the time at which
+    /// the wait began, and the entry's position.
     Sealed(Time, Position),
 }
 
@@ -170,8 +172,8 @@ impl SplitMergeDriver {
             Some(_) => return Ok(false),
         };
         let have_seal = context.replica.raft().configuration().members().iter().all(|node| members.contains(&node.0));
-        // All replicas must have data. An empty one could still get a snapshot from before the merge, when its node has
-        // no right range any more.
+        // No replica may be empty. An empty replica could receive a snapshot from before the merge after its node has dropped the right
+        // range.
         self.job = if have_seal && is_fully_replicated(LogIndex(1), context) && !activity.has_long_work {
             self.pause_serving(proposals, context);
             self.log_merge(

@@ -47,7 +47,7 @@ pub(super) struct SplitMergeDriver {
     is_paused: bool,
     /// The last log entry of the previous step. The next step waits until it is applied.
     logged: LogIndex,
-    /// Whether the next step can run at once, without waiting for an event.
+    /// Whether the next step is ready to run, without waiting for an event.
     has_more: bool,
     prefetches: PrefetchState,
 }
@@ -57,9 +57,10 @@ enum SplitMergeJob {
     Split(Box<Split>),
     /// The right range of a merge stops serving, so that the left one can absorb it.
     Seal(MergeFreeze),
-    /// The left range waits until this time for its members to answer.
+    /// The left range of a merge waits until it can absorb the right range, which requires answers from its own replicas. The field is the
+    /// deadline for this wait.
     Absorb(Time),
-    /// The leader's state is rebuilt once the last step is applied.
+    /// The leader waits until the last log entry of the split or merge is applied. It then rebuilds its state and resumes serving.
     Resume,
     /// The cleanup after a split or a merge: trims the expiry index, or moves inherited records.
     Cleanup(RecordMover),
@@ -68,7 +69,8 @@ enum SplitMergeJob {
 /// The work in a range that a split or a merge waits for.
 struct InFlightWork<'a> {
     participant: &'a ParticipantState,
-    /// Whether a pause would abort a long write or long transaction. Under constant splits and merges, such work would never finish.
+    /// Whether a background write or long transaction is running, which pausing the range would abort. Splits and merges wait for it,
+    /// because it might otherwise never finish while they are frequent.
     has_long_work: bool,
 }
 
@@ -112,7 +114,8 @@ impl SplitMergeDriver {
         if let Some(SplitMergeJob::Split(split)) = &self.job { split.split_key() } else { None }
     }
 
-    /// Whether a Prepare with these locks is refused, because the range waits for such transactions to end.
+    /// Whether the leader must refuse a Prepare that needs `locks`. It does so while a split or merge waits for the transactions on those
+    /// keys to end.
     pub(super) fn refuses_prepare(&self, locks: &Locks) -> bool {
         match &self.job {
             Some(SplitMergeJob::Split(split)) => split.refuses_prepare(locks),
@@ -125,7 +128,8 @@ impl SplitMergeDriver {
         self.prefetches.mark_finished(token);
     }
 
-    /// Takes the next step that depends on the split or merge plan, or on the other range's state. True if a step was taken.
+    /// Begins, advances or aborts the split or merge that `plan` describes. In a merge, the next step also depends on the other range's
+    /// state. Returns true if the leader took a step.
     fn advance_plan(
         &mut self,
         plan: &Plan,
@@ -153,12 +157,12 @@ impl SplitMergeDriver {
         }
     }
 
-    /// Whether the range may still abort its split or merge. Once all replicas of a merge's right range are frozen,
-    /// only the left range decides.
+    /// Whether this range may still abort its split or merge on its own. The right range of a merge may not once all its replicas have
+    /// stored the entry that froze it. From then on, only the left range can abort.
     fn may_abort_plan(&self, plan: u64, context: &Context<'_, impl Engine>) -> bool {
         let is_undecided = |shape: &LocalDescriptor| match &shape.phase {
             None => true,
-            // Compare the plan numbers: this node's copy of the system range may lag, so the phase may belong to a later plan.
+            // The phase may belong to a later plan, because `plan` comes from this node's copy of the system range, which may lag.
             Some(SplitMergePhase::Dividing(child)) => *child == plan,
             Some(SplitMergePhase::Sealed(sealed)) => sealed.plan == plan && sealed.seal.is_none(),
             Some(SplitMergePhase::Divided(_) | SplitMergePhase::Sharded(()) | SplitMergePhase::Absorbed(_)) => false,
@@ -167,8 +171,8 @@ impl SplitMergeDriver {
             && context.replica.state().descriptor().is_some_and(is_undecided)
     }
 
-    /// Aborts a split or merge: raises the range's generation to the plan's number and keeps the span, so no later
-    /// leader executes the plan. Returns the next state.
+    /// Aborts a split or merge, and returns the driver's next state. The logged descriptor keeps the range's key span, but raises its
+    /// generation to the plan's number. Later leaders therefore treat the plan as finished.
     fn log_plan_abort(
         &mut self,
         plan: u64,
@@ -215,7 +219,7 @@ impl SplitMergeDriver {
             }
             Some(SplitMergeJob::Cleanup(mut mover)) => {
                 self.move_next_chunk(&mut mover, proposals, context)?;
-                // The moved expiry index records may have times before the expiry sweep's position.
+                // Restart the expiry sweep, which may already be past the times of the moved expiry records.
                 sweeper.rewind(0);
                 Some(SplitMergeJob::Cleanup(mover))
             }
@@ -246,7 +250,8 @@ impl SplitMergeDriver {
         Ok(())
     }
 
-    /// Logs operations that need not be in one entry.
+    /// Logs the writes that copy, move or delete records for a split or merge. The writes may be spread over several log entries, so they
+    /// are not atomic.
     fn log_moved_records(
         &mut self,
         ops: Vec<WriteOp>,
@@ -280,7 +285,7 @@ impl SplitMergeDriver {
         self.logged = context.replica.state().last_index();
     }
 
-    /// Stops serving. The leader then drops the waiting work.
+    /// Stops the range from serving requests. The leader afterwards cancels the waiting batches, in `drop_waiters_at_pause`.
     fn pause_serving(&mut self, proposals: &mut Proposals, context: &mut Context<'_, impl Engine>) {
         self.propose_step_entry(proposals, context);
         (self.is_paused, self.has_more) = (true, true);
@@ -288,7 +293,8 @@ impl SplitMergeDriver {
 }
 
 impl Leader {
-    /// Takes the next step that depends on the split or merge plan, or on the other range's state. True if a step was taken.
+    /// Begins, advances or aborts the split or merge that `plan` describes. In a merge, the next step also depends on the other range's
+    /// state. Returns true if the leader took a step.
     pub(crate) fn advance_split_merge_plan(
         &mut self,
         plan: &Plan,
@@ -324,7 +330,8 @@ impl Leader {
         self.long_writes.first_token().is_some() || self.concurrency.is_locked_by_long_transaction()
     }
 
-    /// If a pause has just begun, returns the waiting batches to their gateways. Batches that have run are answered when their entries are applied.
+    /// If the range has just paused for a split or merge, returns the waiting batches to the nodes that sent them. Batches that have
+    /// already run still get their replies when their log entries are applied.
     fn drop_waiters_at_pause(&mut self, was_paused: bool, scheduler: &mut Scheduler) {
         if self.reshaper.is_paused && !was_paused {
             scheduler.cancel_writes();

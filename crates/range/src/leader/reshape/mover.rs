@@ -26,7 +26,8 @@ enum MoveMode {
     Copy { child: RangeId, split_key: Bytes },
     /// After a split: deletes the expiry index records for the keys from `end` on.
     Trim { end: Bytes },
-    /// After a merge or the first split: moves the records of range `annex` to this range.
+    /// Moves the records stored under the range id `annex` to this range. After a merge, `annex` is the absorbed range. After the cluster's
+    /// first split, it is `UNSPLIT_FEEDS_RANGE`, which stands for the change feeds from before the split.
     Inherit { annex: RangeId },
 }
 
@@ -53,8 +54,8 @@ impl RecordMover {
         RecordMover { range, purpose: MoveMode::Trim { end }, left: [local::expiry_span(range)].into() }
     }
 
-    /// A mover that takes over the records of the range `annex`. A change feed's changes are moved before the feed's definition,
-    /// which is needed to map their feed id to a key prefix.
+    /// Creates a mover that transfers the records of range `annex` to `range`. The mover handles the definitions of change feeds last,
+    /// because it needs them to map the feed id of each recorded change to a key prefix.
     pub(super) fn for_inherited_records(range: RangeId, annex: RangeId) -> RecordMover {
         let stored = |span: Range<[u8; 2]>| stored_key(annex, &span.start).into()..stored_key(annex, &span.end).into();
         let own = (annex != UNSPLIT_FEEDS_RANGE).then(|| [local::request_span(annex), local::expiry_span(annex)]);
@@ -119,7 +120,8 @@ impl RecordMover {
         Ok(LocalFeeds { view, range }.all()?.into_iter().map(|(prefix, feed)| (feed.id, prefix)).collect())
     }
 
-    /// Writes or deletes the child's copy of a record, if the child needs that.
+    /// Returns the operation that updates the child range's copy of the record `own`, or deletes the copy if `value` is `None`. Returns
+    /// `None` if the child does not need the record.
     fn child_copy_op(&self, own: &[u8], value: Option<Bytes>, prefixes: &FeedPrefixes) -> Option<WriteOp> {
         let MoveMode::Copy { child, split_key } = &self.purpose else { return None };
         if local::decode_expiry(own).is_some_and(|(_, named)| *named < **split_key) {
@@ -152,7 +154,7 @@ impl RecordMover {
             let is_later = progress(value.clone()) > view.get(&key)?.and_then(progress);
             return Ok(is_later.then_some(WriteOp::Put { key, value }));
         }
-        // Of a change feed, only the recorded changes are moved. The entry of the merge or first split has written its definition.
+        // Move only a feed's recorded changes. The log entry of the merge or first split has already written the feed's definition.
         let Some((id, version)) = feed::change_of(local::decode_feed(key).unwrap_or(key)) else { return Ok(None) };
         let own = LocalFeeds { view, range: self.range };
         let Some(feed) = prefixes.get(&id).map(|prefix| own.feed_for_prefix(prefix)).transpose()?.flatten() else {

@@ -25,8 +25,8 @@ use crate::job::JobOutput;
 use crate::leader::proposals::Proposals;
 use crate::tally::KeyStats;
 
-/// The number of election timeouts for which a split waits for long writes and transactions. Then it forces them to restart, because
-/// such work may never cease, and later plans wait for this one.
+/// How long a split waits for background writes and long transactions, in election timeouts. After that, the split proceeds and forces them
+/// to restart. The wait is bounded because new ones may keep arriving, and later splits and merges wait for this split.
 const SPLIT_WAIT_ELECTION_TIMEOUTS: u32 = 30;
 
 /// The state of a split whose entry is not logged yet.
@@ -37,11 +37,12 @@ pub(super) struct Split {
     /// The user keys that are counted: those of the child, or all keys if the child is the metadata range.
     counted: Range<Bytes>,
     mover: Option<RecordMover>,
-    /// Until this time, transactions on the child's keys are refused, so that those in progress can end.
+    /// Until this time, the leader refuses new transactions on the child range's keys, so that the prepared ones can drain.
     drains_until: Option<Time>,
     /// If the transactions did not drain in time, the next attempt waits until this time.
     retry_at: Time,
-    /// The end of the wait for long-running work. Set when the split first finds such work.
+    /// The time at which the split stops waiting for background writes and long transactions. `None` until the split first has to wait for
+    /// one.
     yields_until: Option<Time>,
 }
 
@@ -74,7 +75,8 @@ fn begin_split_tracking(split: &mut Split, context: &mut Context<'_, impl Engine
 }
 
 impl SplitMergeDriver {
-    /// Begins the split of a plan, unless the range is busy with the previous plan. True if the split has begun.
+    /// Begins the split that `plan` describes, and returns true. Returns false if the range is still busy with a split or merge, or if the
+    /// plan does not fit the range.
     pub(super) fn begin_split(
         &mut self,
         plan: &Plan,
@@ -121,7 +123,7 @@ impl SplitMergeDriver {
         context: &mut Context<'_, impl Engine>,
     ) -> Result<SplitMergeJob, NodeError> {
         let Some(division) = context.replica.state_mut().pending_split_mut() else {
-            // Counting and copying have not begun, or a database flush has invalidated their results.
+            // Start to count and copy the child's records, or start over after a database flush.
             begin_split_tracking(&mut split, context);
             self.has_more = true;
             return Ok(SplitMergeJob::Split(split));
@@ -149,7 +151,7 @@ impl SplitMergeDriver {
         Ok(SplitMergeJob::Split(split))
     }
 
-    /// Pauses as soon as no prepared transaction has keys of the child.
+    /// Drains the prepared transactions on the child range's keys, and pauses the range for the split once none is left.
     fn drain_for_split(
         &mut self,
         split: &mut Split,
@@ -161,8 +163,8 @@ impl SplitMergeDriver {
         let is_changing = context.replica.raft().configuration().is_joint();
         let yields = activity.has_long_work
             && now < *split.yields_until.get_or_insert(now + SPLIT_WAIT_ELECTION_TIMEOUTS * timeout);
-        // Wait until the search indexes are split too, or the child would search slowly. Skip that while disks are
-        // nearly full, which stops indexing.
+        // Wait until the search indexes are split too, or searches in the child would be slow. Do not wait while disks are nearly full,
+        // since indexing is stopped then.
         let lacks_sections = split.split_key().is_some_and(|split_key| !proposals.indexer.is_divided_at(split_key))
             && context.executor.settings().state.growth.is_none();
         if now < split.retry_at || yields || is_changing || lacks_sections {

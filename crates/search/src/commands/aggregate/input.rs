@@ -28,7 +28,7 @@ pub(super) enum SlotSource<'s> {
     Number(usize),
     /// A field of the schema.
     Field(&'s Field),
-    /// A field of the schema whose numeric value keeps its original text, as after `LOAD *`.
+    /// A schema field whose numbers are returned with their original text, as `LOAD *` returns them.
     Verbatim(&'s Field),
     /// A SORTABLE field that is not loaded. It is in lower case, unless the field is UNF (unnormalized).
     Sortable(&'s Field),
@@ -76,7 +76,7 @@ pub(super) fn read_row(
 ) -> Result<Row, Error> {
     budget.spend(50 + 20 * inputs.last().map_or(0, |(slot, _)| *slot))?;
     let mut row = Row::default();
-    // The last slot comes first, so that the row grows once.
+    // Fill the last slot first, so that the row is resized only once.
     for (slot, input) in inputs.iter().rev() {
         if let Some(value) = input.read(source, dialect, budget)? {
             row.set(*slot, value.charged_to(budget)?);
@@ -124,7 +124,8 @@ fn numeric_value(field: &Field, text: &Value) -> Option<Value> {
     if matches!(field.kind, FieldKind::Numeric) { text.to_number().map(Value::Number) } else { None }
 }
 
-/// The value by which a field sorts. From dialect 3 on, a field with several values shows all of them.
+/// Loads a field's sort value from a document. In query dialect 3 and later, a JSON field with several values yields all of those values
+/// instead.
 fn load_sortable_value(
     field: &Field,
     document: Document<'_>,

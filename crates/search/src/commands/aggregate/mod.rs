@@ -37,8 +37,8 @@ use crate::execute::for_each_match;
 use crate::index::IndexDefinition;
 use crate::query::Query;
 
-/// FT.AGGREGATE. After WITHCURSOR the reply is one page with all rows, and the cursor 0. The caller may cut it into pages by
-/// [`cursor_options`].
+/// Runs FT.AGGREGATE. With WITHCURSOR, the reply holds all rows in one page, followed by the cursor id 0. The caller may split the rows
+/// into pages according to [`cursor_options`].
 ///
 /// # Errors
 /// If the request is invalid, if an expression fails for any row, or if the work or memory budget runs out.

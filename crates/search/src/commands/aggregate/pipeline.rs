@@ -46,7 +46,7 @@ impl<'p> Pipeline<'p> {
         Pipeline { plan, budget, stages: stages.collect(), total: 0, limit_reached: false, output: Vec::new() }
     }
 
-    /// Whether a LIMIT has all its rows, so that the search can terminate early. An error in `push` never sets this flag.
+    /// Whether a LIMIT step has received all the rows it needs, so that the search can stop early. An error in `push` never sets this flag.
     pub(super) fn limit_reached(&self) -> bool {
         self.limit_reached
     }

@@ -14,7 +14,8 @@ use crate::expression::{EXPRESSION_BYTES_MAX, Expression, Value};
 use crate::query::Query;
 use crate::schema::Schema;
 
-/// The work and the memory to parse one byte of an expression or a path, at worst.
+/// The worst-case cost of parsing one byte of an expression or a path. The budget is charged this amount both in CPU work units and in
+/// bytes of memory.
 const COST_OF_PARSED_BYTE: usize = 64;
 
 /// The name under which a row exposes its relevance score.
@@ -58,7 +59,7 @@ impl BoundExpression {
 }
 
 fn charge_parsing(text: &[u8], budget: &dyn Budget) -> Result<(), Error> {
-    // The parsers refuse longer texts at once.
+    // The parsers reject longer texts up front.
     let cost = COST_OF_PARSED_BYTE * (4 + text.len().min(EXPRESSION_BYTES_MAX));
     budget.spend(cost)?;
     budget.hold(cost)

@@ -35,7 +35,8 @@ pub(crate) struct HybridPlan<'s> {
 }
 
 impl<'s> HybridPlan<'s> {
-    /// Plans the steps. Scores named by YIELD_SCORE_AS are always properties. Without LOAD, so are the key and the fused score.
+    /// Plans the aggregation steps of FT.HYBRID. Each score that YIELD_SCORE_AS names becomes a property (a named column) of the rows. If
+    /// the request has no LOAD, the document's key and the fused score become properties too.
     pub(crate) fn new(
         schema: &'s Schema,
         request: &Request<'_>,

@@ -1,4 +1,4 @@
-//! The functions of REDUCE. All are exact, also those that Redis estimates.
+//! The aggregate functions of REDUCE. All return exact results, even where Redis returns an estimate.
 
 use std::collections::BTreeSet;
 
@@ -194,8 +194,8 @@ impl Accumulator<'_> {
     }
 }
 
-/// A deterministic number below `bound`: SplitMix64's output number `bound`, modulo `bound`. A command may be evaluated twice, so a sample must
-/// depend only on the rows.
+/// Returns a pseudorandom number below `bound`, taken from position `bound` of a fixed SplitMix64 sequence. The number is deterministic
+/// because a command may be evaluated twice, and the same rows must give the same sample.
 fn pseudorandom_below(bound: usize) -> usize {
     SplitMix64::at(0, bound as u64) as usize % bound
 }

@@ -7,9 +7,10 @@ use crate::arguments::{Arguments, OptionError, uppercase_keyword};
 use crate::error::{Error, excerpt, refuse};
 use crate::query::QueryOptions;
 
-/// The most arguments of an aggregation. It bounds the time to split them into clauses.
+/// The maximum number of arguments of an aggregation. This limit bounds the time needed to split the arguments into clauses.
 pub const AGGREGATION_ARGUMENTS_MAX: usize = 16_384;
-/// The most GROUPBY clauses. Each can wrap values in lists, so this bounds the depth of values and replies.
+/// The maximum number of GROUPBY clauses in a request. Each clause can wrap values in lists, so this limit bounds the nesting depth of
+/// values and replies.
 pub const GROUPINGS_MAX: usize = 8;
 /// Redis's cursor defaults. The default idle time is also the maximum.
 const CURSOR_DEFAULTS: CursorOptions = CursorOptions { count: 1000, idle_ms_max: 300_000 };
@@ -52,7 +53,8 @@ pub(super) struct ReduceClause<'a> {
     pub(super) name: Option<&'a Bytes>,
 }
 
-/// As in Redis, all SORTBY and LIMIT clauses between two groupings are one step, at the place of the first.
+/// A combined sort and limit step. As in Redis, all SORTBY and LIMIT clauses between two GROUPBY clauses merge into one step, which runs at
+/// the position of the first merged clause.
 #[derive(Default)]
 pub(super) struct SortLimit {
     pub(super) order: Option<Vec<(Bytes, Direction)>>,

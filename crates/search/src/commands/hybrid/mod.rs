@@ -32,8 +32,8 @@ use crate::index::IndexDefinition;
 /// The constant reported as `execution_time`. This crate has no clock, but clients expect a positive time.
 const PLACEHOLDER_EXECUTION_MS: f64 = 0.001;
 
-/// FT.HYBRID. After WITHCURSOR the reply maps `SEARCH` and `VSIM` each to one page with all rows of that subquery, and the cursor 0.
-/// The caller may replace these by cursors with the [`hybrid_cursor_options`].
+/// Runs FT.HYBRID. With WITHCURSOR, the reply has the entries `SEARCH` and `VSIM`, each with all rows of that subquery in one page and the
+/// cursor id 0. The caller may replace these pages with real cursors, according to [`hybrid_cursor_options`].
 ///
 /// # Errors
 /// If the request is invalid, if an expression fails for any row, or if the work or memory budget runs out.

@@ -66,7 +66,7 @@ impl Subqueries {
             })?;
             Ok::<_, Error>(best.into_sorted().map(|((_, key), cost)| (key, cost)))
         };
-        // The text query runs first, since only the first exchange with remote ranges carries scoring statistics.
+        // Run the text query first: it needs scoring statistics, which remote ranges send only in the first exchange.
         let with_scores = CollectOptions { scores: true, best: Some(self.window), ..CollectOptions::default() };
         let text = lowest(&self.text, with_scores, |matched| -matched.score)?;
         let vector =

@@ -33,7 +33,7 @@ pub(super) struct Projection<'a> {
     dialect: u8,
     budget: &'a dyn Budget,
     columns: Vec<(Bytes, ReturnedFieldSource<'a>)>,
-    /// Without RETURN: all other fields of a hash follow the columns.
+    /// Whether the reply lists all remaining fields of a hash after the selected columns. This is the case if the request has no RETURN.
     returns_all_fields: bool,
     highlighter: Option<Highlighter<'a>>,
 }
@@ -145,7 +145,7 @@ impl<'a> Projection<'a> {
                 let dialect = match selected {
                     [] => return Ok(None),
                     [SelectedJson::Parsed(Value::Null)] if is_sortable && self.dialect >= 3 => return Ok(None),
-                    // Redis has its own copy of a sortable value, which is never an array.
+                    // Use dialect 2: Redis returns its own copy of a sortable value, never an array.
                     [SelectedJson::Parsed(Value::String(_) | Value::Number(_))] if is_sortable => 2,
                     _ => self.dialect,
                 };

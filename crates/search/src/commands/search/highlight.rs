@@ -103,13 +103,14 @@ pub(super) struct Highlighter<'a> {
     markup: &'a HighlightOptions<'a>,
     budget: &'a dyn Budget,
     matcher: Matcher<'a>,
-    /// The language of the current document, and the terms by which it matches.
+    /// The language of the current document. `matched` holds the query terms that this document matches.
     language: Language,
     matched: BTreeSet<TermId>,
 }
 
 impl<'a> Highlighter<'a> {
-    /// Returns `None` if the request has neither HIGHLIGHT nor SUMMARIZE. `returned` are the names of RETURN.
+    /// Creates a highlighter, or returns `None` if the request has neither HIGHLIGHT nor SUMMARIZE. `returned` holds the field names listed
+    /// in the RETURN option.
     pub(super) fn new(
         index: &'a IndexDefinition,
         markup: &'a HighlightOptions<'a>,
@@ -246,7 +247,7 @@ impl SnippetWriter<'_> {
         self.push(&self.text[part])
     }
 
-    /// Writes the fragments with the most different terms, in the order of the text.
+    /// Writes a summary from the fragments that contain the most distinct query terms. The fragments keep their order in the text.
     fn write_best_fragments(&mut self, occurrences: &[Occurrence], options: SummarizeOptions<'_>) -> Result<(), Error> {
         let mut chosen: Vec<&[Occurrence]> =
             occurrences.chunk_by(|a, b| b.position - a.position <= FRAGMENT_GAP_WORDS_MAX).collect();
@@ -277,7 +278,7 @@ impl SnippetWriter<'_> {
         Ok(())
     }
 
-    /// Writes the first words of a text without matches.
+    /// Writes the summary of a text that contains no query term. The summary consists of the text's first words.
     fn write_first_words(&mut self, options: SummarizeOptions<'_>) -> Result<(), Error> {
         let limit = options.count.saturating_mul(options.words).saturating_add(1).saturating_mul(ASSUMED_WORD_BYTES);
         let end = (limit < self.text.len()).then(|| self.last_word_end(0..limit)).flatten();
@@ -300,7 +301,8 @@ impl SnippetWriter<'_> {
         part.clone().skip_while(in_word).find(in_word).unwrap_or(part.end)
     }
 
-    /// The end of the last word before a separator in this part of the text.
+    /// Returns the byte offset at which the last complete word in `part` ends. A word is complete if a separator follows it within `part`,
+    /// but Chinese text may be cut between characters.
     fn last_word_end(&self, part: Range<usize>) -> Option<usize> {
         if self.language == Language::Chinese && part.end == self.text.len() {
             return Some(part.end);
@@ -312,7 +314,7 @@ impl SnippetWriter<'_> {
         part.rev().skip_while(in_word).find(in_word).map(|last| last + 1)
     }
 
-    /// Makes one space of each run of white space in the output from `start` on.
+    /// Replaces each run of whitespace in `out[start..]` with a single space.
     fn squeeze_spaces(&mut self, start: usize) {
         let mut tail: Vec<u8> =
             self.out.drain(start..).map(|byte| if byte.is_ascii_whitespace() { b' ' } else { byte }).collect();

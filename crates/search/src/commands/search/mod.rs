@@ -76,7 +76,8 @@ pub fn search(
     Ok(Reply::Map(entries.map(entry).into()))
 }
 
-/// One range's partial result for FT.SEARCH: the keys that may be among the first `offset + count` matches of the whole index.
+/// Runs FT.SEARCH on the documents of one key range. Returns the keys that may rank among the first `offset + count` matches of the whole
+/// index.
 pub(crate) fn shard_top_keys(
     index: &IndexDefinition,
     args: &[Bytes],
@@ -135,7 +136,8 @@ struct PageHit {
     distances: Distances,
 }
 
-/// The sort order of a hit: by its value, and then by its Redis key. A hit without a value is last in both directions.
+/// The key by which hits are sorted: first the value being sorted on, then the Redis key. A hit that lacks the value comes last in both
+/// ascending and descending order.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Rank<T> {
     Ascending { is_missing: bool, value: Option<SortKey<T>>, key: T },

@@ -85,7 +85,7 @@ impl<'a> Analyzer<'a> {
                     position = position.saturating_add(POSITION_GAP - 1);
                 }
                 let empty = (text.is_empty() && field.indexes_empty).then_some(0..0);
-                // As in Redis, an empty text takes a position even if it is not indexed.
+                // As in Redis, an empty string uses up a word position even if it is not indexed.
                 position = position.saturating_add((text.is_empty() && !field.indexes_empty).into());
                 for word in word_ranges(text, field_values.language).chain(empty) {
                     let Some(forms) = self.analyze_word(&text[word], field_values.language, options, terms)? else {
@@ -107,8 +107,8 @@ impl<'a> Analyzer<'a> {
         Ok(length)
     }
 
-    /// Analyzes one word, and returns those of its terms that `terms` tracks. `None` for a stop word, or a word that
-    /// normalizes to nothing.
+    /// Derives a word's terms (the word itself, its stem, phonetic code and synonym groups), and returns the ones that the term table
+    /// tracks. Returns `None` for a stop word, or if normalization removes the whole word.
     pub(super) fn analyze_word(
         &mut self,
         raw: &[u8],

@@ -45,7 +45,7 @@ pub(crate) enum HitTree {
 pub(crate) enum HitGroupKind {
     Intersection,
     Union,
-    /// The expansions of one prefix, wildcard or fuzzy pattern. As in Redis, only one of them counts for the score.
+    /// The terms that match one prefix, wildcard or fuzzy pattern. As in Redis, only one of these terms contributes to the score.
     Pattern,
 }
 
@@ -226,7 +226,8 @@ impl Evaluation<'_, '_> {
         })
     }
 
-    /// The hits of all children; empty if a child does not match or the proximity constraint fails.
+    /// Matches an AND node against the current document, and returns one hit for each child. Returns an empty list if a child does not
+    /// match, or if the slop and order constraint is not met.
     fn match_intersection(&mut self, children: &[Node], proximity: Proximity) -> Result<Vec<HitTree>, Error> {
         let distances = self.distances.clone();
         let mut hits = Vec::new();

@@ -55,9 +55,11 @@ pub(crate) struct TermTable<'a> {
     /// One dictionary per TAG field, and one under `None` for all TEXT fields.
     dictionaries: BTreeMap<Option<usize>, Dictionary<'a>>,
     terms: Vec<Term>,
-    /// The number of leading `terms` that come from the query's exact patterns. The rest were added as they were encountered.
+    /// The first `exact_terms` entries of `terms` are the terms that the query matches exactly. Later entries were added as they turned up
+    /// in documents or segments.
     exact_terms: usize,
-    /// A bit set of the ASCII bytes that a query term can begin with. Words with another first byte skip analysis.
+    /// A bit set of the ASCII bytes that a query term can begin with. The analyzer skips an English word that begins with any other ASCII
+    /// letter or digit, because the word cannot match.
     first_bytes: u128,
     /// The terms of the current document.
     present: Vec<TermId>,
@@ -135,8 +137,8 @@ impl<'a> TermTable<'a> {
         Ok(self.intern(tag_field, text, false)?.filter(|id| !self.terms[id.0].probes.is_empty()))
     }
 
-    /// Looks up the id of a term or tag. An unknown one is added only if `is_wanted` is set or a query pattern matches
-    /// it.
+    /// Returns the id of a term or tag. If `text` is not in the table yet, it is added when `is_wanted` is true or a query pattern matches
+    /// it; otherwise the result is `None`.
     fn intern(&mut self, tag_field: Option<usize>, text: &[u8], is_wanted: bool) -> Result<Option<TermId>, Error> {
         let Some(dictionary) = self.dictionaries.get_mut(&tag_field) else { return Ok(None) };
         if let Some(&id) = dictionary.ids.get(text) {
@@ -276,7 +278,8 @@ impl<'a> TermTable<'a> {
         &self.terms[id.0].posting.positions
     }
 
-    /// The term hits of one query leaf in these fields of the current document.
+    /// Returns a hit for each term of the current document that matches the query leaf `probe`. A TEXT term counts only if it occurs in one
+    /// of `fields`.
     pub(super) fn hits_for_leaf(
         &self,
         probe: usize,
@@ -296,7 +299,7 @@ impl<'a> TermTable<'a> {
                 hits.push(HitTree::Term { term, frequency: posting.frequency });
             }
         }
-        // A sum of floats depends on its order, and documents with the same terms must tie.
+        // Sort the hits so that documents with the same terms score equally: float sums depend on order.
         let place = |id: &TermId| (id.0.min(self.exact_terms), &self.terms[id.0].text);
         hits.sort_by_key(|hit| if let HitTree::Term { term, .. } = hit { Some(place(term)) } else { None });
         Ok(hits)

@@ -84,7 +84,7 @@ impl ShapeClause {
             Relation::Disjoint => !shape.intersects(&self.shape, budget)?,
             Relation::Intersects => shape.intersects(&self.shape, budget)?,
         };
-        // Only a matching shape is validated, which saves that cost for most shapes.
+        // Validation is costly and most shapes do not match, so validate only matches.
         if holds {
             shape.validate_rings(budget)?;
         }

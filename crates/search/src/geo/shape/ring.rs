@@ -72,8 +72,8 @@ impl Ring {
     pub(super) fn locate(&self, point: Vertex, budget: &dyn Budget) -> Result<PointLocation, Error> {
         budget.spend(EDGE_TEST_COST)?;
         let space = self.coordinates;
-        // Rejects points outside the ring's hemisphere or bounding box. On the sphere the interior bulges out of the
-        // box, so the box is padded by as much as an arc along its diagonal would bulge.
+        // A point outside the ring's hemisphere or bounding box is outside the ring. On a sphere the interior can bulge past the box, so
+        // pad the box by the bulge of an arc along its diagonal.
         if point.dot(self.hemisphere_pole) <= 0.0
             || !space.edge_bounding_box([self.bounds.low, self.bounds.high]).intersects(&BoundingBox::from_point(point))
         {
@@ -85,15 +85,15 @@ impl Ring {
             if space.is_on_edge(edge, point) {
                 return Ok(PointLocation::Boundary);
             }
-            // A vertex on the ray counts as right of it.
+            // Treat a vertex on the ray as lying to its right.
             let sides = edge.map(|end| if space.side_of_edge(ray, end) > 0 { 1 } else { -1 });
             is_inside ^= sides[0] != sides[1] && ray.map(|end| space.side_of_edge(edge, end)) == [sides[1], sides[0]];
         }
         Ok(if is_inside { PointLocation::Inside } else { PointLocation::Outside })
     }
 
-    /// Classifies this ring's boundary against `other`. The boundary can change sides only where the rings meet, so only these points are
-    /// examined.
+    /// Determines whether this ring's boundary runs inside `other`, runs outside it, or touches it. The boundary can change sides only
+    /// where the rings meet, so only these points are examined. If the rings never meet, one vertex decides.
     pub(super) fn relate(&self, other: &Ring, budget: &dyn Budget) -> Result<RingRelation, Error> {
         let (space, mut relation) = (self.coordinates, RingRelation::default());
         let has_both_sides = self.any_candidate_edge_pair(other, budget, |own, at| {

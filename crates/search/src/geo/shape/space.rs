@@ -110,7 +110,8 @@ impl CoordinateSystem {
         (edge[0] - point).dot(edge[1] - point) <= 0.0 && self.side_of_edge(edge, point) == 0
     }
 
-    /// Whether two edges cross between their ends. Great circles intersect twice, and the signs tell the two intersections apart.
+    /// Whether two edges cross at a point other than their endpoints. On a sphere, the edges' great circles meet at two opposite points, so
+    /// the test compares orientation signs to check that both edges pass through the same one.
     pub(super) fn edges_cross(self, one: [Vertex; 2], other: [Vertex; 2]) -> bool {
         let side = self.side_of_edge(one, other[0]);
         side != 0
@@ -137,8 +138,8 @@ impl CoordinateSystem {
         middles.into_iter().find(|middle| vertices.iter().all(|vertex| vertex.dot(*middle) > 1e-6))
     }
 
-    /// A point that is certainly outside a ring, as the target for ray casting. Takes the ring's `hemisphere_pole` and bounding
-    /// box.
+    /// Returns a point that is certainly outside a ring, to serve as the far end of the ray in a point-in-ring test. The arguments are the
+    /// ring's `hemisphere_pole` and its bounding box.
     pub(super) fn exterior_point(self, Vertex([x, y, _]): Vertex, bounds: &BoundingBox) -> Vertex {
         let width = x.hypot(y);
         match self {

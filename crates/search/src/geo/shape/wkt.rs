@@ -6,7 +6,7 @@ use crate::budget::Budget;
 use crate::error::{Error, excerpt, refuse};
 use crate::numbers::parse_float;
 
-/// The budget charge for one vertex, both in work units and in bytes.
+/// The cost of parsing one vertex. The budget is charged this many units of CPU work, and this many bytes of memory.
 const POINT_COST: usize = 200;
 
 impl Shape {

@@ -1,4 +1,4 @@
-//! [`BurstDetector`]: finds bursts among the deletions of an application that deletes keys all the time.
+//! [`BurstDetector`]: finds bursts of unusually many deletions, even if the application also deletes keys continuously in normal operation.
 //!
 //! The names of the deleted keys form a tree of prefixes. Each prefix has its own usual rate, and `peaks` finds where its deletions exceed
 //! that. So a tenant stands out even if sessions are deleted much faster. From the leaves up, a burst either stands alone, or joins a burst
@@ -20,7 +20,8 @@ const DELETIONS_PER_WINDOW: usize = 400_000;
 const KEY_NAME_BYTES_MAX: usize = 128;
 /// Maximum passes over a window. A burst can hide another, so the remaining deletions are examined again.
 const DETECTION_PASSES_MAX: usize = 4;
-/// If more than this many sibling prefixes have similar bursts at the same time, they count as one burst of their parent.
+/// If more than this many sibling key prefixes have similar bursts at the same time, the detector merges the bursts into one under the
+/// parent prefix.
 const SIBLING_PREFIX_BURSTS_MAX: usize = 8;
 /// The deletions in this period before a burst are its baseline.
 const BASELINE_PERIOD_MS: u64 = 60_000;
@@ -34,7 +35,7 @@ pub struct DeletionBurst {
     pub last_ms: u64,
     /// The number of the Redis database.
     pub db: u8,
-    /// The common prefix of the names, up to its last separator if it has one.
+    /// The common prefix of the deleted keys' names. If the prefix contains a separator, it is cut after the last one.
     pub prefix: Vec<u8>,
     /// The number of deletions.
     pub keys: u64,
@@ -60,7 +61,7 @@ pub(super) struct BurstDetector {
     keys_min: usize,
     window: Vec<Deletion>,
     window_max: usize,
-    /// When the window begins.
+    /// The start time of the current window of deletions, in milliseconds since the Unix epoch.
     start_ms: u64,
     /// A burst whose first deletion has a lower sequence number was already reported by an earlier window.
     reported: usize,
@@ -78,7 +79,8 @@ impl BurstDetector {
         }
     }
 
-    /// Adds a deletion. When the window is full, returns its new bursts and slides it by half.
+    /// Adds a deletion to the sliding window. If that fills the window, returns the newly found bursts and drops the older half of the
+    /// window.
     pub(super) fn add_deletion(&mut self, stamp: Stamp, db: u8, name: &[u8]) -> Vec<DeletionBurst> {
         let number = self.window.last().map_or(0, |last| last.number + 1);
         let name = name[..name.len().min(KEY_NAME_BYTES_MAX)].into();
@@ -86,7 +88,7 @@ impl BurstDetector {
         if self.window.len() < self.window_max {
             return Vec::new();
         }
-        // Leave the last quarter to the next window, so that each burst has a quarter of a window of context on both sides of its start.
+        // Defer bursts that start in the last quarter to the next window, so that a quarter window is visible before and after each start.
         let found = self.find_unreported_bursts(number - self.window_max / 4, stamp.ms());
         self.start_ms = self.window.drain(..self.window_max / 2).next_back().map_or(0, |last| last.stamp.ms());
         found
@@ -111,7 +113,7 @@ impl BurstDetector {
                 }
             }
             if pass > 0 {
-                // Removing the earlier bursts has fragmented the application's steady deletions. The fragments are not bursts.
+                // Earlier passes cut their bursts out of the application's steady deletions. Do not mistake the leftover pieces for bursts.
                 let new = tree.found.split_off(known);
                 tree.found.extend(new.into_iter().filter(|series| !is_steady_load(series, &by_name, self.start_ms)));
             }
@@ -149,7 +151,8 @@ impl<'a> PrefixBurstSearch<'a> {
         self.found.push(series);
     }
 
-    /// Examines the deletions below one prefix, which are sorted by name. Returns the bursts that a shorter prefix may absorb.
+    /// Finds bursts among the deletions `by_name`, which share a key prefix and are sorted by key name. Records the independent bursts, and
+    /// returns those that the caller may merge into a burst of the parent prefix.
     fn find_bursts_under_prefix(&mut self, by_name: &[&'a Deletion]) -> Vec<DeletionSeries<'a>> {
         if by_name.len() < self.keys_min {
             return Vec::new();
@@ -183,7 +186,7 @@ impl<'a> PrefixBurstSearch<'a> {
                 Some(span) if span.0 <= first_ms + SECOND_MS && last_ms <= span.1 + SECOND_MS => {
                     *span = (span.0.min(first_ms), span.1.max(last_ms));
                 }
-                // The child's burst extends well beyond the parent's peak. The next search of this window finds the remainder.
+                // The child prefix's burst extends well beyond this prefix's peak. The next pass over the window finds the rest.
                 Some(_) => {}
             }
         }
@@ -203,7 +206,8 @@ impl<'a> PrefixBurstSearch<'a> {
     }
 }
 
-/// Whether keys with the prefix of a series were deleted all the time, from the beginning of the window to the end of the series.
+/// Whether `series` is part of the application's normal deletions. That is the case if keys with its prefix were deleted continuously from
+/// the start of the window to the end of the series.
 fn is_steady_load(series: &[&Deletion], by_name: &[&Deletion], start_ms: u64) -> bool {
     let (db, prefix) = (series[0].db, trim_to_last_separator(common_prefix(series)));
     let later = &by_name[by_name.partition_point(|it| (it.db, &it.name[..]) < (db, prefix))..];
@@ -249,8 +253,8 @@ fn is_independent_burst(inner: &[DeletionSeries<'_>], at: usize, all: &[&Deletio
         && is_near(others(SECOND_MS), usual(last_ms - first_ms + 2 * SECOND_MS))
 }
 
-/// Trims sparse deletions from the start of a peak, if keys with the same prefix were also being deleted before the
-/// peak.
+/// Trims the application's routine deletions from the start of a peak. A leading deletion counts as routine if an unusually long pause
+/// follows it, and keys with the same prefix were also being deleted before the peak.
 fn trim_baseline_start<'s, 'a>(mut peak: &'s [&'a Deletion], all: &[&Deletion], prefix: &[u8]) -> &'s [&'a Deletion] {
     const BASELINE_SAMPLES_MAX: usize = 100;
     let (first_ms, last_ms) = time_span(peak);

@@ -1,16 +1,19 @@
-//! Finds where a series of times is much denser than usual, by a cumulative sum (E. S. Page, "Continuous inspection schemes", 1954).
+//! Finds peaks in the rate of deletions with the cumulative sum (CUSUM) method (E. S. Page, "Continuous inspection schemes", 1954).
 
 use std::ops::Range;
 
 pub(super) const SECOND_MS: u64 = 1000;
 /// A pause longer than this ends a peak. It also ends a *run*: a series of deletions with one baseline rate.
 pub(super) const DELETION_GAP_MS_MAX: u64 = 10_000;
-/// A peak's rate exceeds both `PEAK_TO_BASELINE_RATIO_MIN` times the baseline rate and `PEAK_DELETIONS_PER_SECOND_MIN` deletions a second.
+/// To count as a peak, the deletion rate must exceed this multiple of the baseline rate. It must also exceed
+/// `PEAK_DELETIONS_PER_SECOND_MIN`.
 const PEAK_TO_BASELINE_RATIO_MIN: u64 = 4;
 const PEAK_DELETIONS_PER_SECOND_MIN: u64 = 2;
-/// A run (deletions without a long pause) that is shorter than this has a baseline rate of 0.
+/// The minimum duration for measuring the baseline rate of a run (a series of deletions without a long pause). A shorter run gets a
+/// baseline rate of 0.
 const BASELINE_RUN_MS_MIN: u64 = 3000;
-/// Deletions that go on for this long without a long pause are steady load, if they were under way when the observation began.
+/// Deletions count as the application's steady load if they were already under way when the observation began, and continue for at least
+/// this long without a long pause.
 const STEADY_LOAD_MS_MIN: u64 = 60_000;
 
 /// Finds the peaks in the ascending `times_ms`, observed from `start_ms` on. Returns index ranges of at least `count_min` elements.
@@ -19,7 +22,7 @@ pub(super) fn find_rate_peaks(times_ms: &[u64], count_min: usize, start_ms: u64)
     for run in split_at_pauses(times_ms) {
         let mut found = cusum_peaks(run, baseline_rate(run), count_min);
         if found.is_empty() && !is_steady_load_run(run, start_ms) {
-            // A slow script deletes at an even rate, so it shows only against a baseline of 0.
+            // Retry with a baseline of 0: a slow script that deletes at an even rate has no peak.
             found = cusum_peaks(run, 0, count_min);
         }
         all.extend(found.into_iter().map(|peak| offset + peak.start..offset + peak.end));
@@ -28,7 +31,8 @@ pub(super) fn find_rate_peaks(times_ms: &[u64], count_min: usize, start_ms: u64)
     all
 }
 
-/// When the first run (deletions without a long pause) ends, if that run is the application's steady load.
+/// Returns the time at which the application's steady load of deletions ends. Returns `None` unless the first run (a series of deletions
+/// without a long pause) counts as steady load.
 pub(super) fn steady_load_end_ms(times_ms: &[u64], start_ms: u64) -> Option<u64> {
     split_at_pauses(times_ms).next().filter(|run| is_steady_load_run(run, start_ms))?.last().copied()
 }
@@ -59,9 +63,10 @@ fn baseline_rate(run: &[u64]) -> u64 {
     *counts.select_nth_unstable(middle).1
 }
 
-/// Finds peaks by CUSUM: each deletion adds to a sum, which drains at a multiple of `baseline_rate`. A peak lasts from a sum of 0 to the maximum.
+/// Finds peaks in the deletion rate with a cumulative sum (CUSUM). Each deletion raises the sum, and the sum falls over time at a multiple
+/// of `baseline_rate`. A peak starts where the sum rises from 0, and ends where the sum is highest.
 fn cusum_peaks(run: &[u64], baseline_rate: u64, count_min: usize) -> Vec<Range<usize>> {
-    // The sum counts thousandths, so a rate per second is also its drain per millisecond.
+    // Each deletion adds 1000 to the sum, so a rate of N per second drains N per millisecond.
     let drain = (PEAK_TO_BASELINE_RATIO_MIN * baseline_rate).max(PEAK_DELETIONS_PER_SECOND_MIN);
     // Raise the threshold with the baseline rate: an application may issue a whole second's deletions in one batch.
     let height_min = (count_min as u64 + 3 * baseline_rate) * SECOND_MS / 2;

@@ -31,7 +31,7 @@ fn digest_pages(pages: &mut PageReader<'_>, key: &Key, digest: &mut Digest) -> a
     Ok(())
 }
 
-/// The HPEXPIRETIME for the fields in a page of HSCAN.
+/// Builds the HPEXPIRETIME command that reads the expiry times of the fields in `pairs`, one page of an HSCAN reply.
 pub fn field_expiry_command(key: &Key, pairs: &[Bytes]) -> Command {
     let mut command = key.build_command("HPEXPIRETIME", &[b"FIELDS", (pairs.len() / 2).to_string().as_bytes()]);
     command.args.extend(pairs.iter().step_by(2).cloned());

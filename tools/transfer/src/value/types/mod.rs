@@ -1,4 +1,5 @@
-//! `TransferOps`: how the tools handle one type, and the table of all types. A type without a row does not compile.
+//! Defines `TransferOps`, the functions that read, write and digest values of one type, and the table of these functions for all types. The
+//! crate does not compile if a type is missing from the table.
 
 pub mod hash;
 mod json;
@@ -24,9 +25,11 @@ use crate::pieces::CommandSink;
 
 type EmitCreateCommands = fn(&OldValue<'_>, &Key, &Path, &mut CommandSink<'_>) -> anyhow::Result<()>;
 
-/// The operations of the tools on one type. All ways to digest a value must give the same digest.
+/// The functions with which import and undo read, write and digest values of one type. A value must get the same digest whichever function
+/// reads it.
 pub(crate) struct TransferOps {
-    /// The decoder of a module's value that is read as a whole. None for the types that are decoded as their bytes arrive.
+    /// The decoder for a Redis module type whose values are buffered and decoded in one piece. `None` for types that are decoded
+    /// incrementally.
     pub(crate) module: Option<ModuleDecoder>,
     /// Whether commands other than DUMP can read the whole value.
     pub(crate) has_pages: bool,

@@ -67,7 +67,8 @@ fn digest_pages(pages: &mut PageReader<'_>, key: &Key, digest: &mut Digest) -> a
     Ok(())
 }
 
-/// Pages through rows that begin with a stream id. `ask` makes the command for a start and a count.
+/// Reads all pages of a command such as XRANGE, whose reply rows begin with a stream id, and calls `visit` for each row. `ask` builds the
+/// command for one page from a start id and a row count.
 fn for_each_row_by_stream_id<const N: usize>(
     pages: &mut PageReader<'_>,
     ask: impl Fn(&[u8], &[u8]) -> Command,

@@ -1,4 +1,4 @@
-//! Dictionaries of suggestions, which are read with DUMP. A large one is written with FT.SUGADD.
+//! Autocomplete suggestion dictionaries. They are read with DUMP, and a large dictionary is written with FT.SUGADD.
 
 use dstore_rdb::{ModuleName, ModuleParts, RdbError};
 
@@ -16,7 +16,7 @@ pub(super) const TRANSFER_OPS: TransferOps = TransferOps {
         read: decode_suggestions_value,
     }),
     has_pages: false,
-    // Only DUMP reads all suggestions. Without it, the dictionary must compare as different, and never as a missing key.
+    // Only DUMP can read all suggestions. Mark the dictionary as unreadable, so that it compares as different, not as missing.
     digest_pages: |_, _, digest| {
         digest.set_unreadable();
         Ok(())
@@ -44,7 +44,7 @@ impl Suggestion {
                 &[text, format!("{:e}", f64::from(score)).as_bytes(), b"INCR", b"PAYLOAD", &self.payload],
             )
         };
-        // FT.SUGADD ignores the score 0, but increments can add up to it.
+        // FT.SUGADD ignores a score of 0, so reach 0 by adding 1 and then -1.
         let score = f32::from_bits(self.score_bits);
         if score == 0.0 { vec![add(1.0), add(-1.0)] } else { vec![add(score)] }
     }
@@ -80,7 +80,7 @@ fn parse_suggestions(mut parts: ModuleParts<'_>) -> Result<Vec<Suggestion>, RdbE
             score_bits: (parts.double()? as f32).to_bits(),
             payload: parts.string()?,
         };
-        // Redis saves an arbitrary byte after a payload.
+        // Drop the junk byte that Redis saves after a payload.
         suggestion.payload.pop();
         all.push(suggestion);
     }

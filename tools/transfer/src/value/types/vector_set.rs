@@ -1,4 +1,5 @@
-//! Vector sets of any size: [`VectorSetDecoder`] decodes a set as its bytes arrive, and [`Batch`] makes short payloads of the elements.
+//! Transfers vector sets of any size. [`VectorSetDecoder`] decodes a set incrementally, and [`Batch`] packs its elements into small
+//! payloads for RESTORE or KV.VRESTORE.
 
 use std::path::Path;
 
@@ -27,7 +28,7 @@ pub(super) const TRANSFER_OPS: TransferOps = TransferOps {
     digest_pages,
     digest_old: digest_old_value,
     small_bytes_max: Some(SINGLE_PAYLOAD_SET_BYTES_MAX),
-    // DUMP of a vector set would build an HNSW graph.
+    // Avoid DUMP, which would build an HNSW graph.
     payload: |value| value.run_read_command("KV.VDUMP", &[b"0"]),
     pieces: emit_create_commands,
 };
@@ -103,7 +104,8 @@ impl VectorSetDecoder {
         self.bytes.append(bytes);
     }
 
-    /// The next element, with the settings of its set. None if more input is needed, and at the end.
+    /// Decodes the next element, and returns it with the set's header. Returns `None` if the decoder needs more input, or if the set has no
+    /// more elements.
     pub fn next_element(&mut self) -> Result<Option<(&VectorSetHeader, VectorSetElement)>, RdbError> {
         let mut rest = &self.bytes[self.read..];
         if self.reader.is_none() {
@@ -122,7 +124,8 @@ fn none_if_truncated<T>(result: Result<T, RdbError>) -> Result<Option<T>, RdbErr
 
 /// Vector set elements that are collected for one RESTORE or KV.VRESTORE payload.
 pub struct Batch {
-    /// The set's header. Its projection matrix is removed after the first payload.
+    /// The vector set's header. Only the first payload carries the projection matrix, so the batch then removes the matrix from this
+    /// header.
     header: VectorSetHeader,
     elements: Vec<VectorSetElement>,
     bytes: usize,
