@@ -46,5 +46,5 @@ mod status;
 pub use cache::{RangeCache, Route};
 pub use dispatcher::{Dispatcher, Event, LocalRanges, Output};
 pub use evaluate::job::JobDone;
-pub use send::{ClientNotice, FinishedSubBatch, LaneOutcome, Sender, Watches};
+pub use send::{ClientNotice, FinishedSubBatch, LaneOutcome, Sender, WatchedKeysByMulti};
 pub use status::{OpenTransaction, TransactionCounts};

@@ -67,11 +67,13 @@ pub use format::request_record::encode as encode_request_record;
 pub use format::shape::{
     AbsorbedRange, FreezePoint, FrozenForMerge, LocalDescriptor, SplitChildState, SplitMergePhase,
 };
-pub use format::spans::{METADATA_RANGE, SYSTEM_RANGE, UNSPLIT_FEEDS_RANGE, backup_spans_of, metadata_span, spans_of};
+pub use format::spans::{
+    GLOBAL_CHANGE_FEEDS_RANGE, METADATA_RANGE, SYSTEM_RANGE, backup_spans_of, metadata_span, spans_of,
+};
 pub use format::transaction_record::{id_of as transaction_of, is_prepared, key as transaction_key};
 pub use job::{FinishedJob, Job, JobPurpose, RangeJob};
 pub use leader::check::{ConsistencyCheckStatus, IndexVerdict};
-pub use leader::eviction::{NEAR_LIMIT_DIVISOR, THROTTLE_WAIT_MAX as EVICTION_WAIT_MAX, may_grow_databases};
+pub use leader::eviction::{QUOTA_HEADROOM_DIVISOR, THROTTLE_WAIT_MAX as EVICTION_WAIT_MAX, may_grow_databases};
 pub use output::{Event, Output};
 pub use pool::NodeResources;
 pub use pool::data_size::{ClusterSize, DataSize};
@@ -98,4 +100,4 @@ pub use shares::{EvictionAllowance, divide_eviction_bytes};
 
 /// The number of terms that a range skips when it is recovered from a lost quorum. The lost nodes may have reached later terms than any
 /// survivor knows, and transactions refer to those terms.
-pub const RECOVERY_TERM_LEAP: u64 = 1 << 20;
+pub const TERMS_SKIPPED_ON_RECOVERY: u64 = 1 << 20;

@@ -7,7 +7,7 @@ use dstore_wire::eviction::ScoreStep;
 
 /// Sets how many spare eviction candidates the ranges collect. The candidates cover the bytes to evict now, plus the total bytes in the
 /// score histograms divided by this number.
-const CANDIDATE_SURPLUS_DIVISOR: u64 = 5;
+const SPARE_EVICTION_BYTES_DIVISOR: u64 = 5;
 
 /// How much one range may evict. The allowance holds until the node next divides the cluster's excess bytes among the ranges.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -28,7 +28,7 @@ pub fn divide_eviction_bytes(ranges: &[&[ScoreStep]], bytes: u64) -> Vec<Evictio
     let sum = |steps: &[(ScoreStep, usize)]| steps.iter().fold(0, |sum: u64, (step, _)| sum.saturating_add(step.bytes));
     let (mut shares, mut left) = (vec![0_u64; ranges.len()], bytes);
     let (mut ceiling, mut left_below_ceiling) =
-        (u64::MAX, bytes.saturating_add(sum(&steps) / CANDIDATE_SURPLUS_DIVISOR));
+        (u64::MAX, bytes.saturating_add(sum(&steps) / SPARE_EVICTION_BYTES_DIVISOR));
     for equal in steps.chunk_by(|(a, _), (b, _)| a.score == b.score) {
         let (all, taken) = (sum(equal), sum(equal).min(left));
         for (step, range) in equal.iter().filter(|_| taken > 0) {

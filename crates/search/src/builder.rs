@@ -18,8 +18,8 @@ use crate::segment::{IvfField, IvfGroupWriter, Page, Segment, SegmentWriter};
 
 /// The size limit for a document's indexed fields. A document above the limit is *oversized*: it gets no postings, so every search must
 /// load it and match it directly.
-pub const INDEXED_BYTES_MAX: usize = 2 << 20;
-/// The overhead that each number, point, tag or string counts towards `INDEXED_BYTES_MAX`, besides its length.
+pub const INDEXED_BYTES_PER_DOCUMENT_MAX: usize = 2 << 20;
+/// The overhead that each number, point, tag or string counts towards `INDEXED_BYTES_PER_DOCUMENT_MAX`, besides its length.
 const VALUE_OVERHEAD_BYTES: usize = 16;
 /// The longest text stored in a sort column, for a plain and for a SORTABLE field. SORTBY loads longer texts from their documents.
 const SORT_VALUE_BYTES_MAX: [usize; 2] = [64, 512];
@@ -83,7 +83,7 @@ impl<'a> SegmentBuilder<'a> {
     ///
     /// # Errors
     ///
-    /// If the document exceeds [`INDEXED_BYTES_MAX`], or the budget runs out. The caller must then call
+    /// If the document exceeds [`INDEXED_BYTES_PER_DOCUMENT_MAX`], or the budget runs out. The caller must then call
     /// [`SegmentBuilder::add_oversized`] for its key.
     pub fn add(&mut self, document: Document<'_>, deadline_ms: Option<u64>) -> Result<(), Error> {
         let scope = ScopedBudget::new(self.budget);
@@ -232,9 +232,9 @@ pub fn ivf_fields(index: &IndexDefinition) -> impl Iterator<Item = IvfField> {
     })
 }
 
-/// Whether a document's indexed fields exceed [`INDEXED_BYTES_MAX`].
+/// Whether a document's indexed fields exceed [`INDEXED_BYTES_PER_DOCUMENT_MAX`].
 pub(crate) fn is_oversized(index: &IndexDefinition, field_values: &FieldValues<'_>) -> bool {
-    indexed_bytes(index, field_values) > INDEXED_BYTES_MAX
+    indexed_bytes(index, field_values) > INDEXED_BYTES_PER_DOCUMENT_MAX
 }
 
 fn indexed_bytes(index: &IndexDefinition, field_values: &FieldValues<'_>) -> usize {
@@ -244,7 +244,7 @@ fn indexed_bytes(index: &IndexDefinition, field_values: &FieldValues<'_>) -> usi
 
 fn indexed_value_bytes(field: &Field, item: &FieldValue<'_>) -> usize {
     match (item, &field.kind) {
-        (FieldValue::Text(text), FieldKind::Tag(tag)) if text.len() <= INDEXED_BYTES_MAX => {
+        (FieldValue::Text(text), FieldKind::Tag(tag)) if text.len() <= INDEXED_BYTES_PER_DOCUMENT_MAX => {
             VALUE_OVERHEAD_BYTES * (1 + tag.separator.map_or(0, |byte| memchr::memchr_iter(byte, text).count()))
                 + text.len()
         }

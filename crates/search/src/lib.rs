@@ -54,7 +54,7 @@ mod segment;
 mod tokenizer;
 
 pub use budget::Budget;
-pub use builder::{INDEXED_BYTES_MAX, SegmentBuilder, ivf_fields};
+pub use builder::{INDEXED_BYTES_PER_DOCUMENT_MAX, SegmentBuilder, ivf_fields};
 pub use collector::partial_result::{CorpusStatistics, PartialResult, VectorSearchStats};
 pub use commands::aggregate::{AGGREGATION_ARGUMENTS_MAX, CursorOptions, GROUPINGS_MAX, aggregate, cursor_options};
 pub use commands::explain::{explain, explain_cli};
@@ -67,7 +67,7 @@ pub use commands::shard_request::execute_shard_request;
 pub use commands::spelling::spell_check;
 pub use dictionary::{DICTIONARY_BYTES_MAX, Dictionaries, Dictionary};
 pub use documents::fields::{FieldPath, FieldsToLoad};
-pub use documents::{Content, Document, Documents, IndexingBacklog, JsonSelections, SelectedJson, Visitor};
+pub use documents::{Content, Document, DocumentVisitor, Documents, IndexingBacklog, JsonSelections, SelectedJson};
 pub use error::Error;
 pub use execute::indexed_keys;
 pub use expression::{EXPRESSION_BYTES_MAX, EXPRESSION_DEPTH_MAX};

@@ -9,7 +9,7 @@ use dstore_json::{Node as _, Value};
 use crate::budget::{Budget, ScopedBudget};
 use crate::builder::SegmentBuilder;
 use crate::documents::fields::{FieldPath, FieldsToLoad};
-use crate::documents::{Content, Document, Documents, JsonSelections, SelectedJson, Visitor};
+use crate::documents::{Content, Document, DocumentVisitor, Documents, JsonSelections, SelectedJson};
 use crate::error::Error;
 use crate::index::IndexDefinition;
 use crate::index::field_values::fields_for_indexing;
@@ -123,7 +123,7 @@ impl IndexView<'_> {
         key: &[u8],
         stored: &StoredDocument,
         fields: &FieldsToLoad,
-        each: &mut Visitor<'_>,
+        each: &mut DocumentVisitor<'_>,
     ) -> Result<(), Error> {
         let mut visit_document =
             |content: Content<'_>| each(Document { key, version: 1, content, exceeds_limits: false });
@@ -175,16 +175,16 @@ impl Documents for IndexView<'_> {
         Ok(&self.documents.segments)
     }
 
-    fn visit(&self, each: &mut Visitor<'_>) -> Result<(), Error> {
+    fn visit(&self, each: &mut DocumentVisitor<'_>) -> Result<(), Error> {
         let mut unindexed = self.documents.values.iter().filter(|(key, _)| !self.documents.covered.contains(*key));
         unindexed.try_for_each(|(key, stored)| self.visit_document(key, stored, &self.covered, each))
     }
 
-    fn load(&self, key: &[u8], each: &mut Visitor<'_>) -> Result<(), Error> {
+    fn load(&self, key: &[u8], each: &mut DocumentVisitor<'_>) -> Result<(), Error> {
         self.load_fields(key, &self.covered, each)
     }
 
-    fn load_fields(&self, key: &[u8], fields: &FieldsToLoad, each: &mut Visitor<'_>) -> Result<(), Error> {
+    fn load_fields(&self, key: &[u8], fields: &FieldsToLoad, each: &mut DocumentVisitor<'_>) -> Result<(), Error> {
         self.documents.values.get(key).map_or(Ok(()), |stored| self.visit_document(key, stored, fields, each))
     }
 }

@@ -1,10 +1,10 @@
 //! Numbers as Redis's search reads and prints them.
 
 /// The maximum length of a number's text, which bounds parsing time. No double needs more digits.
-const NUMBER_BYTES_MAX: usize = 1100;
+const NUMBER_TEXT_BYTES_MAX: usize = 1100;
 
 fn parse<T: std::str::FromStr>(text: &[u8]) -> Option<T> {
-    if text.len() > NUMBER_BYTES_MAX {
+    if text.len() > NUMBER_TEXT_BYTES_MAX {
         return None;
     }
     str::from_utf8(text).ok()?.parse().ok()

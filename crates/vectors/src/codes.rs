@@ -25,7 +25,7 @@ const QUANTIZABLE_NORM_RANGE: RangeInclusive<f64> = 1e-12..=1e15;
 /// An upper bound on the total underflow error of one sum.
 const SUM_UNDERFLOW_ERROR_MAX: f64 = 1e-36;
 /// Adding this constant rounds a small float to an integer, held in the low mantissa bits. Unlike a cast, the addition vectorizes.
-const ROUNDING_BIAS: f64 = (3u64 << 51) as f64;
+const FLOAT_TO_INT_ROUNDING_BIAS: f64 = (3u64 << 51) as f64;
 
 /// An interval that contains an exact distance. Both bounds are NaN if the distance is known to be NaN.
 #[derive(Clone, Copy, Debug)]
@@ -118,7 +118,7 @@ impl WideCode {
         let step = f64::from((f64::from_bits(largest_bits) * scale / f64::from(steps_max)) as f32);
         let factor = scale / step;
         for (element, number) in elements.iter_mut().zip(numbers) {
-            *element = (number * factor + ROUNDING_BIAS).to_bits() as i16;
+            *element = (number * factor + FLOAT_TO_INT_ROUNDING_BIAS).to_bits() as i16;
         }
         let squares = deterministic_zip_sum(&elements, &elements, |a, b| f64::from(a) * f64::from(b));
         let errors = deterministic_zip_sum(numbers, &elements, |number, element| {

@@ -36,7 +36,7 @@ const CLUSTER_RADIUS_PENALTY: f64 = 0.35;
 /// fraction of the cluster's radius away from the centroid, in the query's direction.
 const INNER_PRODUCT_RADIUS_BONUS: f64 = 0.35;
 /// Converts the `epsilon` of a range search to the equivalent `effort` of a KNN search.
-const EFFORT_PER_EPSILON: f64 = 3000.0;
+const KNN_EFFORT_PER_RANGE_EPSILON: f64 = 3000.0;
 const SEARCH_EFFORT_MAX: f32 = 1e9;
 /// The prefetch distances, in blocks and in centroids. A large index does not fit in the CPU cache.
 pub(crate) const PREFETCH_BLOCKS: usize = 3;
@@ -174,7 +174,7 @@ impl IvfScan {
             SearchGoal::Nearest { count, effort } => (count, effort as f32, None),
             SearchGoal::Within { radius, epsilon } => {
                 let epsilon = epsilon.min(SEARCH_EFFORT_MAX.into());
-                (0, (epsilon * EFFORT_PER_EPSILON) as f32, Some((radius + radius.abs() * epsilon) as f32))
+                (0, (epsilon * KNN_EFFORT_PER_RANGE_EPSILON) as f32, Some((radius + radius.abs() * epsilon) as f32))
             }
         };
         let effort = effort.clamp(1.0, SEARCH_EFFORT_MAX);

@@ -3,7 +3,7 @@
 use std::io::{self, Read};
 
 /// Zstandard's default: higher levels cost much time and save little.
-const LEVEL: i32 = 3;
+const ZSTD_LEVEL: i32 = 3;
 /// Limits the decoder's window to 8 MiB. Data compressed at `LEVEL` needs 2 MiB.
 const WINDOW_LOG_MAX: u32 = 23;
 /// Maximum size of a chunk, or of the entries of a frame. No log entry is larger.
@@ -15,7 +15,7 @@ pub(crate) const FILE_BYTES_MAX: u64 = DECOMPRESSED_BYTES_MAX + (16 << 20);
 /// Compresses bytes. Refuses input above `DECOMPRESSED_BYTES_MAX`, which could not be read back.
 pub(crate) fn compress(bytes: &[u8]) -> io::Result<Vec<u8>> {
     check_size(bytes.len() as u64, DECOMPRESSED_BYTES_MAX)?;
-    zstd::bulk::compress(bytes, LEVEL)
+    zstd::bulk::compress(bytes, ZSTD_LEVEL)
 }
 
 pub(crate) fn decompress(packed: &[u8], bytes_max: u64) -> io::Result<Vec<u8>> {

@@ -32,12 +32,12 @@ pub(crate) fn parse_u64_array_reply<const N: usize>(reply: Reply) -> anyhow::Res
 }
 
 /// Whether `error` is a node's error reply whose first word is `code`.
-pub(crate) fn has_code(error: &anyhow::Error, code: &str) -> bool {
+pub(crate) fn has_error_code(error: &anyhow::Error, code: &str) -> bool {
     error.root_cause().to_string().split(' ').next() == Some(code)
 }
 
 /// Whether an error is permanent: neither a retry nor another node will help.
-pub(crate) fn is_permanent(error: &anyhow::Error) -> bool {
+pub(crate) fn is_permanent_error(error: &anyhow::Error) -> bool {
     let text = format!("{error:#}");
     let refusals = ["WRONGPASS", "NOAUTH", "NOPERM", "ERR AUTH", "ERR unknown command"];
     error.downcast_ref::<StoreError>().is_some() || refusals.iter().any(|code| text.contains(code))

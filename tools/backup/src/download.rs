@@ -1,4 +1,4 @@
-//! [`Download`] streams snapshots of ranges from a node into the backup store. One rate limit covers all ranges.
+//! [`BackupDownload`] streams snapshots of ranges from a node into the backup store. One rate limit covers all ranges.
 
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -16,7 +16,7 @@ use crate::manifest::RangeBackup;
 use crate::store::Store;
 
 /// The rate limit and the progress of one backup attempt. Several threads may share it.
-pub(crate) struct Download {
+pub(crate) struct BackupDownload {
     store: Arc<Store>,
     /// The rate limit for all threads together; 0 for no limit.
     bytes_per_second: u64,
@@ -26,9 +26,9 @@ pub(crate) struct Download {
     range_progress: Mutex<Vec<Arc<Mutex<ChunkProgress>>>>,
 }
 
-impl Download {
-    pub(crate) fn new(store: Arc<Store>, bytes_per_second: u64) -> Download {
-        Download { store, bytes_per_second, due: Mutex::new(Instant::now()), range_progress: Mutex::default() }
+impl BackupDownload {
+    pub(crate) fn new(store: Arc<Store>, bytes_per_second: u64) -> BackupDownload {
+        BackupDownload { store, bytes_per_second, due: Mutex::new(Instant::now()), range_progress: Mutex::default() }
     }
 
     /// Sums a progress counter over all ranges.

@@ -43,7 +43,7 @@ pub struct WritesAroundCutoff {
 
 /// Where a replay has ended.
 #[derive(Debug)]
-pub struct ReplayEnd {
+pub struct ReplayEndPosition {
     /// The time until which the archive was read, in milliseconds since the Unix epoch.
     pub end_ms: u64,
     /// The ranges whose archives end early, and the transactions that are still open at the end of the replay. This is set only if the
@@ -124,7 +124,7 @@ fn commit_ops_in_span(part: &Part, owned: &Range<Bytes>) -> Vec<WriteOp> {
 impl Store {
     /// Replays the log entries after a backup, and passes each entry's writes to `take`, divided into those before the timestamp `end` and
     /// the rest. The replay continues until all writes before `end` are known. A gap in the archive stops it early, so the caller must
-    /// check [`ReplayEnd::end_ms`].
+    /// check [`ReplayEndPosition::end_ms`].
     ///
     /// # Errors
     ///
@@ -134,7 +134,7 @@ impl Store {
         backup: &Manifest,
         end: Stamp,
         mut take: impl FnMut(WritesAroundCutoff) -> Result<(), E>,
-    ) -> Result<ReplayEnd, E> {
+    ) -> Result<ReplayEndPosition, E> {
         if !backup.uses_restore_points() {
             return self.replay_single_range(backup, end, take);
         }
@@ -143,7 +143,7 @@ impl Store {
         let spans = backup.ranges.iter().map(|stored| Ok((RangeId(stored.range), stored.data_span()?)));
         let spans = spans.collect::<Result<_, String>>().map_err(damaged)?;
         let mut divider = CutoffWriteSplitter { end, spans, prepared: BTreeMap::new() };
-        let route = self.plan_replay_past(backup, end.ms())?;
+        let route = self.plan_replay_to_point_after(backup, end.ms())?;
         self.replay::<E>((backup, &route), |range, entry| {
             take(divider.split_entry_at_cutoff(range, entry).map_err(damaged)?)
         })?;
@@ -159,12 +159,12 @@ impl Store {
             }
         }
         let settlement = settlement.filter(|settlement| settlement.complete_ms.saturating_add(1) < end.ms());
-        Ok(ReplayEnd { end_ms: route.end_ms().unwrap_or(0).max(backup.snapshot_time_ms()), settlement })
+        Ok(ReplayEndPosition { end_ms: route.end_ms().unwrap_or(0).max(backup.snapshot_time_ms()), settlement })
     }
 
     /// Plans a replay to a complete restore point soon after `time_ms`; without such a point, as far as the archive
     /// reaches.
-    pub(crate) fn plan_replay_past(&self, backup: &Manifest, time_ms: u64) -> Result<ReplayPlan, StoreError> {
+    pub(crate) fn plan_replay_to_point_after(&self, backup: &Manifest, time_ms: u64) -> Result<ReplayPlan, StoreError> {
         let whole = self.plan_replay_until_gap(backup, u64::MAX)?;
         let Some(last_ms) = whole.last_complete_point_ms().filter(|ms| *ms > time_ms) else { return Ok(whole) };
         let mut ahead_ms = RESTORE_POINT_LOOK_AHEAD_MS;
@@ -183,7 +183,7 @@ impl Store {
         backup: &Manifest,
         end: Stamp,
         mut take: impl FnMut(WritesAroundCutoff) -> Result<(), E>,
-    ) -> Result<ReplayEnd, E> {
+    ) -> Result<ReplayEndPosition, E> {
         let [range] = &backup.ranges[..] else {
             return Err(self.damaged_file_error("", "it does not have one range").into());
         };
@@ -203,7 +203,7 @@ impl Store {
         taken?;
         match read {
             Ok(covered_ms) | Err(StoreError::NotArchived { covered_ms, .. }) => {
-                Ok(ReplayEnd { end_ms: covered_ms.max(seen_ms), settlement: None })
+                Ok(ReplayEndPosition { end_ms: covered_ms.max(seen_ms), settlement: None })
             }
             Err(error) => Err(error.into()),
         }

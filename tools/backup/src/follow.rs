@@ -21,11 +21,11 @@ use anyhow::bail;
 use dstore_import::Client;
 use dstore_resp::Reply;
 
-use self::points::MultiRangeState;
+use self::points::MultiRangeArchiverState;
 pub use self::resumption::ArchiveResumePosition;
 use self::single_range::SingleRangeArchiver;
 use crate::archive::{ArchiveWriter, MultiRangeWriter};
-use crate::connection::{RETRY_INTERVAL, has_code, parse_u64_reply};
+use crate::connection::{RETRY_INTERVAL, has_error_code, parse_u64_reply};
 use crate::files::lock;
 use crate::follow_ranges::MultiRangeArchiver;
 use crate::gaps::Gaps;
@@ -33,7 +33,7 @@ use crate::location::StoreLocation;
 use crate::log_source::{LOG_DIVERGED_ERROR_CODE, LOG_GONE_ERROR_CODE, is_error_reply};
 use crate::manifest::Manifest;
 use crate::reporter::BackupStatusReporter;
-use crate::take::{BackupSession, Progress, SHARDED_ERROR_CODE, SourceCluster};
+use crate::take::{BackupProgress, BackupSession, SHARDED_ERROR_CODE, SourceCluster};
 
 /// Pause between two polls of the log. The writes of this interval may be lost if the whole cluster is lost.
 const LOG_POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -44,9 +44,9 @@ const IDLE_FRAME_INTERVAL_MS: u64 = 10_000;
 /// Reading the log pauses while the upload backlog exceeds this size.
 const UPLOAD_BACKLOG_BYTES_MAX: usize = 256 << 20;
 /// After a stop request, the archiver abandons its remaining uploads if none succeeds within this time. It also abandons them after
-/// `SHUTDOWN_UPLOAD_ROUNDS` failed rounds of retries.
+/// `SHUTDOWN_UPLOAD_FAILURES_MAX` failed rounds of retries.
 const SHUTDOWN_UPLOAD_TIMEOUT: Duration = Duration::from_secs(60);
-const SHUTDOWN_UPLOAD_ROUNDS: u64 = 5;
+const SHUTDOWN_UPLOAD_FAILURES_MAX: u64 = 5;
 
 /// How archiving the log has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -91,11 +91,11 @@ pub fn run_log_archiver(
     cluster: &SourceCluster<'_>,
     (backup, gaps): (&Manifest, Option<&Gaps>),
     should_stop: &AtomicBool,
-    show: &mut dyn FnMut(&Progress<'_>),
+    show: &mut dyn FnMut(&BackupProgress<'_>),
 ) -> anyhow::Result<ArchiverOutcome> {
     let files = place.open(false)?;
     let tail = if backup.uses_restore_points() {
-        ArchiverState::Ranges(Box::new(MultiRangeState::new(MultiRangeArchiver::new(
+        ArchiverState::Ranges(Box::new(MultiRangeArchiverState::new(MultiRangeArchiver::new(
             MultiRangeWriter::begin(files, backup)?,
             backup.restore_point(),
         ))))
@@ -129,12 +129,12 @@ fn run_archiver_from_state(
         match followed {
             Ok(covered_ms) => Ok(Some(ArchiverOutcome::Stopped { covered_ms })),
             Err(error) if error.is::<UploadStalled>() => Ok(None),
-            Err(error) if has_code(&error, SHARDED_ERROR_CODE) => Ok(Some(ArchiverOutcome::Sharded)),
+            Err(error) if has_error_code(&error, SHARDED_ERROR_CODE) => Ok(Some(ArchiverOutcome::Sharded)),
             Err(error) if error.is::<WrongCluster>() => Ok(Some(ArchiverOutcome::Lost)),
-            Err(error) if has_code(&error, LOG_DIVERGED_ERROR_CODE) => Ok(Some(ArchiverOutcome::Diverged)),
+            Err(error) if has_error_code(&error, LOG_DIVERGED_ERROR_CODE) => Ok(Some(ArchiverOutcome::Diverged)),
             // Try other nodes: one that installed a Raft snapshot lacks older entries.
-            Err(error) if has_code(&error, LOG_GONE_ERROR_CODE) => {
-                session.deprioritize(&node);
+            Err(error) if has_error_code(&error, LOG_GONE_ERROR_CODE) => {
+                session.deprioritize_node(&node);
                 let is_new = lacking.insert((node.clone(), end));
                 if is_new { session.record_failure(&node, Err(error)) } else { Ok(Some(ArchiverOutcome::Lost)) }
             }
@@ -153,7 +153,7 @@ fn run_archiver_from_state(
 /// The archiver's write position, for a single range or for several.
 enum ArchiverState {
     Range(SingleRangeArchiver),
-    Ranges(Box<MultiRangeState>),
+    Ranges(Box<MultiRangeArchiverState>),
 }
 
 impl ArchiverState {
@@ -237,23 +237,23 @@ impl BackupSession<'_> {
         loop {
             let stored = archive.upload_status();
             if let Some(why) = stored.failure.as_ref().filter(|_| stored.failure != control.shown_failure) {
-                (self.show)(&Progress::Failed(why));
+                (self.show)(&BackupProgress::Failed(why));
             }
             control.shown_failure = stored.failure;
             if matches!(control.catch_up, CatchUpState::Storing(ms) if ms <= stored.covered_ms) {
                 control.catch_up = CatchUpState::Done;
-                (self.show)(&Progress::Resumed);
+                (self.show)(&BackupProgress::Resumed);
             }
             if stored.covered_ms > 0 && control.catch_up == CatchUpState::Done {
                 control.reporter.report_archive_if_due(stored.covered_ms);
-                (self.show)(&Progress::Following(stored.covered_ms));
+                (self.show)(&BackupProgress::Following(stored.covered_ms));
             }
             if stored.backlog_bytes <= bytes_max {
                 return Ok(());
             }
             if stored.backlog_bytes < before.0 || !control.should_stop.load(Ordering::Relaxed) {
                 before = (stored.backlog_bytes, stored.failures, Instant::now());
-            } else if stored.failures >= before.1 + SHUTDOWN_UPLOAD_ROUNDS
+            } else if stored.failures >= before.1 + SHUTDOWN_UPLOAD_FAILURES_MAX
                 || before.2.elapsed() >= SHUTDOWN_UPLOAD_TIMEOUT
             {
                 return Err(UploadStalled);

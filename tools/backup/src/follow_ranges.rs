@@ -10,14 +10,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{anyhow, ensure};
-use dstore_range::{Entry, RECOVERY_TERM_LEAP};
+use dstore_range::{Entry, TERMS_SKIPPED_ON_RECOVERY};
 use dstore_storage::snapshot::Records;
 
 use crate::archive::{ArchiveWriter, MultiRangeWriter};
-use crate::connection::has_code;
-use crate::log_source::{LOG_DIVERGED_ERROR_CODE, LOG_GONE_ERROR_CODE, LogEnd, LogSource, NotYetApplied};
+use crate::connection::has_error_code;
+use crate::log_source::{ArchivedLogEnd, LOG_DIVERGED_ERROR_CODE, LOG_GONE_ERROR_CODE, LogSource, NotYetApplied};
 use crate::manifest::Manifest;
-use crate::point::{LastTerm, LogIndexes, RestorePoint, advance_log_indexes, range_absorbed_by};
+use crate::point::{LastLogEntryTerm, LogIndexes, RestorePoint, advance_log_indexes, range_absorbed_by};
 use crate::store::Store;
 use crate::transactions::TransactionTracker;
 
@@ -28,7 +28,7 @@ pub(crate) struct MultiRangeArchiver {
     pub(crate) sequence: MultiRangeWriter,
     /// The last archived log index of each range that exists at the end of the archive.
     reached: LogIndexes,
-    terms: BTreeMap<u64, LastTerm>,
+    terms: BTreeMap<u64, LastLogEntryTerm>,
     /// The time of the newest archived write.
     written_ms: u64,
     /// The last restore point that was written to the archive.
@@ -48,7 +48,7 @@ pub(crate) struct LaggingRanges {
 
 impl LaggingRanges {
     /// Whether every range has a leader, so that a complete restore point can succeed.
-    pub(crate) fn has_all_leaders(&self) -> bool {
+    pub(crate) fn every_range_has_leader(&self) -> bool {
         self.leaderless.is_empty()
     }
 
@@ -113,8 +113,8 @@ impl MultiRangeArchiver {
         &self.last_point
     }
 
-    fn archived_log_end(&self, range: u64) -> Option<LogEnd> {
-        Some(LogEnd {
+    fn archived_log_end(&self, range: u64) -> Option<ArchivedLogEnd> {
+        Some(ArchivedLogEnd {
             range,
             index: *self.reached.get(&range)?,
             term: self.terms.get(&range).map_or(0, |last| last.term),
@@ -171,19 +171,19 @@ impl MultiRangeArchiver {
         let (mut lag, mut visited) = (LaggingRanges::default(), 0);
         // A split gives the new range a higher id than its parent, so ascending order visits new ranges too.
         while let Some((&range, _)) = self.reached.range(visited + 1..).next() {
-            self.archive_committed(range, LogReadLimit::All, &mut lag, source)?;
+            self.archive_committed_of_range(range, LogReadLimit::All, &mut lag, source)?;
             visited = range;
         }
         let mut exhausted = BTreeSet::new();
         loop {
             let is_readable = |range: &u64| self.reached.contains_key(range) && !exhausted.contains(range);
             let Some(range) = self.transactions.ranges_with_awaited_records().find(is_readable) else { return Ok(lag) };
-            self.archive_committed(range, LogReadLimit::Awaited, &mut lag, source)?;
+            self.archive_committed_of_range(range, LogReadLimit::Awaited, &mut lag, source)?;
             exhausted.extend(self.transactions.awaits_record_from(range).then_some(range));
         }
     }
 
-    fn archive_committed(
+    fn archive_committed_of_range(
         &mut self,
         range: u64,
         extent: LogReadLimit,
@@ -197,8 +197,8 @@ impl MultiRangeArchiver {
         });
         match read {
             Err(error)
-                if has_code(&error, LOG_DIVERGED_ERROR_CODE)
-                    || has_code(&error, LOG_GONE_ERROR_CODE)
+                if has_error_code(&error, LOG_DIVERGED_ERROR_CODE)
+                    || has_error_code(&error, LOG_GONE_ERROR_CODE)
                     || error.is::<NotYetApplied>() =>
             {
                 lag.broken.extend((!lag.contains(range)).then_some(range));
@@ -223,7 +223,7 @@ impl MultiRangeArchiver {
             ensure!(!entries.is_empty(), "it sent no entry of range {range}");
             // A large jump in the term marks disaster recovery, which may have lost keys even if the log still matches the archive.
             ensure!(
-                term.saturating_sub(end.term) < RECOVERY_TERM_LEAP / 2,
+                term.saturating_sub(end.term) < TERMS_SKIPPED_ON_RECOVERY / 2,
                 "{LOG_DIVERGED_ERROR_CODE} range {range} was recovered"
             );
             let wanted = usize::try_from(goal - end.index).unwrap_or(usize::MAX);
@@ -238,7 +238,7 @@ impl MultiRangeArchiver {
                     .map_err(|why| anyhow!("in its logs, {why}"))?;
                 self.sequence.add_entry(at, payload)?;
                 if term != end.term {
-                    self.terms.insert(range, LastTerm { term, since: end.index + 1 });
+                    self.terms.insert(range, LastLogEntryTerm { term, since: end.index + 1 });
                 }
                 if let Some(entry) = entry {
                     self.written_ms = self.written_ms.max(entry.last_stamp.ms());

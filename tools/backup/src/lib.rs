@@ -33,7 +33,7 @@
 //! | `read` | reads the records of a backup, and checks them |
 //! | `spans` | reads only the chunks of some keys |
 //! | `exact` | replays the archive up to an exact timestamp between two restore points |
-//! | `prefixes` | [`LogPrefixes`]: where a restore ends each log, for a time between two restore points |
+//! | `prefixes` | [`ConsistentLogPrefixes`]: where a restore ends each log, for a time between two restore points |
 //! | `remove` | removes backups, and the files that only they need |
 //! | `reporter` | [`BackupStatusReporter`]: tells the cluster what is stored |
 //! | `timeline` | finds flushes, bursts of deletions and the changes of a key in the archive |
@@ -77,7 +77,7 @@ mod transactions;
 pub use self::archive::ReplayPlan;
 pub use self::chunk::ChunkId;
 pub use self::error::StoreError;
-pub use self::exact::{ReplayEnd, WritesAroundCutoff};
+pub use self::exact::{ReplayEndPosition, WritesAroundCutoff};
 pub use self::files::AccessMode;
 pub use self::follow::{ArchiveResumePosition, ArchiverOutcome, run_log_archiver};
 pub use self::gaps::{Gap, Gaps};
@@ -86,14 +86,14 @@ pub use self::location::StoreLocation;
 pub use self::manifest::{HexKeySpan, Manifest, RangeBackup};
 pub use self::parallel::try_map_in_parallel;
 pub use self::point::RestorePoint;
-pub use self::prefixes::LogPrefixes;
+pub use self::prefixes::ConsistentLogPrefixes;
 pub use self::read::VerificationTotals;
 pub use self::reporter::BackupStatusReporter;
 pub use self::spool::Spool;
 pub use self::store::Store;
-pub use self::take::{ClusterMembers, NewBackup, Progress, SourceCluster, take_backup};
+pub use self::take::{BackupProgress, ClusterMembers, CompletedBackup, SourceCluster, take_backup};
 pub use self::timeline::{
-    ChangeReader, ClientChange, DeletionBurst, Event, EventFilter, Events, KeyChange, KeyHistoryItem, KeyState, Period,
-    RemovalCause,
+    ChangeReader, ClientChange, DeletionBurst, Event, EventFilter, EventsInPeriod, KeyChange, KeyHistoryItem, KeyState,
+    Period, RemovalCause,
 };
 pub use self::transactions::{OpenTransaction, TransactionResolution};

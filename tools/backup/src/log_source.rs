@@ -14,7 +14,7 @@ use dstore_resp::Reply;
 use dstore_storage::snapshot::Records;
 
 use crate::archive::ArchiveWriter;
-use crate::connection::{RETRY_INTERVAL, has_code, parse_u64_array_reply, parse_u64_reply};
+use crate::connection::{RETRY_INTERVAL, has_error_code, parse_u64_array_reply, parse_u64_reply};
 
 /// The error code of a node whose log no longer has the requested entries.
 pub(crate) const LOG_GONE_ERROR_CODE: &str = "GONE";
@@ -30,7 +30,7 @@ pub(crate) struct NotYetApplied;
 
 /// The last archived entry of a range.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct LogEnd {
+pub(crate) struct ArchivedLogEnd {
     pub(crate) range: u64,
     pub(crate) index: u64,
     /// The entry's term; 0 if it is unknown.
@@ -48,10 +48,10 @@ pub(crate) struct CommitPosition {
 /// A source of committed log entries: a node, or a test double. Both methods may fail with [`LOG_DIVERGED_ERROR_CODE`].
 pub(crate) trait LogSource {
     /// Fetches the log entries that follow the position `end`. Returns their Raft term (0 if unknown) and their encoded bytes.
-    fn entries(&mut self, archive: &ArchiveWriter, end: LogEnd) -> anyhow::Result<(u64, Bytes)>;
+    fn entries(&mut self, archive: &ArchiveWriter, end: ArchivedLogEnd) -> anyhow::Result<(u64, Bytes)>;
 
     /// The last entry of the range `end.range` that is known to be committed.
-    fn commit_position(&mut self, end: LogEnd) -> anyhow::Result<CommitPosition>;
+    fn commit_position(&mut self, end: ArchivedLogEnd) -> anyhow::Result<CommitPosition>;
 }
 
 /// A `LogSource` that reads from a node. Older releases reply `ERR` to requests for a term or a commit index.
@@ -59,7 +59,7 @@ pub(crate) struct NodeLogSource<'a> {
     pub(crate) client: &'a mut Client,
     /// Looks for the entries after a log position in the spool, the temporary file that buffers the logs during a backup. It returns the
     /// position of the last entry found, and the entries. The entries are fetched from the node only if the spool lacks them.
-    pub(crate) saved: &'a dyn Fn(LogEnd) -> Option<(LogEnd, Bytes)>,
+    pub(crate) saved: &'a dyn Fn(ArchivedLogEnd) -> Option<(ArchivedLogEnd, Bytes)>,
     /// How long to wait for entries that no node has applied yet.
     pub(crate) timeout: Duration,
     /// Waits until the archive's upload backlog has room.
@@ -67,7 +67,7 @@ pub(crate) struct NodeLogSource<'a> {
 }
 
 impl LogSource for NodeLogSource<'_> {
-    fn entries(&mut self, archive: &ArchiveWriter, end: LogEnd) -> anyhow::Result<(u64, Bytes)> {
+    fn entries(&mut self, archive: &ArchiveWriter, end: ArchivedLogEnd) -> anyhow::Result<(u64, Bytes)> {
         (self.make_room)(archive)?;
         match (self.saved)(end) {
             // Ask for the commit index, which fails if disaster recovery discarded these entries.
@@ -76,17 +76,17 @@ impl LogSource for NodeLogSource<'_> {
         }
     }
 
-    fn commit_position(&mut self, end: LogEnd) -> anyhow::Result<CommitPosition> {
+    fn commit_position(&mut self, end: ArchivedLogEnd) -> anyhow::Result<CommitPosition> {
         fetch_commit_position(self.client, end)
     }
 }
 
 pub(crate) fn fetch_commit_position(
     client: &mut Client,
-    LogEnd { range, index, term }: LogEnd,
+    ArchivedLogEnd { range, index, term }: ArchivedLogEnd,
 ) -> anyhow::Result<CommitPosition> {
     match call_backup_subcommand(client, "TIP", &[range, index, term]) {
-        Err(error) if has_code(&error, "ERR") => Ok(CommitPosition::default()),
+        Err(error) if has_error_code(&error, "ERR") => Ok(CommitPosition::default()),
         reply => parse_u64_array_reply(reply?)
             .map(|[index, has_leader]| CommitPosition { index, has_leader: has_leader == 1 }),
     }
@@ -102,13 +102,13 @@ pub(crate) fn call_backup_subcommand(client: &mut Client, subcommand: &str, numb
 pub(crate) fn fetch_log_entries(
     client: &mut Client,
     subcommand: &str,
-    LogEnd { range, index, term }: LogEnd,
+    ArchivedLogEnd { range, index, term }: ArchivedLogEnd,
     timeout: Duration,
 ) -> anyhow::Result<(u64, Bytes)> {
     let until = Instant::now() + timeout;
     loop {
         let reply = match call_backup_subcommand(client, subcommand, &[range, index, term]) {
-            Err(error) if has_code(&error, "ERR") => call_backup_subcommand(client, subcommand, &[range, index]),
+            Err(error) if has_error_code(&error, "ERR") => call_backup_subcommand(client, subcommand, &[range, index]),
             reply => reply,
         };
         match reply? {
@@ -130,13 +130,13 @@ pub(crate) fn fetch_log_entries(
 pub(crate) fn check_log_not_rewritten(
     client: &mut Client,
     subcommand: &str,
-    (end, written_ms): (LogEnd, RangeInclusive<u64>),
+    (end, written_ms): (ArchivedLogEnd, RangeInclusive<u64>),
     timeout: Duration,
 ) -> anyhow::Result<()> {
     for index in (end.index.saturating_sub(EMPTY_ENTRY_LOOKBACK_MAX)..end.index).rev() {
-        let piece = match fetch_log_entries(client, subcommand, LogEnd { index, ..end }, timeout) {
+        let piece = match fetch_log_entries(client, subcommand, ArchivedLogEnd { index, ..end }, timeout) {
             // The node has compacted this entry away, so there is nothing to compare.
-            Err(error) if has_code(&error, LOG_GONE_ERROR_CODE) => break,
+            Err(error) if has_error_code(&error, LOG_GONE_ERROR_CODE) => break,
             read => read?.1,
         };
         if let Some((_, payload @ [_, ..])) = Records::parse(&piece).map_err(anyhow::Error::msg)?.next() {
@@ -157,7 +157,7 @@ pub(crate) fn check_log_not_rewritten(
 /// older release rejects the check with `ERR`. That counts as success, because a cluster with such a node cannot have been recovered.
 pub(crate) fn check_no_recovery_since_term(client: &mut Client, range: u64, term: u64) -> anyhow::Result<()> {
     match call_backup_subcommand(client, "LOG", &[range, u64::MAX, term]) {
-        Err(error) if !has_code(&error, "ERR") => Err(error),
+        Err(error) if !has_error_code(&error, "ERR") => Err(error),
         _ => Ok(()),
     }
 }

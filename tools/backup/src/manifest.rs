@@ -4,14 +4,14 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use dstore_range::RECOVERY_TERM_LEAP;
+use dstore_range::TERMS_SKIPPED_ON_RECOVERY;
 use dstore_storage::layout::{Stamp, tag};
 use dstore_storage::snapshot::{SpanSum, Spans};
 use serde::{Deserialize, Serialize};
 
 use crate::chunk::ChunkId;
 use crate::hash::{from_hex, sha256, to_hex};
-use crate::point::{LastTerm, RestorePoint};
+use crate::point::{LastLogEntryTerm, RestorePoint};
 
 /// The format version of a single-range backup's manifest and chunks.
 pub(crate) const FORMAT_SINGLE_RANGE: u32 = 1;
@@ -131,7 +131,7 @@ impl Manifest {
     /// archive, which it needs because it reuses log indexes. Multi-range archives instead detect a recovery from the Raft terms in their
     /// restore points.
     pub(crate) fn with_recovery_epoch(mut self) -> Manifest {
-        let epoch = self.ranges.first().map_or(0, |range| range.term / RECOVERY_TERM_LEAP);
+        let epoch = self.ranges.first().map_or(0, |range| range.term / TERMS_SKIPPED_ON_RECOVERY);
         if epoch > 0 && !self.uses_restore_points() {
             self.cluster = format!("{}{RECOVERY_EPOCH_SEPARATOR}{epoch}", self.cluster_id());
         }
@@ -161,7 +161,7 @@ impl Manifest {
             terms: self
                 .ranges
                 .iter()
-                .map(|range| (range.range, LastTerm { term: range.term, since: range.index }))
+                .map(|range| (range.range, LastLogEntryTerm { term: range.term, since: range.index }))
                 .collect(),
             behind: None,
         }
@@ -275,7 +275,7 @@ mod tests {
     #[test]
     fn a_backup_of_a_recovered_range_names_another_archive() {
         let mut recovered = manifest();
-        recovered.ranges[0].term += 2 * RECOVERY_TERM_LEAP;
+        recovered.ranges[0].term += 2 * TERMS_SKIPPED_ON_RECOVERY;
         for written in [recovered.clone(), recovered.with_recovery_epoch()] {
             let read = Manifest::decode(&written.encode()).unwrap();
             assert_eq!((&read.cluster[..], read.cluster_id()), ("cepoch2", "c"));

@@ -7,7 +7,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 /// Number of ranges that are read or written in parallel.
-const THREADS: usize = 4;
+const WORKER_THREADS: usize = 4;
 /// Interval at which the calling thread looks at the progress.
 const PROGRESS_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -25,7 +25,7 @@ pub fn try_map_in_parallel<I: Sync, S: Default, T: Send, E: Send>(
     let (next, has_failed, work) = (&AtomicUsize::new(0), &AtomicBool::new(false), &work);
     let mut done = thread::scope(|scope| {
         let (sender, results) = channel();
-        for sender in std::iter::repeat_n(sender, THREADS.min(items.len())) {
+        for sender in std::iter::repeat_n(sender, WORKER_THREADS.min(items.len())) {
             scope.spawn(move || {
                 let mut state = S::default();
                 loop {

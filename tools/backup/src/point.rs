@@ -12,7 +12,7 @@ pub(crate) type LogIndexes = BTreeMap<u64, u64>;
 
 /// The term of a range's last entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct LastTerm {
+pub(crate) struct LastLogEntryTerm {
     /// The term; 0 if it is unknown.
     pub(crate) term: u64,
     /// The first index that is known to have this term.
@@ -32,7 +32,7 @@ pub struct RestorePoint {
     /// The lagging ranges, each with the time until which it is archived. None for a complete restore point.
     pub behind: Option<BTreeMap<u64, u64>>,
     /// The term of each range's last entry. Empty in the archives of older releases.
-    pub(crate) terms: BTreeMap<u64, LastTerm>,
+    pub(crate) terms: BTreeMap<u64, LastLogEntryTerm>,
 }
 
 impl RestorePoint {
@@ -55,7 +55,7 @@ impl RestorePoint {
     /// a lagging range is archived (otherwise 0).
     pub(crate) fn encode_with_terms_and_lag(&self) -> Vec<u8> {
         let row = |(range, index): (&u64, &u64)| {
-            let LastTerm { term, since } = self.terms.get(range).copied().unwrap_or_default();
+            let LastLogEntryTerm { term, since } = self.terms.get(range).copied().unwrap_or_default();
             let end_ms = self.behind.as_ref().and_then(|behind| behind.get(range));
             [*range, *index, term, since, end_ms.map_or(0, |ms| (*ms).max(1))]
         };
@@ -69,7 +69,7 @@ impl RestorePoint {
         let mut point = RestorePoint { at_ms, ..RestorePoint::default() };
         for [range, index, term, since, end_ms] in rows.iter().map(|row| row.map(u64::from_le_bytes)) {
             point.indexes.insert(range, index);
-            point.terms.insert(range, LastTerm { term, since });
+            point.terms.insert(range, LastLogEntryTerm { term, since });
             point.behind.get_or_insert_default().extend((end_ms > 0).then_some((range, end_ms)));
         }
         Some(point)

@@ -1,4 +1,4 @@
-//! [`LogPrefixes`] decides how much of each range's log to restore when the target time lies between two restore points.
+//! [`ConsistentLogPrefixes`] decides how much of each range's log to restore when the target time lies between two restore points.
 //! Restore points can be far apart: an archiver that catches up after downtime writes no restore points for that period.
 //!
 //! An entry is *late*, and is not restored, if its last timestamp is after the target time, or if it depends on
@@ -27,7 +27,7 @@ use crate::transactions::{TransactionResolution, TransactionTracker, transaction
 
 /// A prefix of each range's log. Together they form a consistent state at the restore's target time.
 #[derive(Debug)]
-pub struct LogPrefixes {
+pub struct ConsistentLogPrefixes {
     /// The target time, and the last restored entry of each range.
     pub end: RestorePoint,
     /// The transactions that the restore must finish, and the ranges whose archives end before the target time.
@@ -40,7 +40,7 @@ pub struct LogPrefixes {
 /// The state of one scan over the log entries around the restore's target time. The scan finds the entries that the restore must leave out,
 /// which are called *late*.
 #[derive(Default)]
-struct CutoffScan {
+struct EntriesAfterCutoffScan {
     end: RestorePoint,
     first_late: LogIndexes,
     /// The transactions whose timestamp is at or before the target time, but which have a Prepare entry that the restore leaves out. Later
@@ -65,7 +65,7 @@ fn transaction_records(entry: &Entry) -> Result<Vec<(Id, Record)>, String> {
     Ok(records)
 }
 
-impl CutoffScan {
+impl EntriesAfterCutoffScan {
     fn classify_entry(&mut self, (range, index): (u64, u64), entry: &Entry) -> Result<(), String> {
         let records = transaction_records(entry)?;
         if !self.is_after_cutoff(range, entry, &records) {
@@ -76,7 +76,7 @@ impl CutoffScan {
         self.first_late.extend(range_created_by(entry).map(|child| (child, INITIAL_LOG_INDEX)));
         for (id, Record { part, is_committed, .. }) in records {
             // Transaction recovery rewrites a prepared transaction's record. Do not mistake that for a new Prepare.
-            let is_prepared = self.transactions.prepared(range, id).is_some();
+            let is_prepared = self.transactions.prepared_part_in_range(range, id).is_some();
             if is_committed && is_prepared {
                 self.committed.insert(id);
             } else if !is_committed && !is_prepared && Stamp::from_u64(part.assumptions.stamp).ms() <= self.end.at_ms {
@@ -131,32 +131,37 @@ impl Store {
         &self,
         (backup, before): (&Manifest, &ReplayPlan),
         at_ms: u64,
-    ) -> Result<Option<LogPrefixes>, StoreError> {
+    ) -> Result<Option<ConsistentLogPrefixes>, StoreError> {
         if at_ms == u64::MAX || before.end_ms().unwrap_or(0).max(backup.snapshot_time_ms()) >= at_ms {
             return Ok(None);
         }
-        let route = self.plan_replay_past(backup, at_ms)?;
+        let route = self.plan_replay_to_point_after(backup, at_ms)?;
         let Some(end_ms) = route.end_ms().filter(|ms| *ms > at_ms) else { return Ok(None) };
         let mut start = backup.clone();
         if before.last_complete_point_ms() > Some(backup.snapshot_time_ms()) {
             before.advance_manifest_positions(&mut start);
         }
-        let mut pass = self.scan_to_fixpoint((&start, &self.plan_replay_until_gap(&start, end_ms)?), at_ms)?;
+        let mut pass =
+            self.rescan_until_exclusions_stable((&start, &self.plan_replay_until_gap(&start, end_ms)?), at_ms)?;
         let settlement =
             pass.resolve_open_transactions(self.resolve_transactions((backup, &route))?.unwrap_or_default());
-        Ok(Some(LogPrefixes { end: pass.end, settlement, route, first_late: pass.first_late }))
+        Ok(Some(ConsistentLogPrefixes { end: pass.end, settlement, route, first_late: pass.first_late }))
     }
 
     /// Repeats the scan of the log entries until it finds no more transactions to exclude from the restore. One scan is not enough, because
     /// the archive may store a transaction's commit in one range before its Prepare in another range.
-    fn scan_to_fixpoint(&self, (start, route): (&Manifest, &ReplayPlan), at_ms: u64) -> Result<CutoffScan, StoreError> {
+    fn rescan_until_exclusions_stable(
+        &self,
+        (start, route): (&Manifest, &ReplayPlan),
+        at_ms: u64,
+    ) -> Result<EntriesAfterCutoffScan, StoreError> {
         let mut late_transactions = BTreeSet::new();
         loop {
             let known = late_transactions.len();
-            let mut pass = CutoffScan {
+            let mut pass = EntriesAfterCutoffScan {
                 end: RestorePoint { at_ms, ..start.restore_point() },
                 late_transactions,
-                ..CutoffScan::default()
+                ..EntriesAfterCutoffScan::default()
             };
             self.replay_with_log_positions((start, route), |at, entry| {
                 pass.classify_entry(at, &entry).map_err(|why| self.damaged_file_error("", why))
@@ -175,7 +180,7 @@ impl Store {
     /// A file cannot be read, entries are missing, or `take` has failed.
     pub fn replay_log_prefixes<E: From<StoreError>>(
         &self,
-        (backup, prefixes): (&Manifest, &LogPrefixes),
+        (backup, prefixes): (&Manifest, &ConsistentLogPrefixes),
         mut take: impl FnMut(RangeId, Entry) -> Result<(), E>,
     ) -> Result<(), E> {
         self.replay_with_log_positions((backup, &prefixes.route), |(range, index), entry| {

@@ -70,7 +70,7 @@ impl Store {
     /// # Errors
     ///
     /// A chunk or log file is missing or damaged, or the totals of a manifest do not match its chunks.
-    pub fn verify(
+    pub fn verify_chunks_and_logs(
         &self,
         backups: &[Manifest],
         mut show: impl FnMut(usize, usize),

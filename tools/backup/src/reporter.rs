@@ -9,7 +9,7 @@ use anyhow::{anyhow, ensure};
 use dstore_import::Target;
 use dstore_resp::Reply;
 
-use crate::connection::{RETRY_INTERVAL, dial, has_code, is_permanent};
+use crate::connection::{RETRY_INTERVAL, dial, has_error_code, is_permanent_error};
 use crate::gaps::Gaps;
 use crate::log_source::call_backup_subcommand;
 use crate::manifest::Manifest;
@@ -85,7 +85,7 @@ fn send_report(target: &Target, cluster_id: &str, numbers: &[u64]) -> anyhow::Re
     while began.elapsed() < REPORT_TIMEOUT {
         for address in &target.addresses {
             result = send_report_to_node(target, address, cluster_id, numbers);
-            if result.as_ref().err().is_none_or(is_permanent) {
+            if result.as_ref().err().is_none_or(is_permanent_error) {
                 return result;
             }
             std::thread::sleep(RETRY_INTERVAL);
@@ -102,10 +102,10 @@ fn send_report_to_node(target: &Target, address: &str, cluster_id: &str, numbers
         match call_backup_subcommand(&mut client, "STORED", numbers) {
             Ok(Reply::Array(_)) => std::thread::sleep(RETRY_INTERVAL / 5),
             // Older releases reject the gaps, so retry with only the backup and archive times. Some do not know `STORED` at all.
-            Err(error) if has_code(&error, "ERR") && numbers.len() > 2 => {
+            Err(error) if has_error_code(&error, "ERR") && numbers.len() > 2 => {
                 return send_report_to_node(target, address, cluster_id, &numbers[..2]);
             }
-            Err(error) if has_code(&error, "ERR") => return Ok(()),
+            Err(error) if has_error_code(&error, "ERR") => return Ok(()),
             reply => return reply.map(drop),
         }
     }

@@ -19,12 +19,12 @@ use dstore_storage::snapshot::Records;
 
 use crate::connection::dial;
 use crate::files::lock;
-use crate::log_source::{LogEnd, fetch_commit_position, fetch_log_entries, is_error_reply};
+use crate::log_source::{ArchivedLogEnd, fetch_commit_position, fetch_log_entries, is_error_reply};
 use crate::point::{INITIAL_LOG_INDEX, range_absorbed_by, range_created_by};
 
 const LOG_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Bounds the in-memory index of the spool file to about 100 MB.
-const BATCHES_MAX: usize = 1 << 20;
+const SPOOLED_BATCHES_MAX: usize = 1 << 20;
 /// If a node returns fewer bytes of log entries than this, the spool assumes that it has reached the end of the log.
 const FULL_BATCH_BYTES: usize = 64 << 10;
 /// When an archiving round takes less than this time, the archiver has caught up and the spool is dropped.
@@ -43,10 +43,10 @@ pub struct Spool {
 }
 
 /// The position of the last spooled entry in each range's log.
-pub(crate) enum SpoolPositions {
-    SingleRange(LogEnd),
+pub(crate) enum SpooledLogPositions {
+    SingleRange(ArchivedLogEnd),
     Ranges {
-        ends: BTreeMap<u64, LogEnd>,
+        ends: BTreeMap<u64, ArchivedLogEnd>,
         /// For each range that a merge has absorbed, the log index at which it stopped taking writes. Later entries are
         /// not needed.
         seals: BTreeMap<u64, u64>,
@@ -64,7 +64,7 @@ impl Spool {
         &self,
         target: Target,
         cluster_id: &str,
-        mut ends: SpoolPositions,
+        mut ends: SpooledLogPositions,
     ) -> std::io::Result<()> {
         let Some(create_file) = self.create_file else { return Ok(()) };
         self.file.take();
@@ -72,7 +72,7 @@ impl Spool {
         let file = Arc::new(Mutex::new(SpoolFile::new(file, bytes_max)));
         let (filled, cluster_id) = (Arc::downgrade(&file), cluster_id.to_owned());
         std::thread::spawn(move || {
-            for address in target.addresses.iter().cycle().take_while(|_| has_room(&filled)) {
+            for address in target.addresses.iter().cycle().take_while(|_| spool_file_has_room(&filled)) {
                 // The error is ignored: the backup and the archiver report failing nodes themselves.
                 let _ = dial(&target, address).and_then(|client| ends.spool_from_node(client, &cluster_id, &filled));
                 std::thread::sleep(LOG_POLL_INTERVAL);
@@ -89,7 +89,7 @@ impl Spool {
 
     /// Returns spooled log entries that follow `end`, with the position of the last one returned; `None` if there are none. The caller must
     /// check that no disaster recovery has removed these entries from the cluster's log since they were spooled.
-    pub(crate) fn entries_after(&self, end: LogEnd) -> Option<(LogEnd, Bytes)> {
+    pub(crate) fn entries_after(&self, end: ArchivedLogEnd) -> Option<(ArchivedLogEnd, Bytes)> {
         lock(self.file.borrow().as_ref()?).read(end)
     }
 
@@ -104,15 +104,15 @@ impl Spool {
     }
 }
 
-fn has_room(file: &Weak<Mutex<SpoolFile>>) -> bool {
+fn spool_file_has_room(file: &Weak<Mutex<SpoolFile>>) -> bool {
     file.upgrade().is_some_and(|file| !lock(&file).is_full)
 }
 
-impl SpoolPositions {
+impl SpooledLogPositions {
     /// Builds the positions at which spooling starts in a split cluster. `indexes` maps each range id to a log index.
-    pub(crate) fn from_log_indexes(indexes: &BTreeMap<u64, u64>) -> SpoolPositions {
-        let ends = indexes.iter().map(|(&range, &index)| (range, LogEnd { range, index, term: 0 })).collect();
-        SpoolPositions::Ranges { ends, seals: BTreeMap::new() }
+    pub(crate) fn from_log_indexes(indexes: &BTreeMap<u64, u64>) -> SpooledLogPositions {
+        let ends = indexes.iter().map(|(&range, &index)| (range, ArchivedLogEnd { range, index, term: 0 })).collect();
+        SpooledLogPositions::Ranges { ends, seals: BTreeMap::new() }
     }
 
     /// Copies log entries from one node into the spool file. Stops when the connection fails, or when the file is full or has been dropped.
@@ -123,7 +123,7 @@ impl SpoolPositions {
         file: &Weak<Mutex<SpoolFile>>,
     ) -> anyhow::Result<()> {
         ensure!(client.call_text(&["INFO", "all"])?.contains(cluster_id), "it belongs to another cluster");
-        while has_room(file) {
+        while spool_file_has_room(file) {
             let mut visited = 0;
             // A split gives the new range a higher id than its parent, so ascending order visits new ranges too.
             while let Some(end) = self.next_range_log_end(visited + 1) {
@@ -136,23 +136,23 @@ impl SpoolPositions {
         Ok(())
     }
 
-    fn next_range_log_end(&self, range: u64) -> Option<LogEnd> {
+    fn next_range_log_end(&self, range: u64) -> Option<ArchivedLogEnd> {
         match self {
-            SpoolPositions::SingleRange(end) => Some(*end).filter(|end| end.range >= range),
-            SpoolPositions::Ranges { ends, .. } => ends.range(range..).next().map(|(_, end)| *end),
+            SpooledLogPositions::SingleRange(end) => Some(*end).filter(|end| end.range >= range),
+            SpooledLogPositions::Ranges { ends, .. } => ends.range(range..).next().map(|(_, end)| *end),
         }
     }
 
     fn spool_range_log(
         &mut self,
         client: &mut Client,
-        mut end: LogEnd,
+        mut end: ArchivedLogEnd,
         file: &Weak<Mutex<SpoolFile>>,
     ) -> anyhow::Result<()> {
         let save = |end, term, piece: &[u8]| lock(&*file.upgrade().context("it has ended")?).append(end, term, piece);
         let (ends, seals) = match self {
-            SpoolPositions::Ranges { ends, seals } => (ends, seals),
-            SpoolPositions::SingleRange(end) => loop {
+            SpooledLogPositions::Ranges { ends, seals } => (ends, seals),
+            SpooledLogPositions::SingleRange(end) => loop {
                 let (_, piece) = fetch_log_entries(client, "LOG", *end, Duration::ZERO)?;
                 *end = save(*end, end.term, &piece)?;
                 if piece.len() < FULL_BATCH_BYTES {
@@ -171,7 +171,8 @@ impl SpoolPositions {
                 let entry = Entry::decode(&piece.slice_ref(payload))?;
                 seals.extend(range_absorbed_by(&entry));
                 ends.extend(
-                    range_created_by(&entry).map(|range| (range, LogEnd { range, index: INITIAL_LOG_INDEX, term: 0 })),
+                    range_created_by(&entry)
+                        .map(|range| (range, ArchivedLogEnd { range, index: INITIAL_LOG_INDEX, term: 0 })),
                 );
             }
         }
@@ -220,10 +221,10 @@ impl SpoolFile {
     }
 
     /// Appends the entries that follow `end`, and returns the position of the last one.
-    fn append(&mut self, end: LogEnd, term: u64, entries: &[u8]) -> anyhow::Result<LogEnd> {
+    fn append(&mut self, end: ArchivedLogEnd, term: u64, entries: &[u8]) -> anyhow::Result<ArchivedLogEnd> {
         let count = Records::parse(entries).map_err(anyhow::Error::msg)?.count() as u64;
         ensure!(count > 0, "it sent no entry");
-        let fits = self.bytes + entries.len() as u64 <= self.bytes_max && self.batches.len() < BATCHES_MAX;
+        let fits = self.bytes + entries.len() as u64 <= self.bytes_max && self.batches.len() < SPOOLED_BATCHES_MAX;
         self.failure = if fits {
             self.file.write_all_at(entries, self.bytes).err()
         } else {
@@ -235,10 +236,10 @@ impl SpoolFile {
         let piece = EntryBatch { after: end.index, term, offset: self.bytes, bytes: entries.len(), checksum };
         self.batches.insert((end.range, index), piece);
         self.bytes += entries.len() as u64;
-        Ok(LogEnd { index, term, ..end })
+        Ok(ArchivedLogEnd { index, term, ..end })
     }
 
-    fn read(&mut self, LogEnd { range, index, .. }: LogEnd) -> Option<(LogEnd, Bytes)> {
+    fn read(&mut self, ArchivedLogEnd { range, index, .. }: ArchivedLogEnd) -> Option<(ArchivedLogEnd, Bytes)> {
         let (&(_, last), piece) = self.batches.range((range, index + 1)..=(range, u64::MAX)).next()?;
         let (skipped, mut stored, mut entries) = (index.checked_sub(piece.after)?, vec![0; piece.bytes], Vec::new());
         self.file
@@ -249,7 +250,7 @@ impl SpoolFile {
             Records::push(&mut entries, index, payload);
         }
         self.was_read = true;
-        Some((LogEnd { range, index: last, term: piece.term }, entries.into()))
+        Some((ArchivedLogEnd { range, index: last, term: piece.term }, entries.into()))
     }
 }
 
@@ -266,7 +267,7 @@ mod tests {
     #[test]
     fn a_file_gives_only_the_undamaged_entries_that_continue_a_log() {
         let mut file = SpoolFile::new(tempfile::tempfile().unwrap(), u64::MAX);
-        let end = |range, index| LogEnd { range, index, term: 0 };
+        let end = |range, index| ArchivedLogEnd { range, index, term: 0 };
         let saved = file.append(end(1, 4), 7, &piece(5..=8)).unwrap();
         file.append(end(2, 1), 3, &piece(2..=20)).unwrap();
         let saved = file.append(saved, 8, &piece(9..=9)).unwrap();

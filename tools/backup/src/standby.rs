@@ -16,7 +16,7 @@ use crate::connection::dial;
 use crate::files::lock;
 
 /// Interval at which a connection is tested, or opened again.
-const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+const CONNECTION_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Holds the spare connection to one node, or `None` while disconnected. A thread keeps the mutex locked while it uses the connection.
 pub(crate) type ConnectionSlot = Mutex<Option<Client>>;
@@ -61,6 +61,6 @@ fn keep_connection_alive(slot: &Weak<ConnectionSlot>, target: &Target, node: &st
         }
         drop(client);
         drop(slot);
-        thread::sleep(CHECK_INTERVAL);
+        thread::sleep(CONNECTION_CHECK_INTERVAL);
     }
 }

@@ -19,14 +19,16 @@ use dstore_import::{Client, Target};
 use dstore_resp::Reply;
 use dstore_storage::RangeId;
 
-use crate::connection::{RETRY_INTERVAL, dial, has_code, is_permanent, parse_u64_array_reply, parse_u64_reply};
-use crate::download::Download;
+use crate::connection::{
+    RETRY_INTERVAL, dial, has_error_code, is_permanent_error, parse_u64_array_reply, parse_u64_reply,
+};
+use crate::download::BackupDownload;
 use crate::error::StoreError;
-use crate::log_source::{LogEnd, fetch_commit_position};
+use crate::log_source::{ArchivedLogEnd, fetch_commit_position};
 use crate::manifest::{FORMAT_MULTI_RANGE, FORMAT_SINGLE_RANGE, Manifest, RangeBackup, is_cluster_id};
 use crate::parallel::try_map_in_parallel;
 use crate::point::RestorePoint;
-use crate::spool::{Spool, SpoolPositions};
+use crate::spool::{Spool, SpooledLogPositions};
 use crate::store::Store;
 
 /// Time without any progress after which the backup fails.
@@ -66,7 +68,7 @@ pub struct ClusterMembers {
 
 /// How far a backup has come.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Progress<'a> {
+pub enum BackupProgress<'a> {
     /// The snapshot's records are being downloaded.
     Reading {
         /// The node that the records come from.
@@ -97,7 +99,7 @@ pub enum Progress<'a> {
 
 /// The result of taking a backup.
 #[derive(Clone, Debug, PartialEq)]
-pub struct NewBackup {
+pub struct CompletedBackup {
     /// The backup's manifest, which is not stored yet.
     pub manifest: Manifest,
     /// Bytes written to the store.
@@ -113,14 +115,14 @@ pub fn take_backup(
     store: &Arc<Store>,
     cluster: &SourceCluster<'_>,
     began_ms: u64,
-    show: &mut dyn FnMut(&Progress<'_>),
-) -> anyhow::Result<NewBackup> {
+    show: &mut dyn FnMut(&BackupProgress<'_>),
+) -> anyhow::Result<CompletedBackup> {
     let mut session = BackupSession::new(cluster, show);
     let manifest = session.retry(PROGRESS_TIMEOUT, |session| {
         let (node, cluster, mut client) = session.connect()?;
-        let download = Download::new(store.clone(), session.cluster.bytes_per_second);
+        let download = BackupDownload::new(store.clone(), session.cluster.bytes_per_second);
         let (format, taken) = match session.back_up_single_range((&node, &mut client), &cluster, &download) {
-            Err(error) if has_code(&error, SHARDED_ERROR_CODE) => {
+            Err(error) if has_error_code(&error, SHARDED_ERROR_CODE) => {
                 (FORMAT_MULTI_RANGE, session.back_up_all_ranges((&node, &mut client), &cluster, &download))
             }
             taken => (FORMAT_SINGLE_RANGE, taken.map(|range| vec![range])),
@@ -134,7 +136,7 @@ pub fn take_backup(
         });
         session.record_failure(&node, manifest)
     })?;
-    Ok(NewBackup { manifest, written_bytes: session.written_bytes })
+    Ok(CompletedBackup { manifest, written_bytes: session.written_bytes })
 }
 
 /// Checks that the cluster's history has not diverged from the log archive, as it can after a disk rollback. Fails if the cluster lacks
@@ -160,7 +162,7 @@ fn check_archive_not_diverged(
             agrees = own < archived && archived <= client.call_text(&["KV.STAMP"])?.parse::<u64>()?;
         }
         for (&range, &index) in end.iter().flat_map(|end| &end.indexes) {
-            let tip = fetch_commit_position(client, LogEnd { range, index, term: 0 })?;
+            let tip = fetch_commit_position(client, ArchivedLogEnd { range, index, term: 0 })?;
             agrees &= !tip.has_leader || tip.index >= index;
         }
         if agrees {
@@ -204,7 +206,7 @@ pub(crate) fn request_restore_point(client: &mut Client) -> anyhow::Result<(Rest
 /// The state that taking a backup and archiving both need: node selection, retries and progress reports.
 pub(crate) struct BackupSession<'a> {
     pub(crate) cluster: &'a SourceCluster<'a>,
-    pub(crate) show: &'a mut dyn FnMut(&Progress<'_>),
+    pub(crate) show: &'a mut dyn FnMut(&BackupProgress<'_>),
     /// How often each node has failed.
     pub(crate) failures: BTreeMap<String, usize>,
     /// When the backup or the archiver last made progress. The retry timeout counts from this time.
@@ -213,7 +215,10 @@ pub(crate) struct BackupSession<'a> {
 }
 
 impl<'a> BackupSession<'a> {
-    pub(crate) fn new(cluster: &'a SourceCluster<'a>, show: &'a mut dyn FnMut(&Progress<'_>)) -> BackupSession<'a> {
+    pub(crate) fn new(
+        cluster: &'a SourceCluster<'a>,
+        show: &'a mut dyn FnMut(&BackupProgress<'_>),
+    ) -> BackupSession<'a> {
         BackupSession { cluster, show, failures: BTreeMap::new(), progressed: Instant::now(), written_bytes: 0 }
     }
 
@@ -228,11 +233,11 @@ impl<'a> BackupSession<'a> {
         loop {
             let error = match step(self) {
                 Ok(done) => return Ok(done),
-                Err(error) if is_permanent(&error) || self.progressed.elapsed() >= timeout => return Err(error),
+                Err(error) if is_permanent_error(&error) || self.progressed.elapsed() >= timeout => return Err(error),
                 Err(error) => format!("{error:#}"),
             };
             if told != error {
-                (self.show)(&Progress::Failed(&error));
+                (self.show)(&BackupProgress::Failed(&error));
                 told = error;
             }
             std::thread::sleep(RETRY_INTERVAL);
@@ -282,11 +287,15 @@ impl<'a> BackupSession<'a> {
         &mut self,
         (node, client): (&str, &mut Client),
         cluster_id: &str,
-        download: &Download,
+        download: &BackupDownload,
     ) -> anyhow::Result<RangeBackup> {
         let [(range, start)] = &fetch_range_start_keys(client)?[..] else { bail!("it does not name one range") };
         let position @ [index, term, _] = begin_snapshot(client, *range)?;
-        self.begin_spool(node, cluster_id, SpoolPositions::SingleRange(LogEnd { range: range.0, index, term }));
+        self.begin_spool(
+            node,
+            cluster_id,
+            SpooledLogPositions::SingleRange(ArchivedLogEnd { range: range.0, index, term }),
+        );
         download.download_range_snapshot(client, (*range, start), position, || {
             self.progressed = Instant::now();
             self.report_progress(node, download);
@@ -299,12 +308,12 @@ impl<'a> BackupSession<'a> {
         &mut self,
         (node, client): (&str, &mut Client),
         cluster_id: &str,
-        download: &Download,
+        download: &BackupDownload,
     ) -> anyhow::Result<Vec<RangeBackup>> {
         let open = ["KV.BACKUP", "OPEN"];
         let [opened_at, id] = parse_u64_array_reply(client.call(&open)?)?;
         let ((point, starts), target) = (request_restore_point(client)?, &self.cluster.target);
-        self.begin_spool(node, cluster_id, SpoolPositions::from_log_indexes(&point.indexes));
+        self.begin_spool(node, cluster_id, SpooledLogPositions::from_log_indexes(&point.indexes));
         let read = |reader: &mut Option<Client>, (start, range): &(Bytes, RangeId), has_failed: &AtomicBool| {
             let reader = match reader {
                 Some(reader) => reader,
@@ -337,12 +346,12 @@ impl<'a> BackupSession<'a> {
         })
     }
 
-    fn begin_spool(&mut self, node: &str, cluster_id: &str, ends: SpoolPositions) {
+    fn begin_spool(&mut self, node: &str, cluster_id: &str, ends: SpooledLogPositions) {
         let mut target = self.cluster.target.clone();
         target.addresses.insert(0, node.to_owned());
         target.addresses.extend(self.cluster.seen.borrow().iter().cloned());
         if let Err(error) = self.cluster.spool.start_spooling(target, cluster_id, ends) {
-            (self.show)(&Progress::NoSpool(&error.to_string()));
+            (self.show)(&BackupProgress::NoSpool(&error.to_string()));
         }
     }
 
@@ -358,16 +367,16 @@ impl<'a> BackupSession<'a> {
     }
 
     /// Moves `node` to the end of the connection order, however often the other nodes have failed.
-    pub(crate) fn deprioritize(&mut self, node: &str) {
+    pub(crate) fn deprioritize_node(&mut self, node: &str) {
         let most = self.failures.values().max().copied().unwrap_or(0);
         self.failures.insert(node.to_owned(), most + 1);
     }
 
-    fn report_progress(&mut self, node: &str, download: &Download) {
+    fn report_progress(&mut self, node: &str, download: &BackupDownload) {
         if let Some(error) = self.cluster.spool.take_failure() {
-            (self.show)(&Progress::NoSpool(&error.to_string()));
+            (self.show)(&BackupProgress::NoSpool(&error.to_string()));
         }
-        (self.show)(&Progress::Reading {
+        (self.show)(&BackupProgress::Reading {
             node,
             keys: download.sum_progress_counter(|progress| progress.keys),
             keys_total: download.sum_progress_counter(|progress| progress.keys_total),
@@ -385,7 +394,7 @@ fn begin_snapshot(client: &mut Client, range: RangeId) -> anyhow::Result<[u64; 3
     loop {
         match client.call(&["KV.BACKUP", "BEGIN", &range.0.to_string(), &newest]) {
             Ok(reply) => return parse_u64_array_reply(reply),
-            Err(error) if has_code(&error, "TRYAGAIN") && Instant::now() < until => {
+            Err(error) if has_error_code(&error, "TRYAGAIN") && Instant::now() < until => {
                 std::thread::sleep(RETRY_INTERVAL);
             }
             Err(error) => return Err(error),

@@ -66,7 +66,7 @@ struct TransactionState {
 
 /// Returns the keys at which a prepared transaction's commit may begin writing in a range: the key prefix of each leading database flush,
 /// and the first key after the flushes. Any of these can come first, because a flush logs nothing if the range has no keys to remove.
-fn possible_first_write_keys(part: &Part) -> impl Iterator<Item = &Bytes> {
+fn keys_commit_may_write_first(part: &Part) -> impl Iterator<Item = &Bytes> {
     let keys = part.changes.iter().map(|change| &change.key);
     let flushes = keys.clone().take_while(|key| key.len() <= 2).count();
     keys.take(flushes + 1)
@@ -94,10 +94,10 @@ impl TransactionTracker {
                     record.map_err(|error| format!("transaction {id} is malformed: {error}"))?,
                 );
             }
-            self.close_if_done(id);
+            self.forget_transaction_if_finished(id);
         }
         for id in written {
-            if self.prepared(range, id).is_some() {
+            if self.prepared_part_in_range(range, id).is_some() {
                 self.mark_committed(id);
             }
         }
@@ -105,7 +105,7 @@ impl TransactionTracker {
     }
 
     /// The transaction's reads and writes in `range`, if they are prepared and neither committed nor aborted there.
-    pub(crate) fn prepared(&self, range: u64, id: Id) -> Option<&Part> {
+    pub(crate) fn prepared_part_in_range(&self, range: u64, id: Id) -> Option<&Part> {
         self.open.get(&id)?.prepared.get(&range)
     }
 
@@ -121,7 +121,7 @@ impl TransactionTracker {
     fn remove_prepared_part(&mut self, range: u64, id: Id) {
         let Some(part) = self.open.get_mut(&id).and_then(|parts| parts.prepared.remove(&range)) else { return };
         let locked = self.first_keys.entry(range).or_default();
-        for key in possible_first_write_keys(&part) {
+        for key in keys_commit_may_write_first(&part) {
             locked.remove(key);
         }
     }
@@ -139,7 +139,10 @@ impl TransactionTracker {
         }
         let heads = part.changes.iter().map(|change| key::head(&change.key).unwrap_or(&change.key));
         parts.keys.extend(heads.map(Bytes::copy_from_slice));
-        self.first_keys.entry(range).or_default().extend(possible_first_write_keys(&part).map(|key| (key.clone(), id)));
+        self.first_keys
+            .entry(range)
+            .or_default()
+            .extend(keys_commit_may_write_first(&part).map(|key| (key.clone(), id)));
         parts.prepared.insert(range, part);
         if parts.is_committed {
             self.mark_committed(id);
@@ -157,7 +160,7 @@ impl TransactionTracker {
         }
     }
 
-    fn close_if_done(&mut self, id: Id) {
+    fn forget_transaction_if_finished(&mut self, id: Id) {
         let is_done =
             |parts: &TransactionState| parts.prepared.is_empty() && (!parts.is_committed || parts.unseen.is_empty());
         if self.open.get(&id).is_some_and(is_done) {
@@ -183,7 +186,7 @@ impl TransactionTracker {
             if let Some(parts) = self.open.get_mut(&id) {
                 parts.unseen.remove(&range);
             }
-            self.close_if_done(id);
+            self.forget_transaction_if_finished(id);
         }
     }
 

@@ -63,15 +63,19 @@ impl ConnectArgs {
     /// An address is malformed, or a password or TLS file is unusable.
     pub fn target(&self) -> anyhow::Result<Target> {
         let (addresses, credentials) = self.addresses_and_credentials()?;
-        Ok(Target { addresses: or_local_node(addresses), login: Login::default(), dial: credentials.dialer() })
+        Ok(Target {
+            addresses: addresses_or_local_node(addresses),
+            login: Login::default(),
+            dial: credentials.dialer(),
+        })
     }
 
     /// Returns the configured cluster, or by default the local node, as a target that keeps a connection even if AUTH fails with LOADING.
     /// That error means that the node lacks a quorum to confirm its ACL users. `dstore cluster` handles it by retrying its request.
     pub fn target_tolerating_loading(&self) -> anyhow::Result<Target> {
         let (addresses, credentials) = self.addresses_and_credentials()?;
-        let dial = credentials.dialer_with(ignore_loading_error);
-        Ok(Target { addresses: or_local_node(addresses), login: Login::default(), dial })
+        let dial = credentials.dialer_with_login_error_handler(ignore_loading_error);
+        Ok(Target { addresses: addresses_or_local_node(addresses), login: Login::default(), dial })
     }
 
     /// Returns the configured addresses for connecting with the node-to-node protocol. Returns `None` if any address is a Unix socket or
@@ -84,7 +88,8 @@ impl ConnectArgs {
         let endpoints = self.endpoints(&env_var)?;
         let has_tls = self.tls.tls_ca_cert_file.is_some() || endpoints.iter().any(|it| it.has_tls == Some(true));
         let has_socket = endpoints.iter().any(|it| socket_path(&it.address).is_some());
-        Ok((!has_tls && !has_socket).then(|| or_local_node(endpoints.into_iter().map(|it| it.address).collect())))
+        Ok((!has_tls && !has_socket)
+            .then(|| addresses_or_local_node(endpoints.into_iter().map(|it| it.address).collect())))
     }
 
     fn endpoints(&self, environment: EnvLookup<'_>) -> anyhow::Result<Vec<Endpoint>> {
@@ -116,12 +121,13 @@ impl ConnectArgs {
             tls_cert_file: path(&self.tls.tls_cert_file, "DSTORE_TLS_CERT_FILE"),
             tls_key_file: path(&self.tls.tls_key_file, "DSTORE_TLS_KEY_FILE"),
         };
-        let wants_tls = shared_url_part(&endpoints, "TLS", |it| it.has_tls)? == Some(true);
+        let wants_tls = url_component_shared_by_nodes(&endpoints, "TLS", |it| it.has_tls)? == Some(true);
         let tls = if wants_tls { Some(tls.required_client()?) } else { tls.client()? };
 
-        let user = self.user.clone().or(shared_url_part(&endpoints, "the user", |it| it.login.user.clone())?);
+        let user =
+            self.user.clone().or(url_component_shared_by_nodes(&endpoints, "the user", |it| it.login.user.clone())?);
         let user = user.or_else(|| Some(environment("DSTORE_USER")?.to_string_lossy().into_owned()));
-        let in_url = shared_url_part(&endpoints, "the password", |it| it.login.password.clone())?;
+        let in_url = url_component_shared_by_nodes(&endpoints, "the password", |it| it.login.password.clone())?;
         let (password, password_file) = match path(&self.password_file, "DSTORE_PASSWORD_FILE") {
             Some(file) if self.password_file.is_some() || in_url.is_none() => {
                 let password = read_secret(&file, "password")?;
@@ -139,12 +145,12 @@ impl ConnectArgs {
     }
 }
 
-fn or_local_node(addresses: Vec<String>) -> Vec<String> {
+fn addresses_or_local_node(addresses: Vec<String>) -> Vec<String> {
     if addresses.is_empty() { vec![LOCAL_NODE.to_owned()] } else { addresses }
 }
 
 /// Returns a URL component, such as the user, that applies to all nodes. Fails if two URLs disagree on it.
-fn shared_url_part<T: PartialEq>(
+fn url_component_shared_by_nodes<T: PartialEq>(
     all: &[Endpoint],
     what: &str,
     part: fn(&Endpoint) -> Option<T>,
@@ -177,11 +183,11 @@ pub struct Credentials {
 impl Credentials {
     /// Returns a function that opens and authenticates connections.
     pub fn dialer(self) -> Dial {
-        self.dialer_with(Err)
+        self.dialer_with_login_error_handler(Err)
     }
 
     /// Returns a function that opens and authenticates connections. A login error goes to `on_login_error`, which may ignore the error.
-    fn dialer_with(self, on_login_error: fn(anyhow::Error) -> anyhow::Result<()>) -> Dial {
+    fn dialer_with_login_error_handler(self, on_login_error: fn(anyhow::Error) -> anyhow::Result<()>) -> Dial {
         Arc::new(move |address, timeout| {
             let mut client = self.connect(address, timeout)?;
             self.log_in(&mut client).or_else(on_login_error)?;

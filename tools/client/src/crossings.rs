@@ -15,7 +15,7 @@ use serde::Serialize;
 const RANGE_PAIRS_MAX: usize = 5;
 
 /// Cross-range commands cause a warning once they reach both this share of all commands and this rate per second.
-const WARNING_PERCENT: u64 = 20;
+const CROSS_RANGE_WARNING_PERCENT: u64 = 20;
 const WARNING_COMMANDS_PER_SECOND: u64 = 100;
 
 /// The share of a cluster's commands that need several ranges, and the keys that cause it.
@@ -63,7 +63,7 @@ impl CrossRangeTraffic {
 
     /// Whether cross-range commands are frequent enough to warn the operator.
     pub fn needs_warning(&self) -> bool {
-        self.percent >= WARNING_PERCENT && self.commands_per_second >= WARNING_COMMANDS_PER_SECOND
+        self.percent >= CROSS_RANGE_WARNING_PERCENT && self.commands_per_second >= WARNING_COMMANDS_PER_SECOND
     }
 
     /// One sentence with the share of cross-range commands, and the keys that cause most of them.
@@ -136,7 +136,7 @@ fn shell_quote(prefix: &str) -> String {
 }
 
 /// Parses the reply to `KV.SHARDING CROSSINGS`. Skips malformed rows.
-pub(crate) fn parse(reply: &Reply) -> Vec<Crossing> {
+pub(crate) fn parse_crossings_reply(reply: &Reply) -> Vec<Crossing> {
     let Reply::Array(rows) = reply else { return Vec::new() };
     let number = |reply: &Reply| if let Reply::Integer(number) = reply { u64::try_from(*number).ok() } else { None };
     let data_key = |db: &Reply, name: &Reply| match name {

@@ -1,12 +1,12 @@
 //! [`ProblemDebouncer`] debounces health problems, so that an election or a membership change raises no alarm.
 //!
-//! A problem counts as persistent only after consecutive polls have found it for [`PERSISTENT_AFTER`].
+//! A problem counts as persistent only after consecutive polls have found it for [`PROBLEM_PERSISTENT_AFTER`].
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 /// A problem counts as persistent once every poll has found it for this duration.
-pub const PERSISTENT_AFTER: Duration = Duration::from_secs(2);
+pub const PROBLEM_PERSISTENT_AFTER: Duration = Duration::from_secs(2);
 
 /// If two polls are further apart than this, a problem's age restarts from zero, because the polls may have seen two separate transient
 /// problems.
@@ -14,7 +14,7 @@ const POLL_GAP_MAX: Duration = Duration::from_secs(5);
 
 /// Once a problem has persisted across this many long gaps between polls, its age counts from the first poll that found it. Otherwise
 /// callers that poll rarely, such as scripts and background browser tabs, would never see a persistent problem.
-const POLL_GAPS_MIN: u32 = 2;
+const CONTINUOUS_AFTER_POLL_GAPS: u32 = 2;
 
 /// A series of consecutive polls that have all found the same problem.
 #[derive(Clone, Copy)]
@@ -53,11 +53,15 @@ impl ProblemDebouncer {
     /// How long `problem` had existed at the last poll; zero if that poll did not find it.
     pub fn age(&self, problem: &str) -> Duration {
         let Some((now, streak)) = self.polled_at.zip(self.streaks.get(problem)) else { return Duration::ZERO };
-        now.saturating_duration_since(if streak.gaps >= POLL_GAPS_MIN { streak.first } else { streak.resumed })
+        now.saturating_duration_since(if streak.gaps >= CONTINUOUS_AFTER_POLL_GAPS {
+            streak.first
+        } else {
+            streak.resumed
+        })
     }
 
-    /// Whether `problem` has persisted for at least [`PERSISTENT_AFTER`].
+    /// Whether `problem` has persisted for at least [`PROBLEM_PERSISTENT_AFTER`].
     pub fn is_persistent(&self, problem: &str) -> bool {
-        self.age(problem) >= PERSISTENT_AFTER
+        self.age(problem) >= PROBLEM_PERSISTENT_AFTER
     }
 }

@@ -12,7 +12,7 @@ use crate::access::Credentials;
 use crate::info::{Member, NodeInfo, NodeQueryResult};
 
 /// Timeout for a node's reply. It is longer than any pause of a healthy node.
-const TIMEOUT: Duration = Duration::from_secs(2);
+const NODE_REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The results of querying all discovered nodes.
 pub(crate) struct DiscoveredNodes {
@@ -25,13 +25,15 @@ pub(crate) struct DiscoveredNodes {
 /// Queries `addresses`, then the members that they report, and so on. The queries of each round run in parallel, so
 /// timeouts do not add up.
 pub(crate) fn discover_nodes(addresses: &[String], credentials: &Credentials) -> DiscoveredNodes {
-    let ask = |address: &str| NodeInfo::fetch(address, credentials, TIMEOUT).map_err(|error| without_errno(&error));
+    let ask = |address: &str| {
+        NodeInfo::fetch(address, credentials, NODE_REPLY_TIMEOUT).map_err(|error| without_errno(&error))
+    };
     discover_nodes_with(addresses, ask)
 }
 
 /// The first of `addresses` that answers.
 pub(crate) fn first_reachable(addresses: &[String], credentials: &Credentials) -> Option<String> {
-    addresses.iter().find(|address| NodeInfo::fetch(address, credentials, TIMEOUT).is_ok()).cloned()
+    addresses.iter().find(|address| NodeInfo::fetch(address, credentials, NODE_REPLY_TIMEOUT).is_ok()).cloned()
 }
 
 fn discover_nodes_with(addresses: &[String], ask: impl Fn(&str) -> Result<NodeInfo, String> + Sync) -> DiscoveredNodes {

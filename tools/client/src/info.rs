@@ -140,7 +140,8 @@ impl NodeInfo {
                 // INFO omits the keys of cross-range commands, so fetch them. Ignore errors: the user's ACL may forbid the command.
                 if let Some(traffic) = info.placement.as_mut().map(|it| &mut it.traffic).filter(|it| it.crossing > 0) {
                     let reply = client.call(&["KV.SHARDING", "CROSSINGS"]);
-                    traffic.crossings = reply.map(|reply| crate::crossings::parse(&reply)).unwrap_or_default();
+                    traffic.crossings =
+                        reply.map(|reply| crate::crossings::parse_crossings_reply(&reply)).unwrap_or_default();
                 }
                 Ok(info)
             }

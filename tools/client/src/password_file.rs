@@ -41,12 +41,12 @@ impl PasswordFile {
     /// The server rejects both passwords. After an earlier successful login, the error omits the code WRONGPASS, so
     /// that callers retry: a rotation is probably about to update the file.
     pub fn log_in(&self, user: Option<&str>, client: &mut Client) -> anyhow::Result<()> {
-        let cached = self.cached().clone();
+        let cached = self.lock_cached_password().clone();
         let mut refusal = anyhow!("there is no password");
         for password in self.candidate_passwords(cached.password) {
             match client.log_in(&Login { user: user.map(str::to_owned), password: Some(password.clone()) }) {
                 Ok(()) => {
-                    *self.cached() = CachedPassword { password, was_accepted: true };
+                    *self.lock_cached_password() = CachedPassword { password, was_accepted: true };
                     return Ok(());
                 }
                 Err(error) if error.to_string().starts_with("WRONGPASS") => refusal = error,
@@ -74,7 +74,7 @@ impl PasswordFile {
         all
     }
 
-    fn cached(&self) -> MutexGuard<'_, CachedPassword> {
+    fn lock_cached_password(&self) -> MutexGuard<'_, CachedPassword> {
         self.cached.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -39,12 +39,12 @@ pub struct TlsArgs {
 #[derive(Clone, Debug)]
 pub struct TlsClient {
     args: TlsArgs,
-    loaded: Arc<Mutex<LoadedConfig>>,
+    loaded: Arc<Mutex<LastGoodTlsConfig>>,
 }
 
 /// The last TLS configuration that loaded successfully, with a hash of its files.
 #[derive(Debug)]
-struct LoadedConfig {
+struct LastGoodTlsConfig {
     fingerprint: Option<u64>,
     config: Arc<ClientConfig>,
 }
@@ -68,7 +68,7 @@ impl TlsArgs {
     ///
     /// A certificate or key file is missing, unreadable or invalid.
     pub fn required_client(&self) -> anyhow::Result<TlsClient> {
-        let loaded = LoadedConfig { fingerprint: self.hash_tls_files(), config: self.load()? };
+        let loaded = LastGoodTlsConfig { fingerprint: self.hash_tls_files(), config: self.load_client_config()? };
         Ok(TlsClient { args: self.clone(), loaded: Arc::new(Mutex::new(loaded)) })
     }
 
@@ -82,7 +82,7 @@ impl TlsArgs {
         Some(hasher.finish())
     }
 
-    fn load(&self) -> anyhow::Result<Arc<ClientConfig>> {
+    fn load_client_config(&self) -> anyhow::Result<Arc<ClientConfig>> {
         let trusted = match &self.tls_ca_cert_file {
             Some(authority) => roots(&read(authority)?, authority)?,
             None => {
@@ -141,9 +141,9 @@ impl TlsClient {
         let mut loaded = self.loaded.lock().unwrap_or_else(PoisonError::into_inner);
         if fingerprint.is_some()
             && fingerprint != loaded.fingerprint
-            && let Ok(config) = self.args.load()
+            && let Ok(config) = self.args.load_client_config()
         {
-            *loaded = LoadedConfig { fingerprint, config };
+            *loaded = LastGoodTlsConfig { fingerprint, config };
         }
         loaded.config.clone()
     }

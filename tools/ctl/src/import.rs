@@ -17,8 +17,8 @@ use dstore_client::tls::TlsArgs;
 use dstore_config::private::read_secret;
 use dstore_config::terminal::say;
 use dstore_import::{
-    CHECKPOINT_KEY, CappedListing, ExistingDataPolicy, Observer, Operator, Options, Progress, Server, Source, Summary,
-    import, restore_deadlines,
+    CHECKPOINT_KEY, CappedListing, ExistingDataPolicy, ImportEventObserver, ImportOperator, ImportPhase, ImportSummary,
+    Options, Source, SourceServer, import, restore_deadlines,
 };
 use indicatif::{HumanBytes, HumanCount, HumanDuration, ProgressBar, ProgressDrawTarget, ProgressStyle};
 use signal_hook::consts::{SIGINT, SIGTERM, SIGUSR1};
@@ -103,7 +103,7 @@ impl Import {
             return Ok(ExitCode::SUCCESS);
         };
         let source = if source.contains("://") {
-            let mut server = Server::parse(&source)?;
+            let mut server = SourceServer::parse(&source)?;
             let password =
                 self.source_password_file.as_ref().map(|file| read_secret(file, "source's password")).transpose()?;
             let password_file =
@@ -172,7 +172,7 @@ impl ImportObserver {
     }
 }
 
-impl Observer for ImportObserver {
+impl ImportEventObserver for ImportObserver {
     fn tell(&self, line: &str) {
         self.bar.suspend(|| say(&format!("{line}\n")));
     }
@@ -197,7 +197,7 @@ struct TerminalOperator {
     bar: ProgressBar,
     next_step: Arc<AtomicBool>,
     /// The import's current phase, when it began, and when its progress was last printed.
-    stage: Option<std::mem::Discriminant<Progress>>,
+    stage: Option<std::mem::Discriminant<ImportPhase>>,
     began: Instant,
     printed_at: Option<Instant>,
 }
@@ -221,8 +221,8 @@ impl TerminalOperator {
     }
 }
 
-impl Operator for TerminalOperator {
-    fn show(&mut self, progress: &Progress) {
+impl ImportOperator for TerminalOperator {
+    fn show(&mut self, progress: &ImportPhase) {
         let stage = std::mem::discriminant(progress);
         let is_new = self.stage.replace(stage) != Some(stage);
         if is_new {
@@ -230,7 +230,7 @@ impl Operator for TerminalOperator {
         }
         // The notice about a resumed import comes only once, so print it as a line that the progress bar does not
         // overwrite.
-        if self.bar.is_hidden() || *progress == Progress::Continuing {
+        if self.bar.is_hidden() || *progress == ImportPhase::Continuing {
             if self.printed_at.is_none_or(|printed_at| printed_at.elapsed() >= PROGRESS_INTERVAL) {
                 self.printed_at = Some(Instant::now());
                 let signal = format!("send SIGUSR1 to process {}", std::process::id());
@@ -249,19 +249,19 @@ impl Operator for TerminalOperator {
 }
 
 /// Formats the import's progress as one line. `go_on` is the text that tells the operator how to start the next phase.
-fn progress_text(progress: &Progress, since: Duration, go_on: &str) -> String {
+fn progress_text(progress: &ImportPhase, since: Duration, go_on: &str) -> String {
     match progress {
-        Progress::Waiting => "the source prepares its data".to_owned(),
-        Progress::Continuing => {
+        ImportPhase::Waiting => "the source prepares its data".to_owned(),
+        ImportPhase::Continuing => {
             format!(
                 "continuing an interrupted import: no keys are deleted or loaded. To begin anew: stop it, delete the \
                  key {CHECKPOINT_KEY} in the cluster, and start it with --existing delete"
             )
         }
-        Progress::Loading(snapshot) if snapshot.bytes_total == 0 => {
+        ImportPhase::Loading(snapshot) if snapshot.bytes_total == 0 => {
             format!("loading: {} keys, {}", HumanCount(snapshot.keys), HumanBytes(snapshot.bytes))
         }
-        Progress::Loading(snapshot) => {
+        ImportPhase::Loading(snapshot) => {
             let speed = (snapshot.bytes as f64 / since.as_secs_f64().max(0.001)).max(1.0);
             let left = snapshot.bytes_total.saturating_sub(snapshot.bytes);
             format!(
@@ -274,10 +274,10 @@ fn progress_text(progress: &Progress, since: Duration, go_on: &str) -> String {
                 HumanDuration(Duration::from_secs(((left as f64 / speed) as u32).into())),
             )
         }
-        Progress::Comparing { keys, keys_total } => {
+        ImportPhase::Comparing { keys, keys_total } => {
             format!("comparing: {} of {} keys", HumanCount(*keys), HumanCount(*keys_total))
         }
-        Progress::Following(following) => format!(
+        ImportPhase::Following(following) => format!(
             "following: {} changes, {} behind{}. When your applications can move, {go_on}",
             HumanCount(following.changes),
             HumanBytes(following.bytes_behind),
@@ -287,17 +287,17 @@ fn progress_text(progress: &Progress, since: Duration, go_on: &str) -> String {
                 String::new()
             },
         ),
-        Progress::RestoringDeadlines { keys } => format!("restoring deadlines: {} keys", HumanCount(*keys)),
-        Progress::Blocked(why) => {
+        ImportPhase::RestoringDeadlines { keys } => format!("restoring deadlines: {} keys", HumanCount(*keys)),
+        ImportPhase::Blocked(why) => {
             format!("not ready: {why}. Do not move your applications yet. To end the import, {go_on}")
         }
-        Progress::Ready { held, lacks_users } => format!(
+        ImportPhase::Ready { held, lacks_users } => format!(
             "ready: the source has held back writes for {:.1} s, and the cluster has {}. Point your applications to the cluster, \
              then {go_on}",
             held.as_secs_f64(),
             if *lacks_users { "all keys, but users are not copied" } else { "everything" }
         ),
-        Progress::Incomplete { different, refused } => {
+        ImportPhase::Incomplete { different, refused } => {
             let counts = [(different, "keys differ"), (refused, "commands were refused")];
             let faults = counts.iter().filter(|(count, _)| **count > 0).map(|(count, what)| format!("{count} {what}"));
             format!(
@@ -309,7 +309,7 @@ fn progress_text(progress: &Progress, since: Duration, go_on: &str) -> String {
 }
 
 /// Prints the import's summary, and returns the exit code.
-fn print_summary(summary: &Summary) -> ExitCode {
+fn print_summary(summary: &ImportSummary) -> ExitCode {
     say(&format!("{} keys loaded, {} changes applied\n", HumanCount(summary.keys), HumanCount(summary.changes)));
     let list = |what: &str, CappedListing { count, lines }: &CappedListing| {
         if *count > 0 {

@@ -1,4 +1,4 @@
-//! [`Applier`]: executes each change of the source exactly once in the target cluster.
+//! [`TransactionApplier`]: executes each change of the source exactly once in the target cluster.
 //!
 //! When a connection is lost, the outcome of its last commands is unknown. So each transaction also writes the import's progress to
 //! [`CHECKPOINT_KEY`], and WATCHes that key. After any failure, the key tells which transactions were executed. If a retry races with its
@@ -19,12 +19,12 @@ use dstore_transfer::command::{Command, Key, parse_number};
 use dstore_transfer::reply::{parse_string, unexpected_reply_error};
 
 use crate::client::Client;
-use crate::connection::{Connection, Scan};
+use crate::connection::{Connection, KeyspaceScan};
 use crate::definitions::{is_no_op_error, is_search_definition};
 use crate::options::{ExistingDataPolicy, Options};
 use crate::overwrites::OverwriteDetector;
 use crate::presence::ImportPresence;
-use crate::report::Report;
+use crate::report::ImportReport;
 use crate::target::{
     FIRST_CONNECT_TIMEOUT, KnownDatabases, RETRY_INTERVAL, RETRY_TIMEOUT, Target, is_permanent_error_reply,
 };
@@ -35,21 +35,21 @@ pub const CHECKPOINT_KEY: &str = "dstore:import";
 const CHECKPOINT_CONFLICT_ERROR: &str = "another import writes to the same cluster, or somebody has deleted the key dstore:import. Keys of either \
     import may be missing or overwritten: run one import at a time, and begin anew";
 /// The checkpoint state while an RDB or a file is loaded. An import cannot resume from it.
-const STATE_LOADING: &str = "loading";
+const CHECKPOINT_STATE_LOADING: &str = "loading";
 /// The state that the checkpoint key holds during an import with `--existing prefer`. Such an import cannot be resumed, but it never leaves
 /// a key half written.
-const STATE_ADDING: &str = "adding";
+const CHECKPOINT_STATE_ADDING_KEYS: &str = "adding";
 /// The applier sends its queued commands as one transaction once they reach this size. The limit keeps a transaction from blocking other
 /// clients for long.
 pub(crate) const BATCH_BYTES: usize = 512 << 10;
 /// The default of the nodes' `value_bytes_max`.
-const VALUE_BYTES_DEFAULT: usize = 64 << 20;
+const DEFAULT_VALUE_BYTES_MAX: usize = 64 << 20;
 
 /// Writes the source's commands to the target cluster in transactions, in order and exactly once. Commands that the cluster refuses go into
 /// the import's report.
-pub(crate) struct Applier {
+pub(crate) struct TransactionApplier {
     target: Target,
-    report: Report,
+    report: ImportReport,
     client: Client,
     /// A separate connection for reads, so that they do not disturb the WATCH on `client`.
     reader: Connection,
@@ -69,7 +69,7 @@ pub(crate) struct Applier {
     owns_checkpoint_key: bool,
     /// Whether another import has changed the checkpoint key. No transaction is sent any more.
     is_overtaken: bool,
-    /// Commands that wait for [`Applier::flush`], and their size.
+    /// Commands that wait for [`TransactionApplier::flush`], and their size.
     queued: Vec<Command>,
     queued_bytes: usize,
 }
@@ -84,9 +84,9 @@ enum TransactionOutcome {
     Refused(String),
 }
 
-impl Applier {
+impl TransactionApplier {
     /// Connects, and reads the checkpoint of an earlier import, if there is one.
-    pub(crate) fn new(target: &Target, report: &Report) -> anyhow::Result<Applier> {
+    pub(crate) fn new(target: &Target, report: &ImportReport) -> anyhow::Result<TransactionApplier> {
         let mut client = target.connect_within(FIRST_CONNECT_TIMEOUT)?;
         // Make sure that the target is DSTORE, since the import may delete all its keys.
         if !client.call_text(&["INFO", "server"])?.contains("dstore_version:") {
@@ -96,7 +96,7 @@ impl Applier {
         presence.check_no_other_import(&mut client)?;
         let mut reader = Connection::to_cluster(target);
         let limit = reader.config_get("proto-max-bulk-len")?;
-        Ok(Applier {
+        Ok(TransactionApplier {
             target: target.clone(),
             report: report.clone(),
             mark: watch_checkpoint_key(&mut client)?,
@@ -105,7 +105,7 @@ impl Applier {
             presence,
             count: RandomState::new().hash_one(std::process::id()),
             databases: KnownDatabases::default(),
-            value_bytes_max: limit.and_then(|limit| parse_number(&limit)).unwrap_or(VALUE_BYTES_DEFAULT),
+            value_bytes_max: limit.and_then(|limit| parse_number(&limit)).unwrap_or(DEFAULT_VALUE_BYTES_MAX),
             keeps_keys: false,
             has_partial_key: false,
             owns_checkpoint_key: false,
@@ -115,7 +115,7 @@ impl Applier {
         })
     }
 
-    pub(crate) fn report(&self) -> &Report {
+    pub(crate) fn report(&self) -> &ImportReport {
         &self.report
     }
 
@@ -126,7 +126,7 @@ impl Applier {
 
     /// The maximum length of a string that the import accepts from a source. This limit bounds the import's memory use.
     pub(crate) fn string_bytes_max(&self) -> usize {
-        self.value_bytes_max.max(VALUE_BYTES_DEFAULT)
+        self.value_bytes_max.max(DEFAULT_VALUE_BYTES_MAX)
     }
 
     /// The state in the checkpoint key, without the transaction number. None if no import has begun.
@@ -141,7 +141,7 @@ impl Applier {
 
     /// Whether the import runs with `--existing prefer`, and so replaces nothing in the cluster.
     pub(crate) fn adds_only_missing_keys(&self) -> bool {
-        self.checkpoint_state() == Some(STATE_ADDING)
+        self.checkpoint_state() == Some(CHECKPOINT_STATE_ADDING_KEYS)
     }
 
     /// Prepares to resume an interrupted import from its checkpoint.
@@ -163,14 +163,15 @@ impl Applier {
         self.check_checkpoint_key()?;
         match existing {
             ExistingDataPolicy::Keep => {
-                self.has_partial_key = self.checkpoint_state().is_some_and(|state| state != STATE_ADDING);
+                self.has_partial_key =
+                    self.checkpoint_state().is_some_and(|state| state != CHECKPOINT_STATE_ADDING_KEYS);
                 self.keeps_keys = self.cluster_has_keys()?;
                 if self.keeps_keys {
                     self.report.enable_overwrite_detection(OverwriteDetector::new(&options.directory)?);
                 }
             }
             ExistingDataPolicy::Prefer => ensure!(
-                self.checkpoint_state().is_none_or(|state| state == STATE_ADDING),
+                self.checkpoint_state().is_none_or(|state| state == CHECKPOINT_STATE_ADDING_KEYS),
                 "another import was interrupted, and its outdated or incomplete keys would win: finish it. To accept \
                  those keys as they are, run dstore import --restore-deadlines"
             ),
@@ -191,14 +192,21 @@ impl Applier {
             "the cluster has search indexes already: choose what happens to them with --existing delete, keep or prefer"
         );
         self.report.set_preexisting_indexes(indexes);
-        self.apply(Vec::new(), Some(if existing == ExistingDataPolicy::Prefer { STATE_ADDING } else { STATE_LOADING }))
+        self.apply(
+            Vec::new(),
+            Some(if existing == ExistingDataPolicy::Prefer {
+                CHECKPOINT_STATE_ADDING_KEYS
+            } else {
+                CHECKPOINT_STATE_LOADING
+            }),
+        )
     }
 
     /// Whether the cluster has any key other than the checkpoint key. That key does not count, because an import that was interrupted right
     /// after its start may have left it in an otherwise empty cluster.
     fn cluster_has_keys(&mut self) -> anyhow::Result<bool> {
-        let mut scan = Scan::of_cluster();
-        while let Some((database, names)) = scan.next(&mut self.reader)? {
+        let mut scan = KeyspaceScan::of_all_target_databases();
+        while let Some((database, names)) = scan.next_key_page(&mut self.reader)? {
             if names.iter().any(|name| database != 0 || name != CHECKPOINT_KEY) {
                 return Ok(true);
             }
@@ -220,7 +228,7 @@ impl Applier {
         Ok(())
     }
 
-    /// Queues a command for the next [`Applier::flush`]. Flushes immediately if the queue has reached `BATCH_BYTES`.
+    /// Queues a command for the next [`TransactionApplier::flush`]. Flushes immediately if the queue has reached `BATCH_BYTES`.
     pub(crate) fn queue_command(&mut self, command: Command) -> anyhow::Result<()> {
         self.queued_bytes += command.memory_bytes();
         self.queued.push(command);
@@ -297,7 +305,7 @@ impl Applier {
     fn execute_transaction(&mut self, commands: &[Command], state: Option<&str>) -> anyhow::Result<TransactionOutcome> {
         ensure!(!self.is_overtaken, CHECKPOINT_CONFLICT_ERROR);
         self.count = self.count.wrapping_add(1);
-        let next = format!("{} #{}", state.or(self.checkpoint_state()).unwrap_or(STATE_LOADING), self.count);
+        let next = format!("{} #{}", state.or(self.checkpoint_state()).unwrap_or(CHECKPOINT_STATE_LOADING), self.count);
         let mut failed_at = None;
         let mut result = try_transaction(&mut self.client, commands, &next);
         loop {
@@ -345,7 +353,7 @@ impl Applier {
     pub(crate) fn write_key_or_clean_up<T>(
         &mut self,
         key: &Key,
-        copy: impl FnOnce(&mut Applier) -> anyhow::Result<T>,
+        copy: impl FnOnce(&mut TransactionApplier) -> anyhow::Result<T>,
     ) -> anyhow::Result<T> {
         let count = self.count;
         let result = copy(self).and_then(|copied| self.flush().map(|()| copied));
@@ -373,7 +381,7 @@ impl Applier {
         let is_own = |reply: Reply| parse_checkpoint_reply(&reply).is_ok_and(|mark| mark == self.mark);
         if self.owns_checkpoint_key
             && !self.has_partial_key
-            && matches!(self.checkpoint_state(), Some(STATE_LOADING | STATE_ADDING))
+            && matches!(self.checkpoint_state(), Some(CHECKPOINT_STATE_LOADING | CHECKPOINT_STATE_ADDING_KEYS))
             && self.client.call(&["GET", CHECKPOINT_KEY]).is_ok_and(is_own)
         {
             let _ = self.client.call(&["DEL", CHECKPOINT_KEY]);

@@ -15,33 +15,35 @@ use anyhow::{Context, bail, ensure};
 use dstore_resp::HASH_SLOTS;
 use dstore_transfer::command::Key;
 
-use crate::applier::Applier;
+use crate::applier::TransactionApplier;
 use crate::checkpoint::{Checkpoint, ReplicationCursor, check_not_cut_over};
 use crate::connection::info_field;
-use crate::deadlines::{DeadlinePostponer, PostponedScope};
-use crate::follow::Follower;
+use crate::deadlines::{DeadlinePostponer, PostponedExpiryKinds};
+use crate::follow::ReplicationFollower;
 use crate::moves::SlotMigrations;
 use crate::options::{ExistingDataPolicy, Options};
 use crate::primaries::{Primaries, Primary};
-use crate::progress::{Operator, Progress, RdbLoadProgress};
-use crate::snapshot::load;
-use crate::source::{PsyncReply, RDB_EOF_MARK_BYTES, RdbEnd, ReplicationLink, ReplicationPosition, Server};
+use crate::progress::{ImportOperator, ImportPhase, RdbLoadProgress};
+use crate::snapshot::load_rdb_snapshot;
+use crate::source::{
+    PsyncReply, RDB_EOF_MARK_BYTES, RdbTransferEnd, ReplicationLink, ReplicationPosition, SourceServer,
+};
 use crate::unverified::UnverifiedKeys;
-use crate::upstream::Upstream;
+use crate::upstream::ReplicationUpstream;
 
 /// A replication link in a full resynchronization: it begins with an RDB.
 struct FullResync {
     id: String,
-    server: Server,
+    server: SourceServer,
     link: ReplicationLink,
-    end: RdbEnd,
+    end: RdbTransferEnd,
     position: ReplicationPosition,
 }
 
 /// The replication links to the primaries, split into partial and full resynchronizations.
 #[derive(Default)]
 struct ReplicationLinks {
-    continued: Vec<Upstream>,
+    continued: Vec<ReplicationUpstream>,
     /// For each link in `continued`, the index that its replication stream had before the import reconnected to the primaries.
     numbers: Vec<usize>,
     transfers: Vec<FullResync>,
@@ -70,7 +72,7 @@ impl ReplicationLinks {
                 (link, PsyncReply::Commands { .. }) => {
                     let (number, cursor) =
                         self.unused.remove(at.context("the source continues a replication that was not begun")?);
-                    self.continued.push(Upstream::new(id, link, cursor, &[], string_bytes_max));
+                    self.continued.push(ReplicationUpstream::new(id, link, cursor, &[], string_bytes_max));
                     self.numbers.push(number);
                 }
             }
@@ -100,13 +102,13 @@ impl ReplicationLinks {
 pub(crate) fn start_replication<'a>(
     options: &Options,
     source: &mut Primaries,
-    applier: &'a mut Applier,
+    applier: &'a mut TransactionApplier,
     deadlines: &'a DeadlinePostponer,
-    operator: &mut dyn Operator,
-) -> anyhow::Result<(Follower<'a>, Option<u64>)> {
+    operator: &mut dyn ImportOperator,
+) -> anyhow::Result<(ReplicationFollower<'a>, Option<u64>)> {
     let (was_interrupted, earlier) =
         (applier.checkpoint_state().is_some(), applier.checkpoint_state().and_then(Checkpoint::parse));
-    operator.show(&Progress::Waiting);
+    operator.show(&ImportPhase::Waiting);
     let unused = earlier.iter().flat_map(|earlier| earlier.cursors.clone()).enumerate().collect();
     let mut links = ReplicationLinks { unused, ..ReplicationLinks::default() };
     links.open(source, options, applier.string_bytes_max())?;
@@ -120,7 +122,7 @@ pub(crate) fn start_replication<'a>(
     applier.begin_import(options)?;
     deadlines.set_postponing(true);
     if was_interrupted && applier.keeps_existing_keys() {
-        deadlines.set_postponed_scope(PostponedScope::KeysAndFields);
+        deadlines.set_postponed_scope(PostponedExpiryKinds::KeysAndFields);
     }
     let mut unverified = UnverifiedKeys::new(&options.directory, slot_move_tracker_for(source))?;
     let bytes_total = links.transfers.iter().map(FullResync::rdb_size_bytes).sum::<Option<u64>>().unwrap_or(0);
@@ -129,19 +131,19 @@ pub(crate) fn start_replication<'a>(
         let note = &mut |key: &Key| Ok(unverified.record_key_write(at, key)?);
         upstreams.push(transfer.load_rdb(&mut progress, options, applier, deadlines, operator, note)?);
     }
-    Ok((Follower::new(upstreams, unverified, false, applier, deadlines)?, Some(progress.keys)))
+    Ok((ReplicationFollower::new(upstreams, unverified, false, applier, deadlines)?, Some(progress.keys)))
 }
 
 /// Loads an RDB snapshot from each source primary, but does not replicate the writes that follow the snapshot. Returns the number of keys.
-pub(crate) fn load_without_following(
+pub(crate) fn load_rdb_without_replicating(
     options: &Options,
     source: &mut Primaries,
-    applier: &mut Applier,
+    applier: &mut TransactionApplier,
     deadlines: &DeadlinePostponer,
-    operator: &mut dyn Operator,
+    operator: &mut dyn ImportOperator,
 ) -> anyhow::Result<u64> {
     applier.begin_import(options)?;
-    operator.show(&Progress::Waiting);
+    operator.show(&ImportPhase::Waiting);
     let (mut links, mut progress) = (ReplicationLinks::default(), RdbLoadProgress::default());
     links.open(source, options, applier.string_bytes_max())?;
     for transfer in links.transfers {
@@ -161,52 +163,52 @@ fn resume_replication<'a>(
     links: ReplicationLinks,
     options: &Options,
     source: &Primaries,
-    applier: &'a mut Applier,
+    applier: &'a mut TransactionApplier,
     deadlines: &'a DeadlinePostponer,
-    operator: &mut dyn Operator,
-) -> anyhow::Result<Follower<'a>> {
-    operator.show(&Progress::Continuing);
+    operator: &mut dyn ImportOperator,
+) -> anyhow::Result<ReplicationFollower<'a>> {
+    operator.show(&ImportPhase::Continuing);
     applier.resume_import(earlier.keeps_keys.unwrap_or(options.existing == ExistingDataPolicy::Keep))?;
-    applier.report().restore_unrepairable_count(earlier.lost);
+    applier.report().resume_unrepairable_command_count(earlier.lost);
     if earlier.is_switched {
         applier
             .report()
             .print_message("warning: applications may have moved to the cluster, so keys that differ are not repaired");
     } else {
         deadlines.set_postponing(true);
-        deadlines.set_postponed_scope(PostponedScope::KeysAndFields);
+        deadlines.set_postponed_scope(PostponedExpiryKinds::KeysAndFields);
     }
     let mut unverified = UnverifiedKeys::new(&options.directory, slot_move_tracker_for(source))?;
     if let Some(moves) = &mut unverified.moves {
         // The checkpoint omits the keys that await comparison, so compare all moved slots again. If a primary has left, its slots are
         // unknown, so compare every slot.
-        moves.mark_suspect(if links.unused.is_empty() {
+        moves.mark_slots_possibly_stale(if links.unused.is_empty() {
             earlier.moved.slots().clone()
         } else {
             (0..HASH_SLOTS).collect()
         });
     }
-    let mut follower = Follower::new(links.continued, unverified, earlier.is_switched, applier, deadlines)?;
-    attach_new_primaries(links.transfers, &mut follower, source, options, operator)?;
+    let mut follower = ReplicationFollower::new(links.continued, unverified, earlier.is_switched, applier, deadlines)?;
+    start_replicating_new_primaries(links.transfers, &mut follower, source, options, operator)?;
     Ok(follower)
 }
 
 /// Updates the replication links after the primaries of a source Redis Cluster have changed. If this fails, `follower` may have lost its
 /// links and must not be used again.
 pub(crate) fn relink_to_primaries(
-    follower: &mut Follower<'_>,
+    follower: &mut ReplicationFollower<'_>,
     source: &mut Primaries,
     options: &Options,
-    operator: &mut dyn Operator,
+    operator: &mut dyn ImportOperator,
 ) -> anyhow::Result<()> {
     for at in 0..follower.upstreams().len() {
-        if source.position(&follower.upstreams()[at].id).is_none() {
+        if source.index_of_node_id(&follower.upstreams()[at].id).is_none() {
             follower.drain_upstream(at)?;
         }
     }
     let mut links = ReplicationLinks::default();
     for (number, upstream) in follower.upstreams().drain(..).enumerate() {
-        if source.position(&upstream.id).is_some() {
+        if source.index_of_node_id(&upstream.id).is_some() {
             links.continued.push(upstream);
             links.numbers.push(number);
         } else {
@@ -224,22 +226,22 @@ pub(crate) fn relink_to_primaries(
     if let Some(moves) = &mut follower.unverified_keys().moves {
         moves.renumber_primaries(&links.numbers);
     }
-    attach_new_primaries(links.transfers, follower, source, options, operator)?;
+    start_replicating_new_primaries(links.transfers, follower, source, options, operator)?;
     follower.apply_with_checkpoint(Vec::new())
 }
 
 /// Loads the RDB of each new primary, and adds its replication stream to `follower`.
-fn attach_new_primaries(
+fn start_replicating_new_primaries(
     transfers: Vec<FullResync>,
-    follower: &mut Follower<'_>,
+    follower: &mut ReplicationFollower<'_>,
     source: &Primaries,
     options: &Options,
-    operator: &mut dyn Operator,
+    operator: &mut dyn ImportOperator,
 ) -> anyhow::Result<()> {
     for transfer in transfers {
         check_not_cut_over(follower.applier().checkpoint_state())?;
         if let Some(moves) = &mut follower.unverified_keys().moves {
-            moves.mark_suspect(source.slots_of(&transfer.id));
+            moves.mark_slots_possibly_stale(source.slots_of(&transfer.id));
         }
         // Save the new primary's slots in the checkpoint first, so that a resumed import compares them if this load is interrupted.
         follower.apply_with_checkpoint(Vec::new())?;
@@ -257,7 +259,7 @@ fn attach_new_primaries(
 
 impl FullResync {
     fn rdb_size_bytes(&self) -> Option<u64> {
-        if let RdbEnd::After(bytes) = self.end { Some(bytes) } else { None }
+        if let RdbTransferEnd::After(bytes) = self.end { Some(bytes) } else { None }
     }
 
     /// Loads the link's RDB into the cluster, and calls `note` for each key. Returns the replication stream that follows the RDB.
@@ -265,14 +267,14 @@ impl FullResync {
         mut self,
         progress: &mut RdbLoadProgress,
         options: &Options,
-        applier: &mut Applier,
+        applier: &mut TransactionApplier,
         deadlines: &DeadlinePostponer,
-        operator: &mut dyn Operator,
+        operator: &mut dyn ImportOperator,
         note: &mut dyn FnMut(&Key) -> anyhow::Result<()>,
-    ) -> anyhow::Result<Upstream> {
+    ) -> anyhow::Result<ReplicationUpstream> {
         let bytes = self.rdb_size_bytes();
         let mut rdb = self.link.stream.by_ref().take(bytes.unwrap_or(u64::MAX));
-        let mut loaded = load(&mut rdb, progress, options, applier, deadlines, operator, note)?;
+        let mut loaded = load_rdb_snapshot(&mut rdb, progress, options, applier, deadlines, operator, note)?;
         if bytes.is_some() {
             ensure!(rdb.limit() == 0 && loaded.rest.is_empty(), "the RDB is shorter than the source has announced");
         } else {
@@ -283,6 +285,6 @@ impl FullResync {
             indexes.copy_from_server(&self.server, applier)?;
         }
         let cursor = ReplicationCursor { position: self.position, database: loaded.database };
-        Ok(Upstream::new(self.id, self.link, cursor, &loaded.rest, applier.string_bytes_max()))
+        Ok(ReplicationUpstream::new(self.id, self.link, cursor, &loaded.rest, applier.string_bytes_max()))
     }
 }

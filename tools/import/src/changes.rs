@@ -11,7 +11,7 @@ const TRANSACTION_BYTES_MAX: usize = 8 << 20;
 /// One unit of the source's command stream: a single command, or the commands of a MULTI transaction. A very large transaction is split
 /// into several changes.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Change {
+pub(crate) struct SourceChange {
     pub(crate) commands: Vec<Command>,
     /// The stream offset at the end of this change.
     pub(crate) end: u64,
@@ -75,7 +75,7 @@ impl ChangeDecoder {
     /// # Errors
     ///
     /// The bytes are not commands.
-    pub(crate) fn next(&mut self) -> anyhow::Result<Option<Change>> {
+    pub(crate) fn next(&mut self) -> anyhow::Result<Option<SourceChange>> {
         loop {
             if !self.is_in_command && !self.skip_to_command()? {
                 return Ok(None);
@@ -91,15 +91,15 @@ impl ChangeDecoder {
                 Decoded::Message(args, length) => (args, length),
                 Decoded::Skip(length) => {
                     self.is_in_command = true;
-                    self.advance(length);
+                    self.consume_input(length);
                     continue;
                 }
                 Decoded::Incomplete { .. } => return Ok(None),
             };
-            self.advance(length);
+            self.consume_input(length);
             self.is_in_command = false;
             if let Some(commands) = self.add_command(args)? {
-                return Ok(Some(Change { commands, end: self.offset, database: self.database }));
+                return Ok(Some(SourceChange { commands, end: self.offset, database: self.database }));
             }
         }
     }
@@ -110,9 +110,9 @@ impl ChangeDecoder {
             match self.input.first() {
                 None => return Ok(false),
                 Some(b'*') => return Ok(true),
-                Some(b'\r' | b'\n') => self.advance(1),
+                Some(b'\r' | b'\n') => self.consume_input(1),
                 Some(b'#') => match self.input.iter().position(|byte| *byte == b'\n') {
-                    Some(at) => self.advance(at),
+                    Some(at) => self.consume_input(at),
                     None if self.input.len() <= LINE_BYTES_MAX => return Ok(false),
                     None => bail!("the annotation at byte {} has no end", self.offset),
                 },
@@ -123,7 +123,7 @@ impl ChangeDecoder {
         }
     }
 
-    fn advance(&mut self, length: usize) {
+    fn consume_input(&mut self, length: usize) {
         self.input.advance(length);
         self.offset += length as u64;
     }

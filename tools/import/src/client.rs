@@ -13,7 +13,7 @@ use dstore_transfer::command::parse_number;
 
 /// Maximum size of a reply. A DUMP of a large collection has hundreds of megabytes.
 const REPLY_BYTES_MAX: usize = 1 << 30;
-const READ_BYTES: usize = 64 << 10;
+const READ_CHUNK_BYTES: usize = 64 << 10;
 /// The error when the server ends a connection.
 pub(crate) const CONNECTION_CLOSED_ERROR: &str = "the connection was closed";
 
@@ -245,7 +245,7 @@ impl Client {
         let line_bytes = loop {
             match self.input.iter().position(|byte| *byte == b'\n') {
                 Some(at) => break at + 1,
-                None if self.input.len() > READ_BYTES => return self.read_reply().map(Some),
+                None if self.input.len() > READ_CHUNK_BYTES => return self.read_reply().map(Some),
                 None => self.receive()?,
             }
         };
@@ -270,7 +270,7 @@ impl Client {
 
     fn receive(&mut self) -> anyhow::Result<()> {
         let old = self.input.len();
-        self.input.resize(old + READ_BYTES, 0);
+        self.input.resize(old + READ_CHUNK_BYTES, 0);
         let read = self.stream.read(&mut self.input[old..]);
         self.input.truncate(old + read.as_ref().map_or(0, |count| *count));
         match read {

@@ -1,4 +1,4 @@
-//! [`Comparer`]: reads keys from the source and from the cluster, and says how they differ.
+//! [`KeyComparer`]: reads keys from the source and from the cluster, and says how they differ.
 //!
 //! The source and the cluster encode values differently, so values are decoded as they arrive, and their digests are compared. The two sides are read
 //! at different times: a key or field that has expired by the end of both reads counts as absent on both.
@@ -24,19 +24,19 @@ use crate::connection::{Connection, is_redirect};
 use crate::deadlines::{original_deadline_ms, to_storable_deadline};
 use crate::preflight::{cluster_time_ms, local_time_ms, source_time_ms};
 use crate::primaries::{KeyReadBatch, Primaries};
-use crate::source::Server;
+use crate::source::SourceServer;
 use crate::target::Target;
 
 /// Two expiry times that are computed from PTTL count as equal if they differ by at most this much.
 const TTL_TOLERANCE_MS: u64 = 2_000;
 /// The maximum number of elements in a vector set that the comparison reads from the cluster with DUMP. It reads larger sets in pages,
 /// because DUMP would have to build an HNSW graph.
-const DUMPED_VECTORS_MAX: u64 = 64;
+const VECTORS_READ_BY_DUMP_MAX: u64 = 64;
 const UNSAVED_ATTRIBUTES_MESSAGE: &str =
     "the source does not save its attributes: add an element with SETATTR and without CAS there";
 
 /// Connections to the source and to the target cluster.
-pub(crate) struct Comparer {
+pub(crate) struct KeyComparer {
     pub(crate) source: Primaries,
     pub(crate) cluster: Connection,
     /// Whether the source supports PEXPIRETIME, and permits the import's user to call it. Otherwise the comparison estimates expiry times
@@ -46,7 +46,7 @@ pub(crate) struct Comparer {
 }
 
 /// A key that differs between the source and the cluster.
-pub(crate) struct Difference {
+pub(crate) struct KeyDifference {
     pub(crate) key: Key,
     pub(crate) what: &'static str,
     /// The key's type at the source; `None` if the source lacks the key.
@@ -54,8 +54,8 @@ pub(crate) struct Difference {
 }
 
 /// The result of comparing some keys.
-pub(crate) struct Comparison {
-    pub(crate) differences: Vec<Difference>,
+pub(crate) struct KeyComparisonResult {
+    pub(crate) differences: Vec<KeyDifference>,
     /// The keys that are vector sets at the source.
     pub(crate) vector_sets: Vec<Key>,
 }
@@ -82,20 +82,20 @@ pub(crate) struct KeyDigest {
     has_unsaved_attributes: bool,
 }
 
-impl std::fmt::Display for Difference {
+impl std::fmt::Display for KeyDifference {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{}: {}", self.key, self.what)
     }
 }
 
-impl Comparer {
-    pub(crate) fn new(server: &Server, target: &Target, string_bytes_max: usize) -> anyhow::Result<Comparer> {
+impl KeyComparer {
+    pub(crate) fn new(server: &SourceServer, target: &Target, string_bytes_max: usize) -> anyhow::Result<KeyComparer> {
         let mut source = Primaries::from_seed_server(server)?;
         let lacks = source.find_map(|server| {
             Ok(server.call_if_supported(&["PEXPIRETIME", CHECKPOINT_KEY])?.is_none().then_some(()))
         })?;
         let has_exact_deadlines = lacks.is_none();
-        Ok(Comparer { source, cluster: Connection::to_cluster(target), has_exact_deadlines, string_bytes_max })
+        Ok(KeyComparer { source, cluster: Connection::to_cluster(target), has_exact_deadlines, string_bytes_max })
     }
 
     /// Compares keys between the source and the cluster. With `allows_postponed`, an expiry time that the import has shifted into the future counts
@@ -105,11 +105,11 @@ impl Comparer {
         database: u64,
         names: &[Bytes],
         allows_postponed: bool,
-    ) -> anyhow::Result<Comparison> {
+    ) -> anyhow::Result<KeyComparisonResult> {
         let (now_ms, limit, is_exact) = (local_time_ms(), self.string_bytes_max, self.has_exact_deadlines);
         let theirs = self.source.read_keys_with_redirects(database, names, |client, lookup| {
             let mut seen = read_digests(client, lookup, is_exact, (now_ms, to_storable_deadline), limit)?;
-            find_undumped_vector_attrs(client, lookup, &mut seen)?;
+            mark_dumps_lacking_vector_attrs(client, lookup, &mut seen)?;
             match seen.iter().flatten().find_map(|seen| seen.refusal.as_ref()) {
                 Some(refusal) => Err(unexpected_reply_error(refusal)),
                 None => Ok(seen),
@@ -118,7 +118,7 @@ impl Comparer {
         let deadline: fn(i64) -> i64 =
             if allows_postponed { |ms| original_deadline_ms(ms).unwrap_or(ms) } else { |ms| ms };
         let keys =
-            names.iter().cloned().zip(theirs.iter().map(|seen| seen.digest.vector_count() <= DUMPED_VECTORS_MAX));
+            names.iter().cloned().zip(theirs.iter().map(|seen| seen.digest.vector_count() <= VECTORS_READ_BY_DUMP_MAX));
         let ours = read_cluster_digests(&mut self.cluster, database, &Vec::from_iter(keys), (now_ms, deadline), limit)?;
         let key = |name: &Bytes| Key { database, name: name.clone() };
         let vector_sets = names
@@ -128,18 +128,18 @@ impl Comparer {
             .map(|(name, _)| key(name))
             .collect();
         let tolerance_ms = if is_exact { 0 } else { TTL_TOLERANCE_MS };
-        let differences_at = |time_ms| -> Vec<Difference> {
+        let differences_at = |time_ms| -> Vec<KeyDifference> {
             let difference = |(name, (theirs, ours)): (&Bytes, (&KeyDigest, &KeyDigest))| {
-                Some(Difference {
+                Some(KeyDifference {
                     what: theirs.describe_difference(ours, time_ms, tolerance_ms)?,
                     key: key(name),
-                    kind: theirs.kind_at(time_ms),
+                    kind: theirs.kind_if_unexpired_at(time_ms),
                 })
             };
             names.iter().zip(theirs.iter().zip(&ours)).filter_map(difference).collect()
         };
         if differences_at(0).is_empty() {
-            return Ok(Comparison { differences: Vec::new(), vector_sets });
+            return Ok(KeyComparisonResult { differences: Vec::new(), vector_sets });
         }
         // Use the slowest primary's clock, so that a key that is still live on one primary does not count as expired.
         let mut source_ms = i64::MAX;
@@ -147,7 +147,7 @@ impl Comparer {
             source_ms = source_ms.min(member.connection.run_with_retries(database, source_time_ms)?);
         }
         let differences = differences_at(source_ms.max(self.cluster.run_with_retries(database, cluster_time_ms)?));
-        Ok(Comparison { differences, vector_sets })
+        Ok(KeyComparisonResult { differences, vector_sets })
     }
 
     /// Downloads the DUMP payloads of the keys `names` from the source into `file`. Returns each key's byte range in the file, and its
@@ -183,7 +183,7 @@ impl Comparer {
     pub(crate) fn exist_in_source(&mut self, database: u64, names: &[Bytes]) -> anyhow::Result<Vec<bool>> {
         self.source.read_keys_with_redirects(database, names, |client, lookup| {
             lookup.queue_for_each_key(client, "EXISTS");
-            lookup.names.iter().map(|_| Ok(next_integer(client, lookup)?.map(|count| count > 0))).collect()
+            lookup.names.iter().map(|_| Ok(read_next_integer_reply(client, lookup)?.map(|count| count > 0))).collect()
         })
     }
 }
@@ -213,7 +213,7 @@ pub(crate) fn read_cluster_digests(
             KeyDigest::new(Digest::new(now_ms, deadline), (ms >= 0).then(|| deadline(ms)))
         };
         if !is_dumped || seen.refusal.is_some() {
-            pages.digest(&mut seen.digest)?;
+            pages.add_value_to_digest(&mut seen.digest)?;
         }
         ours.push(seen);
     }
@@ -225,8 +225,8 @@ impl KeyDigest {
         KeyDigest { digest, deadline_ms, refusal: None, has_unsaved_attributes: false }
     }
 
-    fn kind_at(&self, time_ms: i64) -> Option<Kind> {
-        self.digest.kind_at(time_ms).filter(|_| self.deadline_ms.is_none_or(|ms| ms > time_ms))
+    fn kind_if_unexpired_at(&self, time_ms: i64) -> Option<Kind> {
+        self.digest.kind_if_unexpired_at(time_ms).filter(|_| self.deadline_ms.is_none_or(|ms| ms > time_ms))
     }
 
     /// Describes how a key in the target cluster (`ours`) differs from the same key in the source (`self`), as of `time_ms`. Returns `None`
@@ -241,7 +241,7 @@ impl KeyDigest {
             (Some(theirs), Some(ours)) => theirs.abs_diff(ours) <= tolerance_ms,
             (theirs, ours) => theirs == ours,
         };
-        match (self.kind_at(time_ms), ours.kind_at(time_ms)) {
+        match (self.kind_if_unexpired_at(time_ms), ours.kind_if_unexpired_at(time_ms)) {
             (None, None) => None,
             (Some(_), _) if self.has_unsaved_attributes => Some(UNSAVED_ATTRIBUTES_MESSAGE),
             (Some(Kind::Module), _) => Some("the cluster has no values of its type"),
@@ -275,11 +275,15 @@ fn request_expiries_and_dumps(
     lookup.queue_for_each_key(client, command);
     lookup.queue_for_each_key(client, "DUMP");
     let deadline = |ms: i64| ExpiryReply::Read((ms >= 0).then(|| ms.saturating_add(from_ms)));
-    lookup.names.iter().map(|_| Ok(next_integer(client, lookup)?.map_or(ExpiryReply::Redirected, deadline))).collect()
+    lookup
+        .names
+        .iter()
+        .map(|_| Ok(read_next_integer_reply(client, lookup)?.map_or(ExpiryReply::Redirected, deadline)))
+        .collect()
 }
 
 /// Reads the integer reply for the next key. Returns `None` if the server answers with a MOVED or ASK redirection.
-fn next_integer(client: &mut Client, lookup: KeyReadBatch<'_>) -> anyhow::Result<Option<i64>> {
+fn read_next_integer_reply(client: &mut Client, lookup: KeyReadBatch<'_>) -> anyhow::Result<Option<i64>> {
     lookup.skip_asking_reply(client)?;
     let reply = client.read_reply()?;
     if is_redirect(&reply) { Ok(None) } else { parse_integer(&reply).map(Some) }
@@ -319,7 +323,7 @@ fn read_digests(
 
 /// Finds and marks the vector sets whose DUMP payload omits their attributes, so that the import neither copies them nor reports them as
 /// equal. Redis 8.8 dumps attributes only if its count of them is not 0, and it fails to count those added by `VADD ... CAS`.
-fn find_undumped_vector_attrs(
+fn mark_dumps_lacking_vector_attrs(
     client: &mut Client,
     lookup: KeyReadBatch<'_>,
     seen: &mut [Option<KeyDigest>],
@@ -327,7 +331,7 @@ fn find_undumped_vector_attrs(
     let mut asked = Vec::new();
     for (name, seen) in lookup.names.iter().zip(seen) {
         if let Some(seen) = seen
-            && let Some(element) = seen.digest.element_without_attributes()
+            && let Some(element) = seen.digest.sample_vector_if_no_attributes()
         {
             if lookup.is_asking {
                 client.queue_command(&["ASKING"]);
@@ -409,7 +413,7 @@ fn digest_payload_chunk(
             Some(value) => value.digest(digest),
             None => digest.set_unreadable(),
         }
-    } else if !module_value::matches_prefix(kept, string_bytes_max) {
+    } else if !module_value::is_decodable_value_prefix(kept, string_bytes_max) {
         // Only module values need buffering. Leave a zero type byte, so that the next chunk is not mistaken for the start of one.
         *kept = vec![0];
     }
@@ -432,7 +436,7 @@ mod tests {
                 .chunks(piece_bytes)
                 .any(|piece| digest_payload_chunk(&mut digest, &mut reader, piece, 100).unwrap())
         );
-        (digest.kind_at(0), digest.content_hashes_at(0))
+        (digest.kind_if_unexpired_at(0), digest.content_hashes_at(0))
     }
 
     #[test]

@@ -14,7 +14,7 @@ use crate::target::{RETRY_INTERVAL, RETRY_TIMEOUT, is_permanent_error_reply};
 
 /// The outcome of a conditional write.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Attempt {
+pub(crate) enum ConditionalWriteOutcome {
     Executed,
     /// Nothing was written. The caller must read the key again to decide what to do.
     NotExecuted,
@@ -23,28 +23,30 @@ pub(crate) enum Attempt {
     Refused(String),
 }
 
-impl Attempt {
+impl ConditionalWriteOutcome {
     /// Classifies the reply to a write; `None` stands for a lost reply. Fails on an OOM error.
-    pub(crate) fn of(reply: Option<&Reply>) -> anyhow::Result<Attempt> {
+    pub(crate) fn from_reply(reply: Option<&Reply>) -> anyhow::Result<ConditionalWriteOutcome> {
         let error = match reply {
-            None => return Ok(Attempt::Unknown),
-            Some(Reply::Null | Reply::NullArray | Reply::Integer(0)) => return Ok(Attempt::NotExecuted),
+            None => return Ok(ConditionalWriteOutcome::Unknown),
+            Some(Reply::Null | Reply::NullArray | Reply::Integer(0)) => {
+                return Ok(ConditionalWriteOutcome::NotExecuted);
+            }
             Some(Reply::Error(error)) => String::from_utf8_lossy(error),
-            Some(_) => return Ok(Attempt::Executed),
+            Some(_) => return Ok(ConditionalWriteOutcome::Executed),
         };
         ensure!(!error.starts_with("OOM ") && !error.contains(": OOM "), "the cluster is full: {error}");
         Ok(if error.starts_with("BUSYKEY ") || error == "ERR no such key" {
-            Attempt::NotExecuted
+            ConditionalWriteOutcome::NotExecuted
         } else if is_permanent_error_reply(error.as_bytes()) || error.starts_with("EXECABORT ") {
-            Attempt::Refused(error.into_owned())
+            ConditionalWriteOutcome::Refused(error.into_owned())
         } else {
-            Attempt::Unknown
+            ConditionalWriteOutcome::Unknown
         })
     }
 }
 
 /// Runs `dialogue` on the connection without retries, for commands that are not idempotent. None if the connection was lost.
-fn once<T>(
+fn run_without_retries<T>(
     cluster: &mut Connection,
     database: u64,
     dialogue: impl FnOnce(&mut Client) -> anyhow::Result<T>,
@@ -54,7 +56,7 @@ fn once<T>(
 }
 
 /// Reads each key's version, the number that conditional writes compare; 0 for a missing key.
-pub(crate) fn versions(client: &mut Client, names: &[&Bytes]) -> anyhow::Result<Vec<u64>> {
+pub(crate) fn read_key_versions(client: &mut Client, names: &[&Bytes]) -> anyhow::Result<Vec<u64>> {
     // KV.ORDER is only an optimization, so its error from an older cluster or a missing permission is ignored.
     client.queue_command(&["KV.ORDER", "KEY"]);
     for name in names {
@@ -68,30 +70,40 @@ pub(crate) fn versions(client: &mut Client, names: &[&Bytes]) -> anyhow::Result<
 }
 
 /// Sends commands that only create keys, such as RESTORE without REPLACE, and so need no WATCH.
-pub(crate) fn add(cluster: &mut Connection, commands: &[Command]) -> anyhow::Result<Vec<Attempt>> {
+pub(crate) fn create_keys_if_absent(
+    cluster: &mut Connection,
+    commands: &[Command],
+) -> anyhow::Result<Vec<ConditionalWriteOutcome>> {
     let Some(first) = commands.first() else { return Ok(Vec::new()) };
     let mut replies = Vec::new();
-    once(cluster, first.database, |client| {
+    run_without_retries(cluster, first.database, |client| {
         for command in commands {
             client.queue_command(&command.args);
         }
         commands.iter().try_for_each(|_| client.read_reply().map(|reply| replies.push(reply)))
     })?;
-    (0..commands.len()).map(|at| Attempt::of(replies.get(at))).collect()
+    (0..commands.len()).map(|at| ConditionalWriteOutcome::from_reply(replies.get(at))).collect()
 }
 
 /// Executes each command only if its key is unchanged. `seen[i]` is the version that the key of `commands[i]` must still have.
-pub(crate) fn change(cluster: &mut Connection, commands: &[Command], seen: &[u64]) -> anyhow::Result<Vec<Attempt>> {
+pub(crate) fn write_if_versions_match(
+    cluster: &mut Connection,
+    commands: &[Command],
+    seen: &[u64],
+) -> anyhow::Result<Vec<ConditionalWriteOutcome>> {
     if commands.is_empty() {
         return Ok(Vec::new());
     }
     let names = Vec::from_iter(commands.iter().map(|command| &command.args[1]));
-    match transaction(cluster, (&names, seen), commands)? {
-        Ok(replies) => (0..commands.len()).map(|at| Attempt::of(replies.get(at))).collect(),
-        Err(Attempt::NotExecuted | Attempt::Refused(_)) if commands.len() > 1 => {
+    match run_watched_transaction(cluster, (&names, seen), commands)? {
+        Ok(replies) => (0..commands.len()).map(|at| ConditionalWriteOutcome::from_reply(replies.get(at))).collect(),
+        Err(ConditionalWriteOutcome::NotExecuted | ConditionalWriteOutcome::Refused(_)) if commands.len() > 1 => {
             let half = commands.len() / 2;
-            Ok([change(cluster, &commands[..half], &seen[..half])?, change(cluster, &commands[half..], &seen[half..])?]
-                .concat())
+            Ok([
+                write_if_versions_match(cluster, &commands[..half], &seen[..half])?,
+                write_if_versions_match(cluster, &commands[half..], &seen[half..])?,
+            ]
+            .concat())
         }
         Err(written) => Ok(vec![written; commands.len()]),
     }
@@ -99,15 +111,15 @@ pub(crate) fn change(cluster: &mut Connection, commands: &[Command], seen: &[u64
 
 /// Runs commands in one MULTI, on the condition that the watched keys still have their expected versions. Returns the replies, or the reason why
 /// there are none.
-pub(crate) fn transaction(
+pub(crate) fn run_watched_transaction(
     cluster: &mut Connection,
     (names, seen): (&[&Bytes], &[u64]),
     commands: &[Command],
-) -> anyhow::Result<Result<Vec<Reply>, Attempt>> {
+) -> anyhow::Result<Result<Vec<Reply>, ConditionalWriteOutcome>> {
     let dialogue = |client: &mut Client| {
         if !names.is_empty() {
             client.call(&[&[&Bytes::from_static(b"WATCH")], names].concat())?;
-            if versions(client, names)? != seen {
+            if read_key_versions(client, names)? != seen {
                 return client.call(&["UNWATCH"]).map(|_| Reply::Null);
             }
         }
@@ -122,14 +134,14 @@ pub(crate) fn transaction(
     };
     let began = Instant::now();
     loop {
-        match once(cluster, commands[0].database, dialogue)? {
+        match run_without_retries(cluster, commands[0].database, dialogue)? {
             Some(Reply::Array(replies)) => return Ok(Ok(replies)),
             Some(Reply::Error(text))
                 if text.starts_with(b"NOQUORUM not executed") && began.elapsed() < RETRY_TIMEOUT =>
             {
                 std::thread::sleep(RETRY_INTERVAL)
             }
-            other => return Attempt::of(other.as_ref()).map(Err),
+            other => return ConditionalWriteOutcome::from_reply(other.as_ref()).map(Err),
         }
     }
 }

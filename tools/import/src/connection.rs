@@ -11,7 +11,7 @@ use dstore_transfer::pages::PageSource;
 use dstore_transfer::reply::{parse_scan_page, parse_strings, unexpected_reply_error};
 
 use crate::client::Client;
-use crate::source::Server;
+use crate::source::SourceServer;
 use crate::target::{RETRY_INTERVAL, RETRY_TIMEOUT, Target, is_permanent_error_reply};
 
 /// An error context that says whether the source or the target cluster has failed.
@@ -41,7 +41,7 @@ pub(crate) struct Connection {
 
 impl Connection {
     /// A connection to a source server. A failing command is retried for the duration `patience`, and at least once.
-    pub(crate) fn to_source(server: &Server, patience: Duration) -> Connection {
+    pub(crate) fn to_source(server: &SourceServer, patience: Duration) -> Connection {
         let server = server.clone();
         Connection { side: FailedSide::Source, open: Box::new(move || server.connect()), patience, client: None }
     }
@@ -67,7 +67,9 @@ impl Connection {
                     self.client = Some((client, database));
                     return Ok(result);
                 }
-                Err(error) if is_permanent(&error) || failed_at.is_some_and(|at| at.elapsed() >= self.patience) => {
+                Err(error)
+                    if is_permanent_error(&error) || failed_at.is_some_and(|at| at.elapsed() >= self.patience) =>
+                {
                     return Err(error.context(self.side));
                 }
                 Err(_) => failed_at = failed_at.or(Some(Instant::now())),
@@ -152,24 +154,24 @@ impl PageSource for Connection {
 }
 
 /// A SCAN over all keys of several databases.
-pub(crate) struct Scan {
+pub(crate) struct KeyspaceScan {
     /// The remaining databases. The last of them is being scanned.
     databases: Vec<u64>,
     cursor: Bytes,
 }
 
-impl Scan {
-    pub(crate) fn new(databases: impl IntoIterator<Item = u64>) -> Scan {
-        Scan { databases: databases.into_iter().collect(), cursor: Bytes::from_static(b"0") }
+impl KeyspaceScan {
+    pub(crate) fn new(databases: impl IntoIterator<Item = u64>) -> KeyspaceScan {
+        KeyspaceScan { databases: databases.into_iter().collect(), cursor: Bytes::from_static(b"0") }
     }
 
     /// A scan of all 16 databases of the target cluster. INFO is not used to skip empty ones, because a follower's key counts may lag.
-    pub(crate) fn of_cluster() -> Scan {
-        Scan::new(0..16)
+    pub(crate) fn of_all_target_databases() -> KeyspaceScan {
+        KeyspaceScan::new(0..16)
     }
 
     /// Fetches the next page of the scan, and returns its database and keys. Returns `None` once all databases are scanned.
-    pub(crate) fn next(&mut self, connection: &mut Connection) -> anyhow::Result<Option<(u64, Vec<Bytes>)>> {
+    pub(crate) fn next_key_page(&mut self, connection: &mut Connection) -> anyhow::Result<Option<(u64, Vec<Bytes>)>> {
         let Some(&database) = self.databases.last() else { return Ok(None) };
         let command = [&b"SCAN"[..], &self.cursor, b"COUNT", b"500"];
         let (cursor, keys) =
@@ -183,7 +185,7 @@ impl Scan {
 }
 
 /// Whether another attempt would fail in the same way.
-pub(crate) fn is_permanent(error: &anyhow::Error) -> bool {
+pub(crate) fn is_permanent_error(error: &anyhow::Error) -> bool {
     error.is::<RdbError>()
         || error.is::<ReplyError>()
         || is_permanent_error_reply(error.root_cause().to_string().as_bytes())

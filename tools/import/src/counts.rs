@@ -1,12 +1,12 @@
-//! [`Counts`]: counts the keys and changes that an import has read but skipped, so that its summary reports only what reached the cluster.
+//! [`ImportCounters`]: counts the keys and changes that an import has read but skipped, so that its summary reports only what reached the cluster.
 
 use std::collections::BTreeSet;
 
-use crate::progress::Summary;
+use crate::progress::ImportSummary;
 
 /// How many refused source transactions the import remembers, so that a transaction with several refused commands counts only once. The
 /// limit is higher than the number of transactions in one applied batch.
-const RECENT_CHANGES_MAX: usize = 1 << 16;
+const REMEMBERED_REFUSALS_MAX: usize = 1 << 16;
 
 /// The reason why the import skipped a key of an RDB. This does not cover keys that are skipped because the cluster already has them.
 #[derive(Clone, Copy)]
@@ -21,7 +21,7 @@ pub(crate) enum SkipReason {
 
 /// Counters of skipped keys and of applied and refused changes, for the final summary.
 #[derive(Default)]
-pub(crate) struct Counts {
+pub(crate) struct ImportCounters {
     refused_keys: u64,
     expired_keys: u64,
     pub(crate) empty_keys: u64,
@@ -30,7 +30,7 @@ pub(crate) struct Counts {
     recent_changes: BTreeSet<u64>,
 }
 
-impl Counts {
+impl ImportCounters {
     pub(crate) fn count_skipped_key(&mut self, why: SkipReason) {
         match why {
             SkipReason::Refused => self.refused_keys += 1,
@@ -49,7 +49,7 @@ impl Counts {
     /// its commands are refused.
     pub(crate) fn count_refused_change(&mut self, number: u64) {
         self.refused_changes += u64::from(self.recent_changes.insert(number));
-        if self.recent_changes.len() > RECENT_CHANGES_MAX {
+        if self.recent_changes.len() > REMEMBERED_REFUSALS_MAX {
             self.recent_changes.pop_first();
         }
     }
@@ -60,8 +60,8 @@ impl Counts {
 
     /// Corrects `summary` so that it reports only what reached the cluster. Subtracts the skipped keys from the number of keys read, and
     /// sets the numbers of expired keys and applied changes.
-    pub(crate) fn adjust_summary(&self, summary: Summary) -> Summary {
-        Summary {
+    pub(crate) fn apply_counts_to_summary(&self, summary: ImportSummary) -> ImportSummary {
+        ImportSummary {
             keys: summary.keys.saturating_sub(self.refused_keys + self.expired_keys + self.empty_keys),
             expired: self.expired_keys + self.empty_keys,
             changes: self.applied_changes(),

@@ -8,12 +8,12 @@ use anyhow::{bail, ensure};
 
 use crate::client::CONNECTION_CLOSED_ERROR;
 use crate::connection::info_field;
-use crate::follow::{Follower, POLL_INTERVAL};
-use crate::layout::{NodesView, SlotMap};
+use crate::follow::{POLL_INTERVAL, ReplicationFollower};
+use crate::layout::{ClusterNodesReply, SlotMap};
 use crate::preflight;
 use crate::primaries::{Primaries, Primary};
-use crate::progress::{Operator, Progress, Summary};
-use crate::write_pause::{PAUSE_DURATION, WritePause, pause};
+use crate::progress::{ImportOperator, ImportPhase, ImportSummary};
+use crate::write_pause::{PAUSE_DURATION, WritePause, pause_server_writes};
 
 /// The state of a server that has confirmed its write pause.
 struct PausedServer {
@@ -27,17 +27,17 @@ struct PausedServer {
 /// The connections in `source` must fail fast, because the write pause expires unless it is renewed in time.
 pub(crate) fn await_cutover(
     source: &mut Primaries,
-    follower: &mut Follower<'_>,
+    follower: &mut ReplicationFollower<'_>,
     hold: &WritePause,
-    summary: &Summary,
-    operator: &mut dyn Operator,
+    summary: &ImportSummary,
+    operator: &mut dyn ImportOperator,
 ) -> anyhow::Result<bool> {
     let (mut confirmed_at, mut is_over) = (None::<Instant>, false);
     let (report, is_complete) =
         (follower.applier().report().clone(), summary.different.count + summary.refused.count == 0);
     loop {
         let asked_at = Instant::now();
-        let mut failures = confirm(source, follower, is_over)?;
+        let mut failures = check_source_took_no_writes(source, follower, is_over)?;
         if failures.is_empty() {
             if is_over {
                 return Ok(true);
@@ -49,10 +49,12 @@ pub(crate) fn await_cutover(
             }
             confirmed_at = Some(asked_at);
             operator.show(&match (summary.different.count, summary.refused.count) {
-                (0, 0) => Progress::Ready { held: hold.age(), lacks_users: summary.missing_users.is_some() },
-                (different, refused) => Progress::Incomplete { different, refused },
+                (0, 0) => ImportPhase::Ready { held: hold.age(), lacks_users: summary.missing_users.is_some() },
+                (different, refused) => ImportPhase::Incomplete { different, refused },
             });
-        } else if !failures.iter().all(is_stopped) || confirmed_at.is_none_or(|at| at.elapsed() >= PAUSE_DURATION) {
+        } else if !failures.iter().all(is_server_stopped_error)
+            || confirmed_at.is_none_or(|at| at.elapsed() >= PAUSE_DURATION)
+        {
             return Err(failures.swap_remove(0).context("the source may have accepted writes again"));
         } else if failures.len() == source.members().len() {
             // The operator has probably stopped the source, but a broken network tunnel gives the same errors.
@@ -65,7 +67,8 @@ pub(crate) fn await_cutover(
             return Ok(false);
         } else {
             // Only some primaries are down: the operator is stopping them one by one, or one has failed and awaits failover.
-            operator.show(&Progress::Blocked("some primaries of the source have stopped, and others run".to_owned()));
+            operator
+                .show(&ImportPhase::Blocked("some primaries of the source have stopped, and others run".to_owned()));
         }
         std::thread::sleep(POLL_INTERVAL);
         report.check_interrupt()?;
@@ -75,12 +78,16 @@ pub(crate) fn await_cutover(
 
 /// Renews the write pause on every source primary, and fails if any of them may have accepted a write. On success, returns the errors from
 /// the primaries that did not answer.
-fn confirm(source: &mut Primaries, follower: &mut Follower<'_>, is_over: bool) -> anyhow::Result<Vec<anyhow::Error>> {
+fn check_source_took_no_writes(
+    source: &mut Primaries,
+    follower: &mut ReplicationFollower<'_>,
+    is_over: bool,
+) -> anyhow::Result<Vec<anyhow::Error>> {
     let (is_cluster, mut views) = (source.is_cluster(), Vec::new());
     let mut ask = |primary: &mut Primary| renew_pause_and_poll(primary, is_over, is_cluster.then_some(&mut views));
     let states: Vec<anyhow::Result<PausedServer>> = source.members().iter_mut().map(&mut ask).collect();
     ensure!(
-        views.is_empty() || SlotMap::merge(&views).primaries().iter().all(|id| source.position(id).is_some()),
+        views.is_empty() || SlotMap::merge(&views).primaries().iter().all(|id| source.index_of_node_id(id).is_some()),
         "the source has a new primary, which may have accepted writes"
     );
     let (mut offsets, mut failures) = (Vec::new(), Vec::new());
@@ -106,9 +113,9 @@ fn confirm(source: &mut Primaries, follower: &mut Follower<'_>, is_over: bool) -
 fn renew_pause_and_poll(
     primary: &mut Primary,
     is_over: bool,
-    views: Option<&mut Vec<NodesView>>,
+    views: Option<&mut Vec<ClusterNodesReply>>,
 ) -> anyhow::Result<PausedServer> {
-    pause(&mut primary.connection)?;
+    pause_server_writes(&mut primary.connection)?;
     if is_over {
         // Disconnect the blocked clients. Otherwise their writes would run when the pause ends, and never reach the cluster.
         primary.connection.call_if_supported(&["CLIENT", "KILL", "TYPE", "normal"])?;
@@ -118,15 +125,15 @@ fn renew_pause_and_poll(
     }
     let server = &mut primary.connection;
     Ok(PausedServer {
-        obstacle: preflight::other_primary(server)?,
+        obstacle: preflight::replica_or_sentinel_warning(server)?,
         history: info_field(&server.info("replication")?, "master_replid").map(str::to_owned),
-        offset: preflight::offset(server)?,
+        offset: preflight::source_replication_offset(server)?,
     })
 }
 
 /// Whether `error` shows that the server, or a network tunnel to it, has shut down. A timeout does not count, because a server that does
 /// not answer the import may still serve other clients.
-fn is_stopped(error: &anyhow::Error) -> bool {
+fn is_server_stopped_error(error: &anyhow::Error) -> bool {
     match error.root_cause().downcast_ref::<io::Error>() {
         Some(error) => matches!(error.kind(), ErrorKind::ConnectionRefused | ErrorKind::ConnectionReset),
         // A proxy in front of a stopped server accepts connections, and then closes them.

@@ -8,7 +8,7 @@ use std::cell::Cell;
 
 use dstore_rdb::{Dialect, RdbError, has_field_deadlines, rewrite_hash};
 
-use crate::report::Report;
+use crate::report::ImportReport;
 
 /// The offset that the import adds to an expiry time to postpone it: about 212 million years. The value is far from the round numbers that
 /// applications use for "never". Do not change it, because expiry times already stored in clusters depend on it.
@@ -19,7 +19,7 @@ const POSTPONABLE_DEADLINE_MS_MAX: i64 = 1 << 48;
 
 /// The kinds of expiry times that the import may have shifted into the far future and not yet restored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum PostponedScope {
+pub(crate) enum PostponedExpiryKinds {
     Nothing,
     Keys,
     KeysAndFields,
@@ -27,15 +27,19 @@ pub(crate) enum PostponedScope {
 
 /// Maps the source's expiry times to those written to the cluster, and tracks whether any is postponed.
 pub(crate) struct DeadlinePostponer {
-    report: Report,
+    report: ImportReport,
     postpones: Cell<bool>,
-    postponed: Cell<PostponedScope>,
+    postponed: Cell<PostponedExpiryKinds>,
 }
 
 impl DeadlinePostponer {
     /// Creates a postponer that shifts no expiry time until `set_postponing` turns that on.
-    pub(crate) fn new(report: &Report) -> DeadlinePostponer {
-        DeadlinePostponer { report: report.clone(), postpones: false.into(), postponed: PostponedScope::Nothing.into() }
+    pub(crate) fn new(report: &ImportReport) -> DeadlinePostponer {
+        DeadlinePostponer {
+            report: report.clone(),
+            postpones: false.into(),
+            postponed: PostponedExpiryKinds::Nothing.into(),
+        }
     }
 
     pub(crate) fn is_postponing(&self) -> bool {
@@ -47,27 +51,27 @@ impl DeadlinePostponer {
         self.postpones.set(postpones);
     }
 
-    pub(crate) fn postponed_scope(&self) -> PostponedScope {
+    pub(crate) fn postponed_scope(&self) -> PostponedExpiryKinds {
         self.postponed.get()
     }
 
-    pub(crate) fn set_postponed_scope(&self, postponed: PostponedScope) {
+    pub(crate) fn set_postponed_scope(&self, postponed: PostponedExpiryKinds) {
         if self.postponed.replace(postponed) != postponed {
-            self.report.set_postponing_deadlines(postponed != PostponedScope::Nothing);
+            self.report.set_postponing_deadlines(postponed != PostponedExpiryKinds::Nothing);
         }
     }
 
     /// The value to write for a key's expiry time or TTL: shifted by `POSTPONE_OFFSET_MS` while deadlines are postponed.
-    pub(crate) fn map_key_deadline(&self, ms: i64) -> i64 {
-        self.map_deadline(ms, PostponedScope::Keys)
+    pub(crate) fn key_deadline_to_write(&self, ms: i64) -> i64 {
+        self.deadline_to_write(ms, PostponedExpiryKinds::Keys)
     }
 
     /// The value to write for a hash field's expiry time or TTL: shifted by `POSTPONE_OFFSET_MS` while deadlines are postponed.
-    pub(crate) fn map_field_deadline(&self, ms: i64) -> i64 {
-        self.map_deadline(ms, PostponedScope::KeysAndFields)
+    pub(crate) fn field_deadline_to_write(&self, ms: i64) -> i64 {
+        self.deadline_to_write(ms, PostponedExpiryKinds::KeysAndFields)
     }
 
-    fn map_deadline(&self, ms: i64, what: PostponedScope) -> i64 {
+    fn deadline_to_write(&self, ms: i64, what: PostponedExpiryKinds) -> i64 {
         if !self.is_postponing() || ms >= POSTPONABLE_DEADLINE_MS_MAX {
             return to_storable_deadline(ms);
         }
@@ -77,12 +81,16 @@ impl DeadlinePostponer {
 
     /// Rewrites a hash's DUMP payload so that the expiry times of its fields are shifted into the far future. Returns `None` if postponing
     /// is off, or if the payload has no such expiry times.
-    pub(crate) fn postpone_in_payload(&self, payload: &[u8], bytes_max: usize) -> Result<Option<Vec<u8>>, RdbError> {
+    pub(crate) fn postpone_dump_field_deadlines(
+        &self,
+        payload: &[u8],
+        bytes_max: usize,
+    ) -> Result<Option<Vec<u8>>, RdbError> {
         if !self.is_postponing() || !has_field_deadlines(payload) {
             return Ok(None);
         }
         rewrite_hash(payload, Dialect::Valkey, bytes_max, &|ms| {
-            self.map_field_deadline(ms.cast_signed()).cast_unsigned()
+            self.field_deadline_to_write(ms.cast_signed()).cast_unsigned()
         })
         .map(Some)
     }

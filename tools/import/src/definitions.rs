@@ -21,7 +21,7 @@ const DEFINITION_COMMAND_ALIASES: [(&str, &[&str]); 8] = [
 
 /// Translates a source command that changes a search definition, such as `FT.CREATE`, into idempotent commands for the cluster. Returns
 /// `None` for any other command.
-pub(crate) fn translate(command: &Command) -> Option<Vec<Command>> {
+pub(crate) fn translate_search_definition(command: &Command) -> Option<Vec<Command>> {
     let [verb, name, args @ ..] = &command.args[..] else { return None };
     // Between the nodes of a Redis Cluster, these command names begin with an underscore.
     let verb = verb.strip_prefix(b"_").unwrap_or(verb);
@@ -48,7 +48,7 @@ pub(crate) fn translate(command: &Command) -> Option<Vec<Command>> {
     })
 }
 
-/// Whether the command defines or drops a search index, alias, synonym or dictionary, in the form that [`translate`] returns.
+/// Whether the command defines or drops a search index, alias, synonym or dictionary, in the form that [`translate_search_definition`] returns.
 pub(crate) fn is_search_definition(command: &Command) -> bool {
     command.has_name_in(&DEFINITION_COMMAND_ALIASES.map(|(ours, _)| ours))
 }
@@ -80,8 +80,17 @@ mod tests {
             ("FT._DROPINDEXIFX i DD", "FT.DROPINDEX i DD"),
             ("FT._DROPIFX i", "FT.DROPINDEX i DD"),
         ] {
-            assert_eq!(translate(&Command { database: 3, ..command(line) }), Some(vec![command(expected)]));
+            assert_eq!(
+                translate_search_definition(&Command { database: 3, ..command(line) }),
+                Some(vec![command(expected)])
+            );
         }
-        assert_eq!((translate(&command("FT.SUGADD k a 1")), translate(&command("FT.DROP"))), (None, None));
+        assert_eq!(
+            (
+                translate_search_definition(&command("FT.SUGADD k a 1")),
+                translate_search_definition(&command("FT.DROP"))
+            ),
+            (None, None)
+        );
     }
 }

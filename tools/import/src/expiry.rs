@@ -8,27 +8,27 @@ use dstore_transfer::pages::PageReader;
 use dstore_transfer::reply::{parse_array, parse_integer, parse_string};
 use dstore_transfer::types::hash::field_expiry_command;
 
-use crate::applier::Applier;
+use crate::applier::TransactionApplier;
 use crate::client::Client;
-use crate::connection::{Connection, Scan};
-use crate::deadlines::{PostponedScope, original_deadline_ms};
-use crate::progress::{Operator, Progress};
+use crate::connection::{Connection, KeyspaceScan};
+use crate::deadlines::{PostponedExpiryKinds, original_deadline_ms};
+use crate::progress::{ImportOperator, ImportPhase};
 use crate::target::Target;
 
 /// A scan of the cluster that restores postponed expiry times. It is idempotent.
 pub(crate) struct ExpiryRestorer {
     cluster: Connection,
-    scan: Scan,
-    postponed: PostponedScope,
+    scan: KeyspaceScan,
+    postponed: PostponedExpiryKinds,
     keys: u64,
 }
 
 /// Resets all expiry times that the import has postponed to their original values. No key may be renamed meanwhile, or the scan could miss it.
 pub(crate) fn restore_postponed_expiries(
     target: &Target,
-    postponed: PostponedScope,
-    applier: &mut Applier,
-    operator: &mut dyn Operator,
+    postponed: PostponedExpiryKinds,
+    applier: &mut TransactionApplier,
+    operator: &mut dyn ImportOperator,
 ) -> anyhow::Result<()> {
     let mut restorer = ExpiryRestorer::new(target, postponed);
     while restorer.restore_next_page(applier, operator)? {}
@@ -36,25 +36,30 @@ pub(crate) fn restore_postponed_expiries(
 }
 
 impl ExpiryRestorer {
-    pub(crate) fn new(target: &Target, postponed: PostponedScope) -> ExpiryRestorer {
-        ExpiryRestorer { cluster: Connection::to_cluster(target), scan: Scan::of_cluster(), postponed, keys: 0 }
+    pub(crate) fn new(target: &Target, postponed: PostponedExpiryKinds) -> ExpiryRestorer {
+        ExpiryRestorer {
+            cluster: Connection::to_cluster(target),
+            scan: KeyspaceScan::of_all_target_databases(),
+            postponed,
+            keys: 0,
+        }
     }
 
     /// Restores the expiry times in the next page of the scan. False when the scan is complete.
     pub(crate) fn restore_next_page(
         &mut self,
-        applier: &mut Applier,
-        operator: &mut dyn Operator,
+        applier: &mut TransactionApplier,
+        operator: &mut dyn ImportOperator,
     ) -> anyhow::Result<bool> {
-        if self.postponed == PostponedScope::Nothing {
+        if self.postponed == PostponedExpiryKinds::Nothing {
             return Ok(false);
         }
         applier.flush()?;
-        operator.show(&Progress::RestoringDeadlines { keys: self.keys });
-        let Some((database, names)) = self.scan.next(&mut self.cluster)? else { return Ok(false) };
+        operator.show(&ImportPhase::RestoringDeadlines { keys: self.keys });
+        let Some((database, names)) = self.scan.next_key_page(&mut self.cluster)? else { return Ok(false) };
         self.keys += names.len() as u64;
         let refused = applier.report().refused_commands().count;
-        let has_fields = self.postponed == PostponedScope::KeysAndFields;
+        let has_fields = self.postponed == PostponedExpiryKinds::KeysAndFields;
         let found = self.cluster.run_with_retries(database, |client| read_key_expiries(client, &names, has_fields))?;
         for (name, (deadline_ms, may_have_fields)) in names.into_iter().zip(found) {
             let key = Key { database, name };
@@ -70,7 +75,7 @@ impl ExpiryRestorer {
         Ok(true)
     }
 
-    fn restore_field_expiries(&mut self, key: &Key, applier: &mut Applier) -> anyhow::Result<()> {
+    fn restore_field_expiries(&mut self, key: &Key, applier: &mut TransactionApplier) -> anyhow::Result<()> {
         let mut pages = PageReader::new(&mut self.cluster, key);
         while let Some(pairs) = pages.next_scan_page("HSCAN")? {
             let deadlines = pages.call(&field_expiry_command(key, &pairs))?;

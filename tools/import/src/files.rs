@@ -18,7 +18,7 @@ use anyhow::{Context, bail, ensure};
 use dstore_resp::{CommandSpec, Decoded, Limits, RequestDecoder};
 use flate2::bufread::GzDecoder;
 
-const BOM: &[u8] = b"\xEF\xBB\xBF";
+const UTF8_BOM: &[u8] = b"\xEF\xBB\xBF";
 const GZIP_MAGIC: &[u8] = b"\x1F\x8B";
 /// The magic numbers of unsupported compression formats, and the command that unpacks each.
 const UNSUPPORTED_COMPRESSIONS: [(&[u8], &str); 5] = [
@@ -28,9 +28,9 @@ const UNSUPPORTED_COMPRESSIONS: [(&[u8], &str); 5] = [
     (b"\x04\x22\x4D\x18", "lz4 -dc"),
     (b"PK\x03\x04", "unzip -p"),
 ];
-/// The AUX fields that mark an RDB as the preamble of an append-only file. They lie within its first `AUX_BYTES_MAX` bytes.
+/// The AUX fields that mark an RDB as the preamble of an append-only file. They lie within its first `RDB_AUX_SCAN_BYTES_MAX` bytes.
 const AOF_PREAMBLE_AUX_FIELDS: [&[u8]; 2] = [b"aof-base\xC0\x01", b"aof-preamble\xC0\x01"];
-const AUX_BYTES_MAX: u64 = 256;
+const RDB_AUX_SCAN_BYTES_MAX: u64 = 256;
 /// Size limit of an AOF manifest, which normally has a few lines.
 const MANIFEST_BYTES_MAX: u64 = 1 << 20;
 
@@ -71,8 +71,8 @@ pub(crate) struct InputFile {
 
 impl InputFile {
     /// Whether the file has commands, or is marked as an AOF preamble. False for a plain dump, even on standard input.
-    pub(crate) fn expects_commands(&mut self) -> io::Result<bool> {
-        let start = read_up_to(&mut self.content, AUX_BYTES_MAX)?;
+    pub(crate) fn is_aof_or_aof_preamble(&mut self) -> io::Result<bool> {
+        let start = read_up_to(&mut self.content, RDB_AUX_SCAN_BYTES_MAX)?;
         let is_preamble =
             AOF_PREAMBLE_AUX_FIELDS.iter().any(|field| start.windows(field.len()).any(|bytes| bytes == *field));
         let rest = std::mem::replace(&mut self.content, Box::new(io::empty()));
@@ -95,7 +95,7 @@ pub(crate) fn open_input_files(path: &Path) -> anyhow::Result<Vec<InputFile>> {
 }
 
 /// If `path` is a file of a multi-part AOF whose manifest is missing, returns the manifest's expected path.
-pub(crate) fn missing_manifest(path: &Path) -> Option<PathBuf> {
+pub(crate) fn missing_aof_manifest_path(path: &Path) -> Option<PathBuf> {
     let (stem, ..) = parse_aof_part_name(path)?;
     Some(path.with_file_name(format!("{stem}.manifest"))).filter(|manifest| !manifest.exists())
 }
@@ -106,7 +106,7 @@ fn open_input_file(path: &Path, may_be_empty: bool) -> anyhow::Result<InputFile>
     if path != Path::new("-") {
         let file = File::open(path)?;
         bytes = Some(file.metadata()?).filter(|about| about.is_file()).map(|about| about.len());
-        ends_as_rdb = bytes.is_some_and(|bytes| has_rdb_end(&file, bytes));
+        ends_as_rdb = bytes.is_some_and(|bytes| ends_with_rdb_trailer(&file, bytes));
         content = Box::new(file);
     }
     let mut start = read_up_to(&mut content, 9)?;
@@ -115,7 +115,7 @@ fn open_input_file(path: &Path, may_be_empty: bool) -> anyhow::Result<InputFile>
         content = Box::new(Gunzip(Some(GzDecoder::new(BufReader::new(Cursor::new(start).chain(content))))));
         start = read_up_to(&mut content, 9)?;
     }
-    let start = start.strip_prefix(BOM).unwrap_or(&start).to_vec();
+    let start = start.strip_prefix(UTF8_BOM).unwrap_or(&start).to_vec();
     let has_rdb = start.starts_with(b"REDIS") || start.starts_with(b"VALKEY");
     match start.trim_ascii_start().first() {
         None => ensure!(may_be_empty, "it is empty"),
@@ -136,7 +136,7 @@ fn open_input_file(path: &Path, may_be_empty: bool) -> anyhow::Result<InputFile>
 }
 
 /// Whether a file ends like an RDB: with 0xFF, a checksum, and perhaps padding. A command ends with a line break instead.
-fn has_rdb_end(file: &File, bytes: u64) -> bool {
+fn ends_with_rdb_trailer(file: &File, bytes: u64) -> bool {
     let mut end = vec![0; bytes.min(PADDING_BYTES_MAX) as usize];
     let is_read = file.read_exact_at(&mut end, bytes.saturating_sub(PADDING_BYTES_MAX)).is_ok();
     let Some(last) = end.iter().rposition(|byte| *byte != 0).filter(|_| is_read) else { return false };
@@ -245,7 +245,7 @@ fn read_manifest(path: &Path) -> anyhow::Result<Vec<PathBuf>> {
     let text = read_up_to(File::open(path)?, MANIFEST_BYTES_MAX)?;
     ensure!((text.len() as u64) < MANIFEST_BYTES_MAX, "the manifest is too long");
     let (mut bases, mut increments) = (Vec::new(), Vec::new());
-    for (at, line) in text.strip_prefix(BOM).unwrap_or(&text).split(|byte| *byte == b'\n').enumerate() {
+    for (at, line) in text.strip_prefix(UTF8_BOM).unwrap_or(&text).split(|byte| *byte == b'\n').enumerate() {
         if matches!(line.trim_ascii().first(), None | Some(b'#')) {
             continue;
         }

@@ -1,4 +1,4 @@
-//! [`Follower`]: applies the source's replication stream to the cluster, and tracks which keys it writes. Each batch is committed together with its
+//! [`ReplicationFollower`]: applies the source's replication stream to the cluster, and tracks which keys it writes. Each batch is committed together with its
 //! replication offsets, so an interrupted import can resume.
 
 use std::collections::BTreeSet;
@@ -7,16 +7,16 @@ use std::time::{Duration, Instant};
 use anyhow::{anyhow, ensure};
 use dstore_transfer::command::{Command, Key};
 
-use crate::applier::{Applier, BATCH_BYTES, CHECKPOINT_KEY};
+use crate::applier::{BATCH_BYTES, CHECKPOINT_KEY, TransactionApplier};
 use crate::checkpoint::Checkpoint;
 use crate::connection::FailedSide;
 use crate::deadlines::DeadlinePostponer;
 use crate::definitions;
 use crate::moves::{add_replace_option, fails_if_repeated};
 use crate::progress::ReplicationProgress;
-use crate::translate::{DELETES_KEPT_KEYS_ERROR, translate};
+use crate::translate::{DELETES_KEPT_KEYS_ERROR, translate_replicated_command};
 use crate::unverified::UnverifiedKeys;
-use crate::upstream::Upstream;
+use crate::upstream::ReplicationUpstream;
 
 /// A batch is sent when it has this many commands, at the next boundary between the source's transactions.
 const BATCH_COMMANDS: usize = 256;
@@ -32,37 +32,44 @@ const PRIMARY_SILENCE_MAX: Duration = Duration::from_secs(10);
 /// Applies the replication streams of all source servers to the cluster, and checkpoints their offsets.
 ///
 /// After an error with [`FailedSide::Source`], every change that was decoded is applied, and this value remains usable.
-pub(crate) struct Follower<'a> {
-    upstreams: Vec<Upstream>,
+pub(crate) struct ReplicationFollower<'a> {
+    upstreams: Vec<ReplicationUpstream>,
     /// The checkpoint that was last written to the cluster.
     checkpoint: Checkpoint,
-    applier: &'a mut Applier,
+    applier: &'a mut TransactionApplier,
     deadlines: &'a DeadlinePostponer,
     applied: u64,
     unverified: UnverifiedKeys,
-    /// The keys passed to `catch_up` that no replicated command has written since.
+    /// The keys passed to `catch_up_and_drop_written_keys` that no replicated command has written since.
     unwritten: BTreeSet<Key>,
 }
 
-impl<'a> Follower<'a> {
+impl<'a> ReplicationFollower<'a> {
     /// Creates a follower that starts at the current position of each replication stream, and writes these positions to the checkpoint in
     /// the cluster. `is_switched` says whether applications may already be using the cluster.
     pub(crate) fn new(
-        upstreams: Vec<Upstream>,
+        upstreams: Vec<ReplicationUpstream>,
         unverified: UnverifiedKeys,
         is_switched: bool,
-        applier: &'a mut Applier,
+        applier: &'a mut TransactionApplier,
         deadlines: &'a DeadlinePostponer,
-    ) -> anyhow::Result<Follower<'a>> {
+    ) -> anyhow::Result<ReplicationFollower<'a>> {
         let checkpoint =
             Checkpoint { is_switched, keeps_keys: Some(applier.keeps_existing_keys()), ..Checkpoint::default() };
-        let mut follower =
-            Follower { upstreams, checkpoint, applier, deadlines, applied: 0, unverified, unwritten: BTreeSet::new() };
+        let mut follower = ReplicationFollower {
+            upstreams,
+            checkpoint,
+            applier,
+            deadlines,
+            applied: 0,
+            unverified,
+            unwritten: BTreeSet::new(),
+        };
         follower.apply_with_checkpoint(Vec::new())?;
         Ok(follower)
     }
 
-    pub(crate) fn applier(&mut self) -> &mut Applier {
+    pub(crate) fn applier(&mut self) -> &mut TransactionApplier {
         self.applier
     }
 
@@ -71,19 +78,21 @@ impl<'a> Follower<'a> {
     }
 
     /// Borrows the fields that loading an RDB needs.
-    pub(crate) fn borrow_for_rdb_load(&mut self) -> (&mut Applier, &'a DeadlinePostponer, &mut UnverifiedKeys) {
+    pub(crate) fn borrow_for_rdb_load(
+        &mut self,
+    ) -> (&mut TransactionApplier, &'a DeadlinePostponer, &mut UnverifiedKeys) {
         (self.applier, self.deadlines, &mut self.unverified)
     }
 
     /// The replication streams: one for each member of `Primaries`, in the same order.
-    pub(crate) fn upstreams(&mut self) -> &mut Vec<Upstream> {
+    pub(crate) fn upstreams(&mut self) -> &mut Vec<ReplicationUpstream> {
         &mut self.upstreams
     }
 
     pub(crate) fn progress(&self) -> ReplicationProgress {
         ReplicationProgress {
             changes: self.applied,
-            bytes_behind: self.upstreams.iter().map(Upstream::unread_bytes).sum(),
+            bytes_behind: self.upstreams.iter().map(ReplicationUpstream::unread_bytes).sum(),
             refused: self.applier.report().refused_commands().count,
         }
     }
@@ -93,7 +102,7 @@ impl<'a> Follower<'a> {
     }
 
     pub(crate) fn has_recent_sentinel_hello(&self) -> bool {
-        self.upstreams.iter().any(Upstream::has_recent_sentinel_hello)
+        self.upstreams.iter().any(ReplicationUpstream::has_recent_sentinel_hello)
     }
 
     pub(crate) fn is_cut_over(&self) -> bool {
@@ -109,10 +118,10 @@ impl<'a> Follower<'a> {
 
     /// Applies one chunk of the received data of each server. Waits up to `patience` if no data has arrived.
     pub(crate) fn apply_next_chunks(&mut self, patience: Duration) -> anyhow::Result<()> {
-        self.apply_chunks_waiting_on(0, patience)
+        self.poll_upstreams_and_apply(0, patience)
     }
 
-    fn apply_chunks_waiting_on(&mut self, awaited: usize, patience: Duration) -> anyhow::Result<()> {
+    fn poll_upstreams_and_apply(&mut self, awaited: usize, patience: Duration) -> anyhow::Result<()> {
         self.applier.report().check_interrupt()?;
         let is_idle = self.upstreams.iter().all(|upstream| upstream.unread_bytes() == 0);
         for (at, upstream) in self.upstreams.iter_mut().enumerate() {
@@ -156,12 +165,16 @@ impl<'a> Follower<'a> {
         if !batch.is_empty() {
             self.apply_with_checkpoint(batch)?;
         }
-        self.upstreams.iter().for_each(Upstream::acknowledge);
+        self.upstreams.iter().for_each(ReplicationUpstream::acknowledge_applied_offset);
         Ok(())
     }
 
     /// Applies each server's stream up to its entry in `offsets`. Returns those of `keys` that no applied command has written.
-    pub(crate) fn catch_up(&mut self, offsets: &[u64], keys: BTreeSet<Key>) -> anyhow::Result<BTreeSet<Key>> {
+    pub(crate) fn catch_up_and_drop_written_keys(
+        &mut self,
+        offsets: &[u64],
+        keys: BTreeSet<Key>,
+    ) -> anyhow::Result<BTreeSet<Key>> {
         self.unwritten = keys;
         // A primary behind the offset we received has lost writes, and its link will soon close. Fail now, so that no repair copies from
         // it.
@@ -178,7 +191,7 @@ impl<'a> Follower<'a> {
                 if is_silent && self.unverified.moves.is_some() {
                     return Err(anyhow!("a primary does not send its changes").context(FailedSide::Source));
                 }
-                self.apply_chunks_waiting_on(at, POLL_INTERVAL)?;
+                self.poll_upstreams_and_apply(at, POLL_INTERVAL)?;
             }
         }
         Ok(std::mem::take(&mut self.unwritten))
@@ -205,7 +218,7 @@ impl<'a> Follower<'a> {
             if self.unverified.has_cutover_begun() || !self.unwritten.is_empty() {
                 self.record_written_keys(at, &command)?;
             }
-            return Ok(translate(command, self.deadlines, self.applier));
+            return Ok(translate_replicated_command(command, self.deadlines, self.applier));
         };
         // Refuse source writes after the cutover: a migrating key could end up wrong, and the import may no longer repair keys.
         ensure!(
@@ -217,19 +230,19 @@ impl<'a> Follower<'a> {
             if self.applier.keeps_existing_keys() && !command.has_name_in(&["TRIMSLOTS"]) {
                 self.applier.report().record_refused_command(&command, DELETES_KEPT_KEYS_ERROR);
             } else {
-                moves.mark_suspect(slots);
+                moves.mark_slots_possibly_stale(slots);
             }
             self.unwritten.clear();
             return Ok(Vec::new());
         }
         self.record_written_keys(at, &command)?;
-        let mut commands = translate(command, self.deadlines, self.applier);
+        let mut commands = translate_replicated_command(command, self.deadlines, self.applier);
         commands.iter_mut().for_each(add_replace_option);
         Ok(commands)
     }
 
     fn record_written_keys(&mut self, at: usize, command: &Command) -> anyhow::Result<()> {
-        let keys = match definitions::translate(command) {
+        let keys = match definitions::translate_search_definition(command) {
             Some(commands) => (!commands.iter().any(definitions::deletes_documents)).then(Vec::new),
             None => command.written_keys(),
         };
@@ -247,8 +260,8 @@ impl<'a> Follower<'a> {
 
     /// Executes `batch` together with the new checkpoint. `batch` must hold all decoded changes that are not applied yet.
     pub(crate) fn apply_with_checkpoint(&mut self, batch: Vec<Command>) -> anyhow::Result<()> {
-        self.checkpoint.cursors = self.upstreams.iter().map(Upstream::cursor).collect();
-        self.checkpoint.lost = self.applier.report().unrepairable_count();
+        self.checkpoint.cursors = self.upstreams.iter().map(ReplicationUpstream::cursor).collect();
+        self.checkpoint.lost = self.applier.report().unrepairable_command_count();
         let unverified = &self.unverified;
         if let Some(moves) = &unverified.moves {
             self.checkpoint.moved.update(moves.moved_slots());
@@ -260,10 +273,10 @@ impl<'a> Follower<'a> {
         };
         self.applier.apply_tolerating_errors(batch, Some(&self.checkpoint.to_text()), &may_fail)?;
         // If the cluster refused commands of this batch, write another checkpoint with the new count.
-        if self.checkpoint.lost != self.applier.report().unrepairable_count() {
+        if self.checkpoint.lost != self.applier.report().unrepairable_command_count() {
             return self.apply_with_checkpoint(Vec::new());
         }
-        self.upstreams.iter().for_each(Upstream::acknowledge);
+        self.upstreams.iter().for_each(ReplicationUpstream::acknowledge_applied_offset);
         Ok(())
     }
 }

@@ -13,15 +13,15 @@ use dstore_search::{commands_from_ft_info, commands_from_rdb};
 use dstore_transfer::command::{Command, format_key_name};
 use dstore_transfer::reply::{parse_array, parse_string, parse_strings};
 
-use crate::applier::Applier;
+use crate::applier::TransactionApplier;
 use crate::connection::Connection;
 use crate::definitions;
 use crate::progress::CappedListing;
-use crate::source::Server;
+use crate::source::SourceServer;
 use crate::target::RETRY_TIMEOUT;
 
 /// Search indexes that an RDB stores in an unknown encoding.
-pub(crate) struct UndecodedIndexes {
+pub(crate) struct UndecodableSearchIndexes {
     version: u16,
     /// All strings in the encoded data. No command lists the aliases, but their names are among these strings.
     strings: BTreeSet<Bytes>,
@@ -32,8 +32,8 @@ pub(crate) struct UndecodedIndexes {
 pub(crate) fn copy_module_aux_data(
     name: ModuleName,
     data: Option<&[u8]>,
-    applier: &mut Applier,
-) -> anyhow::Result<Option<UndecodedIndexes>> {
+    applier: &mut TransactionApplier,
+) -> anyhow::Result<Option<UndecodableSearchIndexes>> {
     let parts = data.and_then(|data| ModuleParts::new(data, applier.string_bytes_max()).ok());
     if let Some(commands) = parts.clone().and_then(commands_from_rdb) {
         return apply_search_definitions(commands, applier).map(|()| None);
@@ -43,7 +43,7 @@ pub(crate) fn copy_module_aux_data(
         ModuleName::DICTIONARIES => "the dictionaries of FT.DICTADD".to_owned(),
         _ => format!("what the module {name} keeps beside the keys"),
     };
-    match parts.and_then(UndecodedIndexes::from_module_parts) {
+    match parts.and_then(UndecodableSearchIndexes::from_module_parts) {
         // Data without strings holds no names, so it defines no index or dictionary.
         Some(unread) if unread.strings.is_empty() && matches!(name, ModuleName::INDEXES | ModuleName::DICTIONARIES) => {
         }
@@ -51,17 +51,18 @@ pub(crate) fn copy_module_aux_data(
             applier.report().print_message(&format!("not copied: {what}: only numbers"))
         }
         Some(unread) if name == ModuleName::INDEXES => return Ok(Some(unread)),
-        _ => applier.report().note_not_copied(&format!("{what}: the saved form is unknown or too long")),
+        _ => applier.report().report_uncopied_data(&format!("{what}: the saved form is unknown or too long")),
     }
     Ok(None)
 }
 
-fn apply_search_definitions(commands: Vec<Vec<Bytes>>, applier: &mut Applier) -> anyhow::Result<()> {
-    for definition in
-        commands.into_iter().filter_map(|args| definitions::translate(&Command { database: 0, args, change: None }))
+fn apply_search_definitions(commands: Vec<Vec<Bytes>>, applier: &mut TransactionApplier) -> anyhow::Result<()> {
+    for definition in commands
+        .into_iter()
+        .filter_map(|args| definitions::translate_search_definition(&Command { database: 0, args, change: None }))
     {
         let definition = if applier.adds_only_missing_keys() {
-            Vec::from_iter(crate::missing::non_replacing_definition(definition, applier))
+            Vec::from_iter(crate::missing::index_command_without_replace(definition, applier))
         } else {
             definition
         };
@@ -74,17 +75,17 @@ fn apply_search_definitions(commands: Vec<Vec<Bytes>>, applier: &mut Applier) ->
 }
 
 /// Sends a command to the source. The reply may be an error.
-type SourceCall<'a> = dyn FnMut(&[&[u8]]) -> anyhow::Result<Reply> + 'a;
+type SourceCommandFn<'a> = dyn FnMut(&[&[u8]]) -> anyhow::Result<Reply> + 'a;
 
 /// The commands that recreate a source's indexes, and a message for each thing that cannot be copied.
 #[derive(Default)]
-struct IndexCommands {
+struct IndexCreationCommands {
     commands: Vec<Vec<Bytes>>,
     losses: Vec<String>,
 }
 
-impl UndecodedIndexes {
-    fn from_module_parts(mut parts: ModuleParts<'_>) -> Option<UndecodedIndexes> {
+impl UndecodableSearchIndexes {
+    fn from_module_parts(mut parts: ModuleParts<'_>) -> Option<UndecodableSearchIndexes> {
         let mut strings = BTreeSet::new();
         while parts.clone().end().is_err() {
             if parts.clone().integer().is_ok() {
@@ -97,19 +98,23 @@ impl UndecodedIndexes {
                 strings.insert(string.into());
             }
         }
-        Some(UndecodedIndexes { version: parts.version(), strings })
+        Some(UndecodableSearchIndexes { version: parts.version(), strings })
     }
 
     /// Reports the indexes as not copied. A file import has no server to ask for their definitions.
-    pub(crate) fn report_not_copied(&self, applier: &Applier) {
-        applier.report().note_not_copied(&format!(
+    pub(crate) fn report_not_copied(&self, applier: &TransactionApplier) {
+        applier.report().report_uncopied_data(&format!(
             "the search indexes: their saved form (version {}) is unknown. Import from a running server, or create them with FT.CREATE",
             self.version
         ));
     }
 
     /// Queries the source server for its index definitions, and creates the indexes in the cluster.
-    pub(crate) fn copy_from_server(&self, server: &Server, applier: &mut Applier) -> anyhow::Result<()> {
+    pub(crate) fn copy_from_server(
+        &self,
+        server: &SourceServer,
+        applier: &mut TransactionApplier,
+    ) -> anyhow::Result<()> {
         let (mut source, report) = (Connection::to_source(server, RETRY_TIMEOUT), applier.report().clone());
         report.print_message_once(
             "warning: search indexes are copied as FT.INFO shows them, so a TEMPORARY index becomes permanent",
@@ -122,13 +127,13 @@ impl UndecodedIndexes {
             })
         })?;
         for loss in &described.losses {
-            report.note_not_copied(loss);
+            report.report_uncopied_data(loss);
         }
         apply_search_definitions(described.commands, applier)
     }
 
-    fn fetch_index_commands(&self, ask: &mut SourceCall<'_>) -> anyhow::Result<IndexCommands> {
-        let mut described = IndexCommands::default();
+    fn fetch_index_commands(&self, ask: &mut SourceCommandFn<'_>) -> anyhow::Result<IndexCreationCommands> {
+        let mut described = IndexCreationCommands::default();
         let Ok(names) = parse_strings(&ask(&[b"FT._LIST"])?) else {
             described.losses.push("the search indexes: the source refuses FT._LIST".to_owned());
             return Ok(described);
@@ -190,13 +195,14 @@ mod tests {
     use crate::tests::command;
 
     /// Describes an index `i` with the alias `a`, at a source that refuses one command.
-    fn describe(refused: &str) -> IndexCommands {
+    fn describe(refused: &str) -> IndexCreationCommands {
         let words = |line: &str| Vec::from_iter(command(line).args.into_iter().map(Reply::Status));
         let mut info = words("index_name i index_options - index_definition - attributes -");
         info[3] = Reply::Array(Vec::new());
         info[5] = Reply::Array(words("key_type HASH"));
         info[7] = Reply::Array(vec![Reply::Array(words("identifier t attribute t type TEXT"))]);
-        let unread = UndecodedIndexes { version: 99, strings: command("i t HASH a").args.into_iter().collect() };
+        let unread =
+            UndecodableSearchIndexes { version: 99, strings: command("i t HASH a").args.into_iter().collect() };
         let described = unread.fetch_index_commands(&mut |args| {
             Ok(match args {
                 _ if args.join(&b' ').starts_with(refused.as_bytes()) => Reply::Error("NOPERM no".into()),
@@ -212,7 +218,7 @@ mod tests {
 
     #[test]
     fn a_source_confirms_its_aliases_and_each_open_question_is_a_loss() {
-        let IndexCommands { commands, losses } = describe("nothing");
+        let IndexCreationCommands { commands, losses } = describe("nothing");
         assert_eq!(
             commands,
             ["FT.CREATE i ON HASH SCHEMA t AS t TEXT", "FT.ALIASADD a i"].map(|line| command(line).args)

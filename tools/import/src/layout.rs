@@ -16,14 +16,14 @@ use dstore_resp::HASH_SLOTS;
 use crate::slots::parse_range;
 
 /// One node's parsed reply to CLUSTER NODES.
-pub(crate) struct NodesView {
+pub(crate) struct ClusterNodesReply {
     /// The node that has answered.
     pub(crate) id: String,
-    lines: Vec<NodeLine>,
+    lines: Vec<ClusterNodesLine>,
 }
 
 #[derive(Clone)]
-struct NodeLine {
+struct ClusterNodesLine {
     id: String,
     /// The node's addresses as `host:port`: first by hostname, then by IP address.
     addresses: Vec<String>,
@@ -38,26 +38,26 @@ struct NodeLine {
 /// The slot map of a Redis Cluster, merged from the views of several nodes.
 #[derive(Clone)]
 pub(crate) struct SlotMap {
-    lines: Vec<NodeLine>,
+    lines: Vec<ClusterNodesLine>,
     /// For each slot, the index of its owner in `lines`.
     owners: Vec<Option<usize>>,
     /// The id of the target node of each migrating slot.
     targets: BTreeMap<u16, String>,
 }
 
-impl NodesView {
-    pub(crate) fn parse(text: &str) -> anyhow::Result<NodesView> {
+impl ClusterNodesReply {
+    pub(crate) fn parse(text: &str) -> anyhow::Result<ClusterNodesReply> {
         const MALFORMED_REPLY_ERROR: &str = "ERR CLUSTER NODES was answered in an unknown form";
-        let lines: Option<Vec<NodeLine>> =
-            text.lines().filter(|line| !line.trim().is_empty()).map(NodeLine::parse).collect();
+        let lines: Option<Vec<ClusterNodesLine>> =
+            text.lines().filter(|line| !line.trim().is_empty()).map(ClusterNodesLine::parse).collect();
         let lines = lines.context(MALFORMED_REPLY_ERROR)?;
         let id = lines.iter().find(|line| line.is_own).context(MALFORMED_REPLY_ERROR)?.id.clone();
-        Ok(NodesView { id, lines })
+        Ok(ClusterNodesReply { id, lines })
     }
 }
 
-impl NodeLine {
-    fn parse(text: &str) -> Option<NodeLine> {
+impl ClusterNodesLine {
+    fn parse(text: &str) -> Option<ClusterNodesLine> {
         let words: Vec<&str> = text.split_ascii_whitespace().collect();
         let [id, endpoint, flags, _, _, _, epoch, _, slots @ ..] = &words[..] else { return None };
         let mut endpoint = endpoint.split(',');
@@ -70,7 +70,7 @@ impl NodeLine {
             let (slot, target) = word.trim_matches(['[', ']']).split_once("->-")?;
             Some((*parse_range(slot)?.start(), target.to_owned()))
         };
-        Some(NodeLine {
+        Some(ClusterNodesLine {
             id: (*id).to_owned(),
             addresses: hosts.map(address).collect(),
             is_own: has("myself"),
@@ -88,10 +88,10 @@ impl NodeLine {
 }
 
 impl SlotMap {
-    pub(crate) fn merge(views: &[NodesView]) -> SlotMap {
+    pub(crate) fn merge(views: &[ClusterNodesReply]) -> SlotMap {
         let was_asked = |id: &str| views.iter().any(|view| view.id == id);
         let lines = views.iter().flat_map(|view| &view.lines).filter(|line| line.is_own || !was_asked(&line.id));
-        let mut lines: Vec<NodeLine> = lines.cloned().collect();
+        let mut lines: Vec<ClusterNodesLine> = lines.cloned().collect();
         lines.sort_by_key(|line| (line.epoch, line.is_own));
         let mut owners = vec![None; HASH_SLOTS.into()];
         for (at, line) in lines.iter().enumerate() {
@@ -150,13 +150,13 @@ mod tests {
             "b 10.0.0.2:1@2 myself,master - 0 0 2 connected 9-19\r\n\
              r 10.0.0.4:1 master - 0 0 4 connected 30\r\n",
         ];
-        let layout = SlotMap::merge(&views.map(|text| NodesView::parse(text).unwrap()));
+        let layout = SlotMap::merge(&views.map(|text| ClusterNodesReply::parse(text).unwrap()));
         assert_eq!([0, 9, 20, 30].map(|slot| layout.owner(slot)), [Some("a"), Some("b"), None, Some("r")]);
         assert_eq!([5, 20].map(|slot| layout.migration_target(slot)), [Some("n"), None]);
         assert_eq!(layout.primaries(), ["a", "b", "n", "r"].into());
         assert_eq!(layout.addresses("n"), ["new.example:7", "[::1]:7"]);
         for wrong in ["", "a :1@2 myself", "a :1@2 myself,master - 0 0 1 connected 0-16384"] {
-            assert!(NodesView::parse(wrong).is_err(), "{wrong}");
+            assert!(ClusterNodesReply::parse(wrong).is_err(), "{wrong}");
         }
     }
 }

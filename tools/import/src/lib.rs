@@ -81,13 +81,16 @@ pub use self::client::{Client, Dial, Login, Stream, dial, socket_path};
 pub use self::endpoint::Endpoint;
 pub use self::missing::STAGING_PREFIX;
 pub use self::options::{ExistingDataPolicy, Options, Source};
-pub use self::progress::{CappedListing, Observer, Operator, Progress, RdbLoadProgress, ReplicationProgress, Summary};
-pub use self::source::Server;
+pub use self::progress::{
+    CappedListing, ImportEventObserver, ImportOperator, ImportPhase, ImportSummary, RdbLoadProgress,
+    ReplicationProgress,
+};
+pub use self::source::SourceServer;
 pub use self::target::Target;
 
-use self::applier::Applier;
-use self::deadlines::{DeadlinePostponer, PostponedScope};
-use self::report::Report;
+use self::applier::TransactionApplier;
+use self::deadlines::{DeadlinePostponer, PostponedExpiryKinds};
+use self::report::ImportReport;
 use self::target::FIRST_CONNECT_TIMEOUT;
 
 /// Imports a file, or follows a server until the operator has moved the applications to the cluster.
@@ -97,24 +100,28 @@ use self::target::FIRST_CONNECT_TIMEOUT;
 /// # Errors
 ///
 /// The source or the cluster cannot be reached for minutes, the source sends something unknown, or the cluster's data is not this import's.
-pub fn import(options: &Options, operator: &mut dyn Operator, observer: Arc<dyn Observer>) -> anyhow::Result<Summary> {
-    let report = Report::new(observer);
-    let mut applier = Applier::new(&options.target, &report)?;
+pub fn import(
+    options: &Options,
+    operator: &mut dyn ImportOperator,
+    observer: Arc<dyn ImportEventObserver>,
+) -> anyhow::Result<ImportSummary> {
+    let report = ImportReport::new(observer);
+    let mut applier = TransactionApplier::new(&options.target, &report)?;
     let deadlines = DeadlinePostponer::new(&report);
     let result = match &options.source {
-        Source::File(path) => replay::import(options, path, &mut applier, &deadlines, operator),
+        Source::File(path) => replay::import_files(options, path, &mut applier, &deadlines, operator),
         Source::Server(server) if options.existing == ExistingDataPolicy::Prefer => {
             live::copy_snapshot(options, server, &mut applier, &deadlines, operator)
         }
-        Source::Server(server) => live::import(options, server, &mut applier, &deadlines, operator),
+        Source::Server(server) => live::run_live_import(options, server, &mut applier, &deadlines, operator),
     };
     if result.is_ok() {
-        return applier.finish_import().and(result).map(|summary| report.complete_summary(summary));
+        return applier.finish_import().and(result).map(|summary| report.add_counters_to_summary(summary));
     }
-    if let count @ 1.. = report.complete_summary(Summary::default()).overwritten.count {
+    if let count @ 1.. = report.add_counters_to_summary(ImportSummary::default()).overwritten.count {
         report.print_message(&format!("{count} keys of the cluster were overwritten so far"));
     }
-    if deadlines.postponed_scope() != PostponedScope::Nothing {
+    if deadlines.postponed_scope() != PostponedExpiryKinds::Nothing {
         // Restore expiry times even on failure: if the source is gone for good, the operator may use the partial import.
         let restored = options.target.connect_within(FIRST_CONNECT_TIMEOUT).and_then(|_| {
             expiry::restore_postponed_expiries(&options.target, deadlines.postponed_scope(), &mut applier, operator)
@@ -137,11 +144,11 @@ pub fn import(options: &Options, operator: &mut dyn Operator, observer: Arc<dyn 
 /// The cluster cannot be reached for minutes, or refuses the commands.
 pub fn restore_deadlines(
     target: &Target,
-    operator: &mut dyn Operator,
-    observer: Arc<dyn Observer>,
+    operator: &mut dyn ImportOperator,
+    observer: Arc<dyn ImportEventObserver>,
 ) -> anyhow::Result<()> {
-    let mut applier = Applier::new(target, &Report::new(observer))?;
-    expiry::restore_postponed_expiries(target, PostponedScope::KeysAndFields, &mut applier, operator)?;
+    let mut applier = TransactionApplier::new(target, &ImportReport::new(observer))?;
+    expiry::restore_postponed_expiries(target, PostponedExpiryKinds::KeysAndFields, &mut applier, operator)?;
     applier.finish_import()
 }
 

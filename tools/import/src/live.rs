@@ -18,25 +18,25 @@ use std::time::{Duration, Instant};
 use anyhow::{bail, ensure};
 use dstore_transfer::command::Command;
 
-use crate::applier::Applier;
+use crate::applier::TransactionApplier;
 use crate::attach;
 use crate::checkpoint::Checkpoint;
-use crate::compare::Comparer;
-use crate::connection::{FailedSide, is_permanent};
+use crate::compare::KeyComparer;
+use crate::connection::{FailedSide, is_permanent_error};
 use crate::cutover::await_cutover;
-use crate::deadlines::{DeadlinePostponer, PostponedScope};
+use crate::deadlines::{DeadlinePostponer, PostponedExpiryKinds};
 use crate::expiry::{ExpiryRestorer, restore_postponed_expiries};
-use crate::follow::{Follower, POLL_INTERVAL};
+use crate::follow::{POLL_INTERVAL, ReplicationFollower};
 use crate::indexes;
 use crate::key_set::KeySet;
 use crate::options::Options;
 use crate::preflight;
-use crate::progress::{CappedListing, Operator, Progress, Summary};
-use crate::report::Report;
-use crate::source::Server;
+use crate::progress::{CappedListing, ImportOperator, ImportPhase, ImportSummary};
+use crate::report::ImportReport;
+use crate::source::SourceServer;
 use crate::target::RETRY_TIMEOUT;
 use crate::verify::VerifyRound;
-use crate::write_pause::{WritePause, pause};
+use crate::write_pause::{WritePause, pause_server_writes};
 
 /// With at most this many unverified keys left, the final comparison is short enough to run while writes are paused.
 const FINAL_COMPARE_KEYS_MAX: u64 = 200;
@@ -47,15 +47,15 @@ const CUTOVER_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// Interval at which the slot map of a Redis Cluster is refreshed.
 const SLOT_MAP_REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 /// If a step of the import has run this long before it fails, the failure counts as new, and the retry timeout starts again.
-const RETRY_RESET_AFTER: Duration = Duration::from_secs(150);
+const RETRY_TIMEOUT_RESET_AFTER: Duration = Duration::from_secs(150);
 
 struct LiveImport<'a> {
     options: &'a Options,
     deadlines: &'a DeadlinePostponer,
-    operator: &'a mut dyn Operator,
-    report: Report,
-    sides: Comparer,
-    follower: Follower<'a>,
+    operator: &'a mut dyn ImportOperator,
+    report: ImportReport,
+    sides: KeyComparer,
+    follower: ReplicationFollower<'a>,
     /// Keys that only the cluster has.
     extra: KeySet,
     /// Whether the source allows the commands for a comparison.
@@ -63,16 +63,16 @@ struct LiveImport<'a> {
 }
 
 /// Follows a server until the operator has moved the applications to the cluster.
-pub(crate) fn import(
+pub(crate) fn run_live_import(
     options: &Options,
-    server: &Server,
-    applier: &mut Applier,
+    server: &SourceServer,
+    applier: &mut TransactionApplier,
     deadlines: &DeadlinePostponer,
-    operator: &mut dyn Operator,
-) -> anyhow::Result<Summary> {
+    operator: &mut dyn ImportOperator,
+) -> anyhow::Result<ImportSummary> {
     let report = applier.report().clone();
-    let mut sides = Comparer::new(server, &options.target, applier.string_bytes_max())?;
-    let denied_command = sides.source.find_map(preflight::denied_command)?;
+    let mut sides = KeyComparer::new(server, &options.target, applier.string_bytes_max())?;
+    let denied_command = sides.source.find_map(preflight::find_denied_compare_command)?;
     if let Some(command) = denied_command {
         ensure!(!sides.source.is_cluster(), "the source refuses {command}, which the import of a Redis Cluster needs");
         ensure!(
@@ -104,50 +104,55 @@ pub(crate) fn import(
         await_cutover(source, &mut live.follower, &hold, &summary, live.operator).inspect_err(|error| {
             live.report.print_message(&format!("not ready: {error:#}"));
         })?;
-    Ok(Summary { keys: loaded_keys.unwrap_or(0), is_compared: compares_all, source_goes_on, ..summary })
+    Ok(ImportSummary { keys: loaded_keys.unwrap_or(0), is_compared: compares_all, source_goes_on, ..summary })
 }
 
 /// `--existing prefer`: adds the missing keys of one snapshot of a server.
 pub(crate) fn copy_snapshot(
     options: &Options,
-    server: &Server,
-    applier: &mut Applier,
+    server: &SourceServer,
+    applier: &mut TransactionApplier,
     deadlines: &DeadlinePostponer,
-    operator: &mut dyn Operator,
-) -> anyhow::Result<Summary> {
+    operator: &mut dyn ImportOperator,
+) -> anyhow::Result<ImportSummary> {
     let (report, mut sides) =
-        (applier.report().clone(), Comparer::new(server, &options.target, applier.string_bytes_max())?);
+        (applier.report().clone(), KeyComparer::new(server, &options.target, applier.string_bytes_max())?);
     ensure!(
         !sides.source.is_cluster(),
         "--existing prefer copies one snapshot, and would miss keys that move between the primaries of a Redis Cluster: import a dump \
          of each primary, taken while no slots move"
     );
     preflight::warn_of_eviction(&mut sides.cluster, &report)?;
-    let keys = attach::load_without_following(options, &mut sides.source, applier, deadlines, operator)?;
+    let keys = attach::load_rdb_without_replicating(options, &mut sides.source, applier, deadlines, operator)?;
     report.print_message(
         "not copied: what the source has accepted since the import began. --existing prefer copies one snapshot",
     );
-    Ok(Summary { keys, refused: report.refused_commands(), ..Summary::default() })
+    Ok(ImportSummary { keys, refused: report.refused_commands(), ..ImportSummary::default() })
 }
 
 /// Prints, at the start of an import, what is copied, what is not, and what would block the cutover.
-fn report_preflight(Comparer { source, cluster, .. }: &mut Comparer, report: &Report) -> anyhow::Result<()> {
+fn report_preflight(
+    KeyComparer { source, cluster, .. }: &mut KeyComparer,
+    report: &ImportReport,
+) -> anyhow::Result<()> {
     if source.is_cluster() {
         report.print_message(&format!(
             "the source is a Redis Cluster. All its primaries are imported: {}",
             source.format_addresses()
         ));
     }
-    let obstacles =
-        [source.find_map(preflight::other_primary)?, source.find_map(|server| preflight::clock_lead(server, cluster))?];
+    let obstacles = [
+        source.find_map(preflight::replica_or_sentinel_warning)?,
+        source.find_map(|server| preflight::cluster_clock_ahead_warning(server, cluster))?,
+    ];
     for obstacle in obstacles.into_iter().flatten() {
         report.print_message(&format!("warning: {obstacle}"));
     }
     preflight::warn_of_eviction(cluster, report)?;
-    if let Some(line) = source.find_map(|server| preflight::missing_users(server, cluster))? {
+    if let Some(line) = source.find_map(|server| preflight::missing_users_warning(server, cluster))? {
         report.print_message(&line);
     }
-    preflight::tell_not_copied(&mut source.members()[0].connection, cluster, report)
+    preflight::report_uncopied_scripts_and_config(&mut source.members()[0].connection, cluster, report)
 }
 
 impl LiveImport<'_> {
@@ -157,10 +162,11 @@ impl LiveImport<'_> {
         loop {
             let began = Instant::now();
             let error = match step(self) {
-                Err(error) if self.sides.source.is_cluster() && is_transient(&error) => error,
+                Err(error) if self.sides.source.is_cluster() && is_transient_source_error(&error) => error,
                 result => return result,
             };
-            let since = failing_since.filter(|_| began.elapsed() < RETRY_RESET_AFTER).unwrap_or_else(Instant::now);
+            let since =
+                failing_since.filter(|_| began.elapsed() < RETRY_TIMEOUT_RESET_AFTER).unwrap_or_else(Instant::now);
             let has_changed = self.reconnect_to_primaries(error, since + RETRY_TIMEOUT)?;
             failing_since = (!has_changed).then_some(since);
         }
@@ -200,7 +206,7 @@ impl LiveImport<'_> {
     fn follow_until_cutover(&mut self) -> anyhow::Result<()> {
         let mut refreshed_at = Instant::now();
         loop {
-            self.operator.show(&Progress::Following(self.follower.progress()));
+            self.operator.show(&ImportPhase::Following(self.follower.progress()));
             if self.operator.wants_next_step() {
                 return Ok(());
             }
@@ -209,23 +215,23 @@ impl LiveImport<'_> {
                 self.sides.source.refresh_slot_map()?;
                 refreshed_at = Instant::now();
             }
-            if self.follower.is_nearly_caught_up() && self.follower.unverified_keys().take_due_comparison() {
+            if self.follower.is_nearly_caught_up() && self.follower.unverified_keys().claim_key_comparison_if_due() {
                 self.run_comparison_round(true)?;
             }
         }
     }
 
     /// Performs the cutover. Returns when the source's writes are paused, and all its changes are applied.
-    fn cut_over(&mut self, compares_all: bool) -> anyhow::Result<(WritePause, Summary)> {
-        self.catch_up()?;
+    fn cut_over(&mut self, compares_all: bool) -> anyhow::Result<(WritePause, ImportSummary)> {
+        self.catch_up_with_source()?;
         if self.can_compare {
             self.prepare_cutover(compares_all)?;
         }
         let hold = self.pause_writes()?;
-        match self.apply_and_verify_last() {
+        match self.apply_and_verify_final_changes() {
             Ok(summary) => Ok((hold, summary)),
             Err(error) => {
-                hold.lift();
+                hold.resume_writes();
                 Err(error)
             }
         }
@@ -234,16 +240,16 @@ impl LiveImport<'_> {
     /// Loads the source's function libraries that the cluster lacks. To rule out replication lag, this loads a library only if it is
     /// missing both before and after catching up with the source.
     fn load_missing_functions(&mut self) -> anyhow::Result<()> {
-        let functions = self.missing_functions()?;
-        self.catch_up()?;
-        let still_missing = self.missing_functions()?;
+        let functions = self.missing_function_load_commands()?;
+        self.catch_up_with_source()?;
+        let still_missing = self.missing_function_load_commands()?;
         self.follower.applier().apply(functions.into_iter().filter(|load| still_missing.contains(load)).collect(), None)
     }
 
-    fn missing_functions(&mut self) -> anyhow::Result<Vec<Command>> {
+    fn missing_function_load_commands(&mut self) -> anyhow::Result<Vec<Command>> {
         let mut missing = Vec::new();
         for member in self.sides.source.members() {
-            for load in preflight::missing_functions(&mut member.connection, &mut self.sides.cluster)? {
+            for load in preflight::missing_function_load_commands(&mut member.connection, &mut self.sides.cluster)? {
                 if !missing.contains(&load) {
                     missing.push(load);
                 }
@@ -254,10 +260,13 @@ impl LiveImport<'_> {
 
     /// Makes the cluster hold the union of all primaries' function libraries. One primary may have deleted or replaced a library that another still
     /// has.
-    fn merge_functions(&mut self) -> anyhow::Result<()> {
-        if self.sides.source.is_cluster() && !self.follower.is_cut_over() && !self.missing_functions()?.is_empty() {
+    fn merge_function_libraries(&mut self) -> anyhow::Result<()> {
+        if self.sides.source.is_cluster()
+            && !self.follower.is_cut_over()
+            && !self.missing_function_load_commands()?.is_empty()
+        {
             self.load_missing_functions()?;
-            if !self.missing_functions()?.is_empty() {
+            if !self.missing_function_load_commands()?.is_empty() {
                 self.report.print_message_once(
                     "warning: the cluster lacks a library of functions as one primary has it. The primaries may differ",
                 );
@@ -266,15 +275,15 @@ impl LiveImport<'_> {
         Ok(())
     }
 
-    fn describe_clock_lead(&mut self) -> anyhow::Result<Option<String>> {
-        let Comparer { source, cluster, .. } = &mut self.sides;
-        source.find_map(|server| preflight::clock_lead(server, cluster))
+    fn cluster_clock_ahead_warning(&mut self) -> anyhow::Result<Option<String>> {
+        let KeyComparer { source, cluster, .. } = &mut self.sides;
+        source.find_map(|server| preflight::cluster_clock_ahead_warning(server, cluster))
     }
 
     /// Restores expiry times and compares keys. This is the slow part of the cutover, so it runs while the source still accepts writes.
     fn prepare_cutover(&mut self, compares_all: bool) -> anyhow::Result<()> {
         // Wait while the cluster's clock is too far ahead of the source's: keys would expire early, and no later write would restore them.
-        while let Some(obstacle) = self.describe_clock_lead()? {
+        while let Some(obstacle) = self.cluster_clock_ahead_warning()? {
             self.wait_on_blocked_cutover(obstacle)?;
         }
         self.follower.unverified_keys().begin_cutover();
@@ -284,15 +293,15 @@ impl LiveImport<'_> {
         while restorer.restore_next_page(self.follower.applier(), self.operator)? {
             self.follower.apply_next_chunks(Duration::ZERO)?;
         }
-        self.compare_while_converging()
+        self.recompare_while_backlog_shrinks()
     }
 
     /// Repeats the comparison for the keys written during the previous round, as long as their number falls.
-    fn compare_while_converging(&mut self) -> anyhow::Result<()> {
+    fn recompare_while_backlog_shrinks(&mut self) -> anyhow::Result<()> {
         let mut before = u64::MAX;
         while self.can_compare {
             self.run_comparison_round(true)?;
-            self.catch_up()?;
+            self.catch_up_with_source()?;
             let left = self.follower.unverified_keys().keys.count();
             if left <= FINAL_COMPARE_KEYS_MAX || left > before - before / 4 {
                 break;
@@ -306,17 +315,20 @@ impl LiveImport<'_> {
     fn pause_writes(&mut self) -> anyhow::Result<WritePause> {
         loop {
             self.sides.source.refresh_slot_map()?;
-            let heard = self.follower.has_recent_sentinel_hello().then(|| preflight::SENTINEL_WATCHES.to_owned());
+            let heard = self
+                .follower
+                .has_recent_sentinel_hello()
+                .then(|| preflight::SENTINEL_BLOCKS_CUTOVER_MESSAGE.to_owned());
             let obstacle = match self
                 .sides
                 .source
-                .find_map(preflight::other_primary)?
+                .find_map(preflight::replica_or_sentinel_warning)?
                 .or(heard)
-                .or(self.describe_clock_lead()?)
+                .or(self.cluster_clock_ahead_warning()?)
             {
                 Some(obstacle) => obstacle,
                 None => match WritePause::begin(&mut self.sides.source) {
-                    Err(error) if is_permanent(&error) => format!(
+                    Err(error) if is_permanent_error(&error) => format!(
                         "the source cannot hold back writes (Redis 6.2 or later can): stop its clients, then end this program ({error:#})"
                     ),
                     hold => return hold,
@@ -324,42 +336,42 @@ impl LiveImport<'_> {
             };
             let waited = self.wait_on_blocked_cutover(obstacle);
             // Repair differences even if the operator has given up on the cutover.
-            self.compare_while_converging()?;
+            self.recompare_while_backlog_shrinks()?;
             waited?;
         }
     }
 
     /// Shows why the cutover is blocked, and applies changes for `CUTOVER_RETRY_INTERVAL`. Fails if the operator gives up.
     fn wait_on_blocked_cutover(&mut self, obstacle: String) -> anyhow::Result<()> {
-        self.operator.show(&Progress::Blocked(obstacle.clone()));
+        self.operator.show(&ImportPhase::Blocked(obstacle.clone()));
         let since = Instant::now();
         while since.elapsed() < CUTOVER_RETRY_INTERVAL {
             self.follower.apply_next_chunks(POLL_INTERVAL)?;
         }
         let gives_up = self.operator.wants_next_step();
-        self.catch_up()?;
+        self.catch_up_with_source()?;
         ensure!(!gives_up, "the import has ended without a switch: {obstacle}");
         Ok(())
     }
 
     /// Applies the last changes and compares their keys, while the source's writes are paused.
-    fn apply_and_verify_last(&mut self) -> anyhow::Result<Summary> {
+    fn apply_and_verify_final_changes(&mut self) -> anyhow::Result<ImportSummary> {
         for _ in 0..FINAL_COMPARISONS_MAX {
-            self.catch_up()?;
+            self.catch_up_with_source()?;
             let changes = self.follower.progress().changes;
             let different = self.run_final_comparisons()?;
-            self.merge_functions()?;
-            let Comparer { source, cluster, .. } = &mut self.sides;
-            let missing_users = source.find_map(|server| preflight::missing_users(server, cluster))?;
+            self.merge_function_libraries()?;
+            let KeyComparer { source, cluster, .. } = &mut self.sides;
+            let missing_users = source.find_map(|server| preflight::missing_users_warning(server, cluster))?;
             let missing_indexes = source.find_map(|server| indexes::find_missing_indexes(server, cluster))?;
-            source.members().iter_mut().try_for_each(|member| pause(&mut member.connection))?;
+            source.members().iter_mut().try_for_each(|member| pause_server_writes(&mut member.connection))?;
             source.refresh_slot_map()?;
-            self.catch_up()?;
+            self.catch_up_with_source()?;
             if self.follower.progress().changes != changes {
                 ensure!(self.can_compare, "the source has accepted writes while deadlines were restored");
                 continue;
             }
-            self.deadlines.set_postponed_scope(PostponedScope::Nothing);
+            self.deadlines.set_postponed_scope(PostponedExpiryKinds::Nothing);
             ensure!(
                 self.can_compare || self.report.lost_replies() == 0,
                 "replies were lost when a node failed, so commands may have been refused unnoticed: give the source's user the rights \
@@ -370,7 +382,7 @@ impl LiveImport<'_> {
                 if is_repaired { self.report.unrepairable_commands() } else { self.report.refused_commands() };
             refused.append(missing_indexes.unwrap_or_default());
             let keeps_keys = self.follower.applier().keeps_existing_keys();
-            return Ok(Summary { refused, different, keeps_keys, missing_users, ..Summary::default() });
+            return Ok(ImportSummary { refused, different, keeps_keys, missing_users, ..ImportSummary::default() });
         }
         bail!("the source accepts writes although it was told to hold them back")
     }
@@ -405,8 +417,10 @@ impl LiveImport<'_> {
     }
 
     /// Applies everything that the source has accepted so far.
-    fn catch_up(&mut self) -> anyhow::Result<()> {
-        self.follower.catch_up(&self.sides.source.replication_offsets()?, BTreeSet::new()).map(drop)
+    fn catch_up_with_source(&mut self) -> anyhow::Result<()> {
+        self.follower
+            .catch_up_and_drop_written_keys(&self.sides.source.replication_offsets()?, BTreeSet::new())
+            .map(drop)
     }
 
     fn run_comparison_round(&mut self, repairs: bool) -> anyhow::Result<CappedListing> {
@@ -430,6 +444,6 @@ impl LiveImport<'_> {
 }
 
 /// Whether the error is a transient failure of a source server.
-fn is_transient(error: &anyhow::Error) -> bool {
-    error.downcast_ref::<FailedSide>() == Some(&FailedSide::Source) && !is_permanent(error)
+fn is_transient_source_error(error: &anyhow::Error) -> bool {
+    error.downcast_ref::<FailedSide>() == Some(&FailedSide::Source) && !is_permanent_error(error)
 }

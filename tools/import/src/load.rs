@@ -1,4 +1,4 @@
-//! [`Loader`]: restores many keys at once, over several connections.
+//! [`ParallelKeyLoader`]: restores many keys at once, over several connections.
 //!
 //! RESTORE is idempotent, so when a connection is lost, its keys are simply restored again.
 
@@ -16,7 +16,7 @@ use crate::client::Client;
 use crate::connection::Connection;
 use crate::counts::SkipReason;
 use crate::preflight::cluster_time_ms;
-use crate::report::Report;
+use crate::report::ImportReport;
 use crate::target::{KnownDatabases, RETRY_INTERVAL, RETRY_TIMEOUT, Target, is_permanent_error_reply};
 
 /// The limits on the number and the total size of the commands that a connection sends in one pipeline.
@@ -27,12 +27,12 @@ const COMMAND_QUEUE_CAPACITY: usize = 32;
 /// Maximum size of a command, so that the queue is bounded in bytes.
 pub(crate) const COMMAND_BYTES_MAX: usize = 2 << 20;
 /// The longest time for which a node may keep executing a command after the client's connection is lost.
-const IN_FLIGHT_TIME_MAX: Duration = Duration::from_secs(15);
+const ORPHANED_COMMAND_RUNTIME_MAX: Duration = Duration::from_secs(15);
 /// The error of a RESTORE without REPLACE if the key exists.
 const BUSYKEY_ERROR_PREFIX: &[u8] = b"BUSYKEY ";
 
 /// A pool of worker threads that restore keys, each over its own connection.
-pub(crate) struct Loader {
+pub(crate) struct ParallelKeyLoader {
     target: Target,
     databases: KnownDatabases,
     /// The workers' command queue. Dropping it tells them to end.
@@ -42,7 +42,7 @@ pub(crate) struct Loader {
 }
 
 struct SharedLoaderState {
-    report: Report,
+    report: ImportReport,
     /// When a connection was last lost with commands in flight.
     lost_at: Mutex<Option<Instant>>,
     /// The cluster's clock in milliseconds, and when it was read; none if TIME failed, as it does without the permission.
@@ -55,7 +55,7 @@ impl SharedLoaderState {
     }
 }
 
-struct Worker {
+struct KeyLoadWorker {
     target: Target,
     client: Client,
     /// The database that the connection has selected.
@@ -63,16 +63,16 @@ struct Worker {
     shared: Arc<SharedLoaderState>,
 }
 
-impl Loader {
+impl ParallelKeyLoader {
     /// Opens the connections.
-    pub(crate) fn new(target: &Target, connections: usize, report: &Report) -> anyhow::Result<Loader> {
+    pub(crate) fn new(target: &Target, connections: usize, report: &ImportReport) -> anyhow::Result<ParallelKeyLoader> {
         let (queue, commands) = sync_channel(COMMAND_QUEUE_CAPACITY);
         let commands = Arc::new(Mutex::new(commands));
         let date = cluster_time_ms(&mut target.connect()?).ok().map(|ms| (ms, Instant::now()));
         let shared = Arc::new(SharedLoaderState { report: report.clone(), lost_at: Mutex::default(), date });
         let mut workers = Vec::new();
         for _ in 0..connections {
-            let worker = Worker {
+            let worker = KeyLoadWorker {
                 target: target.clone(),
                 client: connect_with_per_key_order(target)?,
                 database: 0,
@@ -82,7 +82,13 @@ impl Loader {
             let thread = std::thread::Builder::new().name("load".to_owned()).spawn(move || worker.run(&commands))?;
             workers.push(thread);
         }
-        Ok(Loader { target: target.clone(), databases: KnownDatabases::default(), queue: Some(queue), workers, shared })
+        Ok(ParallelKeyLoader {
+            target: target.clone(),
+            databases: KnownDatabases::default(),
+            queue: Some(queue),
+            workers,
+            shared,
+        })
     }
 
     /// Whether this expiry time is already past by the cluster's clock, so that the key would expire at once.
@@ -108,7 +114,7 @@ impl Loader {
         // Wait out commands still in flight from a lost connection, so that they cannot overwrite later changes.
         let lost_at = *self.shared.lost_at.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(lost_at) = lost_at {
-            std::thread::sleep(IN_FLIGHT_TIME_MAX.saturating_sub(lost_at.elapsed()));
+            std::thread::sleep(ORPHANED_COMMAND_RUNTIME_MAX.saturating_sub(lost_at.elapsed()));
         }
         Ok(())
     }
@@ -127,14 +133,14 @@ impl Loader {
 }
 
 /// Waits for the workers, so that no key with a postponed deadline arrives after a failed import has restored the deadlines.
-impl Drop for Loader {
+impl Drop for ParallelKeyLoader {
     fn drop(&mut self) {
         self.queue = None;
         self.workers.drain(..).for_each(|worker| drop(worker.join()));
     }
 }
 
-impl Worker {
+impl KeyLoadWorker {
     fn run(mut self, queue: &Mutex<Receiver<Command>>) -> anyhow::Result<()> {
         let mut reader = Connection::to_cluster(&self.target);
         loop {
@@ -171,7 +177,7 @@ impl Worker {
                     }
                     Some(text) if text.starts_with(BUSYKEY_ERROR_PREFIX) => {
                         let key = Key { database: command.database, name: command.args[1].clone() };
-                        self.shared.report.note_kept_key(&key, is_repeated);
+                        self.shared.report.record_kept_existing_key(&key, is_repeated);
                     }
                     Some(text) => self.shared.report.record_refused_key(command, &String::from_utf8_lossy(&text)),
                 }

@@ -13,8 +13,8 @@ use dstore_transfer::command_file::CommandFile;
 use dstore_transfer::pieces::CommandSink;
 use dstore_transfer::reply::parse_integer;
 
-use crate::applier::Applier;
-use crate::conditional::Attempt;
+use crate::applier::TransactionApplier;
+use crate::conditional::ConditionalWriteOutcome;
 use crate::connection::Connection;
 use crate::counts::SkipReason;
 use crate::load::COMMAND_BYTES_MAX;
@@ -35,13 +35,13 @@ pub(crate) const AOF_UNSUPPORTED_ERROR: &str = "--existing prefer cannot replay 
 /// Buffers on disk the commands that build a large value, so that the import can replay them after a failed attempt. The source sends the
 /// value only once.
 struct SpooledValue<'a> {
-    applier: &'a mut Applier,
+    applier: &'a mut TransactionApplier,
     directory: &'a Path,
     commands: Option<CommandFile>,
 }
 
 impl LargeValueSink for SpooledValue<'_> {
-    fn applier(&self) -> &Applier {
+    fn applier(&self) -> &TransactionApplier {
         self.applier
     }
 
@@ -61,14 +61,16 @@ pub(crate) fn copy_value_if_absent(
     value: &PendingRdbValue<'_>,
     reader: &mut FileReader,
     feed: &mut RdbFeeder<'_>,
-    applier: &mut Applier,
+    applier: &mut TransactionApplier,
     target: &Target,
 ) -> anyhow::Result<Option<Command>> {
     let bytes_max = COMMAND_BYTES_MAX.min(applier.value_bytes_max());
-    let deadline_ms = value.deadline_ms.map(|ms| value.deadlines.map_key_deadline(ms));
+    let deadline_ms = value.deadline_ms.map(|ms| value.deadlines.key_deadline_to_write(ms));
     let mut recording = SpooledValue { applier, directory: value.directory, commands: None };
     // Leave out the expiry time for now: a large value is built under a temporary key with its own TTL.
-    if let Some(restore) = (PendingRdbValue { deadline_ms: None, ..*value }).copy(reader, feed, &mut recording)? {
+    if let Some(restore) =
+        (PendingRdbValue { deadline_ms: None, ..*value }).build_restore_or_stream_value(reader, feed, &mut recording)?
+    {
         let mut add = value.key.build_command("RESTORE", &[deadline_ms.unwrap_or(0).to_string().as_bytes()]);
         add.args.extend([restore.args[3].clone(), Bytes::from("ABSTTL")]);
         if add.memory_bytes() <= bytes_max {
@@ -86,13 +88,13 @@ pub(crate) fn copy_value_if_absent(
 fn create_large_key_if_absent(
     to: Destination<'_>,
     mut commands: CommandFile,
-    applier: &mut Applier,
+    applier: &mut TransactionApplier,
     target: &Target,
 ) -> anyhow::Result<()> {
     let (mut cluster, report) = (Connection::to_cluster(target), applier.report().clone());
     let check_interrupt = || report.check_interrupt();
     let mut pieces = |temporary: &Key, sink: &mut CommandSink<'_>| {
-        for command in commands.duplicate()?.read()? {
+        for command in commands.try_clone_handle()?.read()? {
             let mut command = command?;
             command.args[1] = temporary.name.clone();
             sink(command)?;
@@ -105,7 +107,7 @@ fn create_large_key_if_absent(
             parse_integer(&client.call(&to.key.build_command("EXISTS", &[]).args)?)
         })? > 0
         {
-            report.note_kept_key(to.key, may_be_added);
+            report.record_kept_existing_key(to.key, may_be_added);
             return Ok(());
         }
         if let Some(deadline_ms) = to.deadline_ms
@@ -115,18 +117,18 @@ fn create_large_key_if_absent(
             return Ok(());
         }
         let staging = StagedWrite::new(&mut cluster, STAGING_PREFIX, to, &check_interrupt);
-        match staging.write(&mut pieces, applier.value_bytes_max())? {
-            Some(Attempt::Executed) => return Ok(()),
+        match staging.write_temp_key_and_rename(&mut pieces, applier.value_bytes_max())? {
+            Some(ConditionalWriteOutcome::Executed) => return Ok(()),
             None => {
                 report.record_skipped_key(SkipReason::Expired);
                 return Ok(());
             }
-            Some(Attempt::Refused(why)) => {
+            Some(ConditionalWriteOutcome::Refused(why)) => {
                 applier.refuse(to.key, &why);
                 return Ok(());
             }
-            Some(Attempt::Unknown) => may_be_added = true,
-            Some(Attempt::NotExecuted) => {}
+            Some(ConditionalWriteOutcome::Unknown) => may_be_added = true,
+            Some(ConditionalWriteOutcome::NotExecuted) => {}
         }
     }
     bail!("nodes have failed or evicted its pieces {STAGING_ATTEMPTS_MAX} times: run the import again")
@@ -134,7 +136,10 @@ fn create_large_key_if_absent(
 
 /// Given the commands for one search definition, returns a single command that adds the definition without replacing an existing index or
 /// alias. Returns `None` if the definition refers to an index that the cluster had before the import.
-pub(crate) fn non_replacing_definition(mut commands: Vec<Command>, applier: &Applier) -> Option<Command> {
+pub(crate) fn index_command_without_replace(
+    mut commands: Vec<Command>,
+    applier: &TransactionApplier,
+) -> Option<Command> {
     let mut command = commands.pop()?;
     let is_alias = command.has_name_in(&["FT.ALIASUPDATE"]);
     if is_alias {

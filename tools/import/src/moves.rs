@@ -64,7 +64,7 @@ impl SlotMigrations {
     }
 
     /// Notes that the cluster may have keys in these slots that the source has deleted.
-    pub(crate) fn mark_suspect(&mut self, slots: Slots) {
+    pub(crate) fn mark_slots_possibly_stale(&mut self, slots: Slots) {
         if !slots.is_empty() {
             self.moved.extend(&slots);
             self.doubted.extend(slots);
@@ -72,7 +72,7 @@ impl SlotMigrations {
         }
     }
 
-    pub(crate) fn take_suspect_slots(&mut self) -> Slots {
+    pub(crate) fn take_possibly_stale_slots(&mut self) -> Slots {
         std::mem::take(&mut self.doubted)
     }
 
@@ -87,7 +87,7 @@ impl SlotMigrations {
                 left.insert(slot);
             }
         }
-        self.mark_suspect(left);
+        self.mark_slots_possibly_stale(left);
     }
 
     /// The slots that `command` empties on this primary. `None` if the command does not delete whole slots.
@@ -110,7 +110,7 @@ impl SlotMigrations {
     }
 
     /// Whether it is time to compare the keys of moved slots. If so, schedules the next comparison.
-    pub(crate) fn take_due_comparison(&mut self) -> bool {
+    pub(crate) fn claim_key_comparison_if_due(&mut self) -> bool {
         let is_due = self.check_at.is_some_and(|at| at <= Instant::now());
         if is_due {
             self.check_at = Some(Instant::now() + self.check_interval);
@@ -178,6 +178,6 @@ mod tests {
         assert_eq!(emptied("cluster flushslot 9 SYNC").unwrap(), "9");
         assert_eq!(["TRIMSLOTS RANGES 1 1", "CLUSTER FLUSHSLOT 16384", "DEL a"].map(emptied), [None, None, None]);
         moves.renumber_primaries(&[1]);
-        assert_eq!(format_ranges(&moves.take_suspect_slots()), "0-8191,15495");
+        assert_eq!(format_ranges(&moves.take_possibly_stale_slots()), "0-8191,15495");
     }
 }

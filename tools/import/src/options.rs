@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use crate::source::Server;
+use crate::source::SourceServer;
 use crate::target::Target;
 
 /// The server or file that an import reads.
@@ -10,7 +10,7 @@ use crate::target::Target;
 pub enum Source {
     /// A running server that applications are using. If the server is a node of a Redis Cluster, the import copies from all primaries of
     /// that Redis Cluster.
-    Server(Server),
+    Server(SourceServer),
     /// An `.rdb` file, an append-only file, a manifest or its directory; `-` for standard input.
     File(PathBuf),
 }

@@ -41,7 +41,7 @@ struct WrittenKeys {
 
 impl WrittenKeys {
     /// The file offset of the free slot for a key's hash, and that hash. None if the hash is stored already.
-    fn free_slot(&self, key: &Key) -> io::Result<Option<(u64, [u8; 8])>> {
+    fn find_free_slot_for_key(&self, key: &Key) -> io::Result<Option<(u64, [u8; 8])>> {
         let hash = self.hasher.hash_one((key.database, &key.name)).max(1);
         let (mut first, mut buckets) = (0, FIRST_TABLE_BUCKETS);
         loop {
@@ -59,7 +59,7 @@ impl WrittenKeys {
 
     /// Inserts the key's hash. Returns whether it is new.
     fn insert(&mut self, key: &Key) -> io::Result<bool> {
-        let Some((offset, hash)) = self.free_slot(key)? else { return Ok(false) };
+        let Some((offset, hash)) = self.find_free_slot_for_key(key)? else { return Ok(false) };
         self.file.write_all_at(&hash, offset).map(|()| true)
     }
 }
@@ -78,14 +78,14 @@ impl OverwriteDetector {
     }
 
     /// Checks whether the keys that `commands` write for the first time exist in the cluster. Call it before the commands are sent.
-    pub(crate) fn check_first_writes(
+    pub(crate) fn probe_keys_before_first_write(
         &self,
         commands: &[Command],
         cluster: &mut Connection,
     ) -> anyhow::Result<KeyPreexistence> {
         let (mut new, mut first_writes) = (Vec::new(), KeyPreexistence::new());
         for key in commands.iter().flat_map(written_keys_of) {
-            if self.lock_written_hashes().free_slot(&key)?.is_some() {
+            if self.lock_written_hashes().find_free_slot_for_key(&key)?.is_some() {
                 new.push(key);
             }
         }

@@ -9,28 +9,28 @@ use dstore_transfer::reply::{find_named_field, parse_array, parse_integer, parse
 use crate::applier::CHECKPOINT_KEY;
 use crate::client::Client;
 use crate::connection::{Connection, info_field};
-use crate::report::Report;
+use crate::report::ImportReport;
 
 /// The channel on which Sentinels find each other, at every server that they watch.
 pub(crate) const SENTINEL_CHANNEL: &str = "__sentinel__:hello";
 /// Why Sentinel blocks the cutover: a write pause also blocks Sentinel's PUBLISH and the following PING, so the source seems down.
-pub(crate) const SENTINEL_WATCHES: &str = "Sentinel watches the source, and would promote a replica while writes are held back. \
+pub(crate) const SENTINEL_BLOCKS_CUTOVER_MESSAGE: &str = "Sentinel watches the source, and would promote a replica while writes are held back. \
     For the switch, stop all Sentinels, or send SENTINEL REMOVE to each";
 /// How far the cluster's clock may be ahead of the source's, in milliseconds. Imported keys expire early by the difference between the
 /// clocks.
-const CLOCK_LEAD_MS_MAX: i64 = 2_000;
+const CLUSTER_CLOCK_AHEAD_MS_MAX: i64 = 2_000;
 /// Maximum number of users that a message lists.
 const USERS_SHOWN_MAX: usize = 20;
 
 /// The source's current replication offset.
-pub(crate) fn offset(source: &mut Connection) -> anyhow::Result<u64> {
+pub(crate) fn source_replication_offset(source: &mut Connection) -> anyhow::Result<u64> {
     let offset = info_field(&source.info("replication")?, "master_repl_offset").and_then(|offset| offset.parse().ok());
     offset.context("the source does not say how much it has sent")
 }
 
 /// Returns a message for the operator if pausing this source would not stop all writes. That happens if the source is a replica, or if
 /// Sentinel monitors the source and would fail over during the pause.
-pub(crate) fn other_primary(source: &mut Connection) -> anyhow::Result<Option<String>> {
+pub(crate) fn replica_or_sentinel_warning(source: &mut Connection) -> anyhow::Result<Option<String>> {
     let info = source.info("replication")?;
     if let (Some(host), Some(port)) = (info_field(&info, "master_host"), info_field(&info, "master_port")) {
         return Ok(Some(format!(
@@ -47,11 +47,14 @@ pub(crate) fn other_primary(source: &mut Connection) -> anyhow::Result<Option<St
             String::from_utf8_lossy(&clients.unwrap_or_default()).contains(" name=sentinel-")
         }
     };
-    Ok(is_watched.then(|| SENTINEL_WATCHES.to_owned()))
+    Ok(is_watched.then(|| SENTINEL_BLOCKS_CUTOVER_MESSAGE.to_owned()))
 }
 
 /// A message if the cluster's clock is so far ahead that it would expire keys that the source still has.
-pub(crate) fn clock_lead(source: &mut Connection, cluster: &mut Connection) -> anyhow::Result<Option<String>> {
+pub(crate) fn cluster_clock_ahead_warning(
+    source: &mut Connection,
+    cluster: &mut Connection,
+) -> anyhow::Result<Option<String>> {
     // The cluster's clock is read first, so a delay only makes the lead seem smaller.
     let lead_ms =
         cluster.run_with_retries(0, cluster_time_ms)?.saturating_sub(source.run_with_retries(0, source_time_ms)?);
@@ -61,7 +64,7 @@ pub(crate) fn clock_lead(source: &mut Connection, cluster: &mut Connection) -> a
             lead_ms / 1000
         )
     };
-    Ok((lead_ms > CLOCK_LEAD_MS_MAX).then(message))
+    Ok((lead_ms > CLUSTER_CLOCK_AHEAD_MS_MAX).then(message))
 }
 
 pub(crate) fn local_time_ms() -> i64 {
@@ -84,7 +87,7 @@ pub(crate) fn cluster_time_ms(client: &mut Client) -> anyhow::Result<i64> {
 }
 
 /// The name of a command that the comparison needs, but that the source denies. None if all are allowed.
-pub(crate) fn denied_command(source: &mut Connection) -> anyhow::Result<Option<&'static str>> {
+pub(crate) fn find_denied_compare_command(source: &mut Connection) -> anyhow::Result<Option<&'static str>> {
     let mut needed =
         vec![["SCAN", "0"], ["DUMP", CHECKPOINT_KEY], ["PTTL", CHECKPOINT_KEY], ["EXISTS", CHECKPOINT_KEY]];
     if source.key_counts_by_database()?.iter().any(|(database, _)| *database != 0) {
@@ -99,7 +102,10 @@ pub(crate) fn denied_command(source: &mut Connection) -> anyhow::Result<Option<&
 }
 
 /// A message if the source has, or may have, users that the cluster lacks.
-pub(crate) fn missing_users(source: &mut Connection, cluster: &mut Connection) -> anyhow::Result<Option<String>> {
+pub(crate) fn missing_users_warning(
+    source: &mut Connection,
+    cluster: &mut Connection,
+) -> anyhow::Result<Option<String>> {
     let Some(theirs) = source.call_if_supported(&["ACL", "USERS"])? else {
         return Ok(Some("not copied: any ACL users of the source, which refuses to list them".to_owned()));
     };
@@ -115,7 +121,10 @@ pub(crate) fn missing_users(source: &mut Connection, cluster: &mut Connection) -
 }
 
 /// Commands that load the libraries of functions which the cluster lacks.
-pub(crate) fn missing_functions(source: &mut Connection, cluster: &mut Connection) -> anyhow::Result<Vec<Command>> {
+pub(crate) fn missing_function_load_commands(
+    source: &mut Connection,
+    cluster: &mut Connection,
+) -> anyhow::Result<Vec<Command>> {
     let libraries = |side: &mut Connection| match side.call_if_supported(&["FUNCTION", "LIST", "WITHCODE"])? {
         Some(reply) => parse_array(&reply)?
             .iter()
@@ -129,10 +138,10 @@ pub(crate) fn missing_functions(source: &mut Connection, cluster: &mut Connectio
 }
 
 /// Reports the source's script cache and differing settings, which an import does not copy.
-pub(crate) fn tell_not_copied(
+pub(crate) fn report_uncopied_scripts_and_config(
     source: &mut Connection,
     cluster: &mut Connection,
-    report: &Report,
+    report: &ImportReport,
 ) -> anyhow::Result<()> {
     let info = source.info("default")?;
     if info_field(&info, "number_of_cached_scripts").is_some_and(|count| count != "0") {
@@ -165,7 +174,7 @@ pub(crate) fn tell_not_copied(
     Ok(())
 }
 
-pub(crate) fn warn_of_eviction(cluster: &mut Connection, report: &Report) -> anyhow::Result<()> {
+pub(crate) fn warn_of_eviction(cluster: &mut Connection, report: &ImportReport) -> anyhow::Result<()> {
     if cluster.has_eviction_enabled()? {
         report.print_message("warning: the cluster evicts keys at its maxmemory, also imported ones. Set maxmemory to 0, and the sizes in maxmemory-db, until the import is over");
     }

@@ -12,7 +12,7 @@ use dstore_transfer::reply::{find_named_field, parse_integer};
 use crate::client::Client;
 use crate::target::{RETRY_INTERVAL, Target};
 
-const CHANNEL: &str = "dstore:import";
+const IMPORT_PRESENCE_CHANNEL: &str = "dstore:import";
 /// How long a new import waits for another import's Pub/Sub subscription to disappear, since the nodes need time to notice that an import
 /// has ended.
 const UNSUBSCRIBE_DELAY: Duration = Duration::from_secs(3);
@@ -26,8 +26,8 @@ impl ImportPresence {
     pub(crate) fn announce(target: &Target) -> ImportPresence {
         let subscriber = target.connect_within(Duration::ZERO).ok().and_then(|mut client| {
             // The name only helps an operator to find the connection.
-            let _ = client.call(&["CLIENT", "SETNAME", CHANNEL]);
-            client.call(&["SUBSCRIBE", CHANNEL]).ok().map(|_| client)
+            let _ = client.call(&["CLIENT", "SETNAME", IMPORT_PRESENCE_CHANNEL]);
+            client.call(&["SUBSCRIBE", IMPORT_PRESENCE_CHANNEL]).ok().map(|_| client)
         });
         ImportPresence { subscriber }
     }
@@ -37,15 +37,15 @@ impl ImportPresence {
         let until = Instant::now() + UNSUBSCRIBE_DELAY;
         loop {
             let count = client
-                .call(&["PUBSUB", "NUMSUB", CHANNEL])
-                .and_then(|reply| parse_integer(find_named_field(&reply, CHANNEL)?));
+                .call(&["PUBSUB", "NUMSUB", IMPORT_PRESENCE_CHANNEL])
+                .and_then(|reply| parse_integer(find_named_field(&reply, IMPORT_PRESENCE_CHANNEL)?));
             if count.unwrap_or(0) <= i64::from(self.subscriber.is_some()) {
                 return Ok(());
             }
             ensure!(
                 Instant::now() < until,
                 "another import into this cluster is running: end it first. One import copies all primaries of a Redis Cluster. If the \
-                 other's machine is gone, close its connection with CLIENT KILL: it has the name {CHANNEL}"
+                 other's machine is gone, close its connection with CLIENT KILL: it has the name {IMPORT_PRESENCE_CHANNEL}"
             );
             std::thread::sleep(RETRY_INTERVAL);
         }

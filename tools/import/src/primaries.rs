@@ -11,10 +11,10 @@ use dstore_transfer::reply::parse_string;
 
 use crate::client::Client;
 use crate::connection::{Connection, FailedSide, info_field};
-use crate::layout::{NodesView, SlotMap};
-use crate::preflight::offset;
+use crate::layout::{ClusterNodesReply, SlotMap};
+use crate::preflight::source_replication_offset;
 use crate::slots::Slots;
-use crate::source::Server;
+use crate::source::SourceServer;
 use crate::target::{RETRY_INTERVAL, RETRY_TIMEOUT};
 
 /// How long the import retries a failing Redis Cluster primary before it looks for the primary's replacement.
@@ -26,7 +26,7 @@ const REDIRECTS_MAX: usize = 50;
 /// The source servers that an import replicates from. `Follower` holds their replication streams in the same order.
 pub(crate) struct Primaries {
     /// The server that the operator has named.
-    named: Server,
+    named: SourceServer,
     members: Vec<Primary>,
     /// The slot map of a Redis Cluster; none for a single server.
     layout: Option<SlotMap>,
@@ -35,7 +35,7 @@ pub(crate) struct Primaries {
 pub(crate) struct Primary {
     /// The node id in a Redis Cluster; empty for a single server.
     pub(crate) id: String,
-    pub(crate) server: Server,
+    pub(crate) server: SourceServer,
     pub(crate) connection: Connection,
 }
 
@@ -49,7 +49,7 @@ pub(crate) struct KeyReadBatch<'a> {
 
 /// The primary to read a key from, and whether the read needs ASKING.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Route {
+struct KeyReadRoute {
     member: usize,
     is_asking: bool,
 }
@@ -75,18 +75,18 @@ impl KeyReadBatch<'_> {
 }
 
 impl Primary {
-    fn new(id: &str, server: &Server, patience: Duration) -> Primary {
+    fn new(id: &str, server: &SourceServer, patience: Duration) -> Primary {
         Primary { id: id.to_owned(), server: server.clone(), connection: Connection::to_source(server, patience) }
     }
 
-    pub(crate) fn fetch_cluster_nodes(&mut self) -> anyhow::Result<NodesView> {
+    pub(crate) fn fetch_cluster_nodes(&mut self) -> anyhow::Result<ClusterNodesReply> {
         self.connection.run_with_retries(0, query_cluster_nodes)
     }
 }
 
 impl Primaries {
     /// Finds the servers to copy from: all primaries if `named` is a node of a Redis Cluster, or else only `named` itself.
-    pub(crate) fn from_seed_server(named: &Server) -> anyhow::Result<Primaries> {
+    pub(crate) fn from_seed_server(named: &SourceServer) -> anyhow::Result<Primaries> {
         // Do not retry here, so that a wrong address or password fails fast.
         named.connect()?.call(&["PING"]).with_context(|| format!("the source {}", named.address))?;
         let mut single = Primary::new("", named, RETRY_TIMEOUT);
@@ -103,7 +103,7 @@ impl Primaries {
     /// The primaries that the same Redis Cluster has now, according to the first of its nodes that answers.
     pub(crate) fn rediscover(&self) -> anyhow::Result<Primaries> {
         let nodes = self.layout.as_ref().map(SlotMap::nodes).unwrap_or_default();
-        let mut starts: Vec<Server> = self.members.iter().map(|member| member.server.clone()).collect();
+        let mut starts: Vec<SourceServer> = self.members.iter().map(|member| member.server.clone()).collect();
         if let Some(layout) = &self.layout {
             starts.extend(nodes.iter().flat_map(|id| layout.addresses(id)).map(|address| self.server_at(address)));
         }
@@ -120,7 +120,7 @@ impl Primaries {
     }
 
     /// Sends CLUSTER NODES to `start`, and then to each primary that a reply names.
-    fn discover_from(&self, start: &Server) -> anyhow::Result<Primaries> {
+    fn discover_from(&self, start: &SourceServer) -> anyhow::Result<Primaries> {
         let view =
             query_cluster_nodes(&mut start.connect()?).with_context(|| format!("the source {}", start.address))?;
         let (mut servers, mut views) = (BTreeMap::from([(view.id.clone(), start.clone())]), vec![view]);
@@ -140,7 +140,7 @@ impl Primaries {
     }
 
     /// Fetches CLUSTER NODES from the node `id`, at the first address where that node answers.
-    fn query_node(&self, id: &str, addresses: &[String]) -> anyhow::Result<(Server, NodesView)> {
+    fn query_node(&self, id: &str, addresses: &[String]) -> anyhow::Result<(SourceServer, ClusterNodesReply)> {
         let known = self.members.iter().find(|member| member.id == id).map(|member| &member.server.address);
         let mut last = anyhow!("it has no address");
         for server in known.into_iter().chain(addresses).map(|address| self.server_at(address)) {
@@ -153,8 +153,8 @@ impl Primaries {
         Err(last.context(format!("cannot reach the primary {id} of the Redis Cluster")))
     }
 
-    fn server_at(&self, address: &str) -> Server {
-        Server { address: address.to_owned(), ..self.named.clone() }
+    fn server_at(&self, address: &str) -> SourceServer {
+        SourceServer { address: address.to_owned(), ..self.named.clone() }
     }
 
     /// A copy whose connections fail fast, instead of waiting for a server that is down.
@@ -172,13 +172,13 @@ impl Primaries {
         &mut self.members
     }
 
-    pub(crate) fn position(&self, id: &str) -> Option<usize> {
+    pub(crate) fn index_of_node_id(&self, id: &str) -> Option<usize> {
         self.members.iter().position(|member| member.id == id)
     }
 
     pub(crate) fn has_same_members(&self, other: &Primaries) -> bool {
         self.members.len() == other.members.len()
-            && other.members.iter().all(|member| self.position(&member.id).is_some())
+            && other.members.iter().all(|member| self.index_of_node_id(&member.id).is_some())
     }
 
     /// Sorts the primaries into the order of the node ids in `ids`.
@@ -194,7 +194,7 @@ impl Primaries {
 
     /// The index of the primary that serves a hash slot.
     pub(crate) fn slot_owner_index(&self, slot: u16) -> Option<usize> {
-        self.position(self.layout.as_ref()?.owner(slot)?)
+        self.index_of_node_id(self.layout.as_ref()?.owner(slot)?)
     }
 
     /// The hash slots that the primary `id` owns or is importing.
@@ -215,7 +215,7 @@ impl Primaries {
 
     /// The current replication offset of each primary.
     pub(crate) fn replication_offsets(&mut self) -> anyhow::Result<Vec<u64>> {
-        self.members.iter_mut().map(|member| offset(&mut member.connection)).collect()
+        self.members.iter_mut().map(|member| source_replication_offset(&mut member.connection)).collect()
     }
 
     /// Reloads the slot map. Fails with [`FailedSide::Source`] if the set of primaries has changed.
@@ -223,7 +223,8 @@ impl Primaries {
         if !self.is_cluster() {
             return Ok(());
         }
-        let views: anyhow::Result<Vec<NodesView>> = self.members.iter_mut().map(Primary::fetch_cluster_nodes).collect();
+        let views: anyhow::Result<Vec<ClusterNodesReply>> =
+            self.members.iter_mut().map(Primary::fetch_cluster_nodes).collect();
         let layout = SlotMap::merge(&views?);
         if layout.primaries() != self.members.iter().map(|member| &member.id[..]).collect::<BTreeSet<_>>() {
             return Err(anyhow!("its primaries have changed").context(FailedSide::Source));
@@ -243,14 +244,14 @@ impl Primaries {
         let mut found: Vec<Option<T>> = names.iter().map(|_| None).collect();
         let (mut routes, mut attempts) = (vec![None; names.len()], 0);
         loop {
-            let mut groups: BTreeMap<Route, Vec<usize>> = BTreeMap::new();
+            let mut groups: BTreeMap<KeyReadRoute, Vec<usize>> = BTreeMap::new();
             for at in (0..names.len()).filter(|at| found[*at].is_none()) {
                 routes[at] = self.route(&names[at], routes[at]);
                 if let Some(route) = routes[at] {
                     groups.entry(route).or_default().push(at);
                 }
             }
-            for (Route { member, is_asking }, places) in groups {
+            for (KeyReadRoute { member, is_asking }, places) in groups {
                 let names: Vec<Bytes> = places.iter().map(|at| names[*at].clone()).collect();
                 let lookup = KeyReadBatch { names: &names, is_asking };
                 let answers =
@@ -275,19 +276,19 @@ impl Primaries {
 
     /// Chooses the primary for the next attempt to read a key. During a slot migration both nodes may have the key, so the migration's
     /// target is chosen only after the slot's owner has redirected the read.
-    fn route(&self, name: &[u8], redirected_by: Option<Route>) -> Option<Route> {
-        let Some(layout) = &self.layout else { return Some(Route { member: 0, is_asking: false }) };
+    fn route(&self, name: &[u8], redirected_by: Option<KeyReadRoute>) -> Option<KeyReadRoute> {
+        let Some(layout) = &self.layout else { return Some(KeyReadRoute { member: 0, is_asking: false }) };
         let slot = hash_slot(name);
-        let owner = Route { member: self.slot_owner_index(slot)?, is_asking: false };
+        let owner = KeyReadRoute { member: self.slot_owner_index(slot)?, is_asking: false };
         match layout.migration_target(slot) {
             Some(target) if redirected_by == Some(owner) => {
-                Some(Route { member: self.position(target)?, is_asking: true })
+                Some(KeyReadRoute { member: self.index_of_node_id(target)?, is_asking: true })
             }
             _ => Some(owner),
         }
     }
 }
 
-fn query_cluster_nodes(client: &mut Client) -> anyhow::Result<NodesView> {
-    NodesView::parse(&client.call_text(&["CLUSTER", "NODES"])?)
+fn query_cluster_nodes(client: &mut Client) -> anyhow::Result<ClusterNodesReply> {
+    ClusterNodesReply::parse(&client.call_text(&["CLUSTER", "NODES"])?)
 }

@@ -6,12 +6,12 @@ use std::time::Duration;
 const LISTED_LINES_MAX: usize = 20;
 
 /// Receives the events of an import as they happen, from any of its threads.
-pub trait Observer: Send + Sync {
+pub trait ImportEventObserver: Send + Sync {
     /// Prints a permanent message, as opposed to a progress update.
     fn tell(&self, line: &str);
 
     /// Tells the observer whether the cluster may hold expiry times that the import has shifted into the far future. While that is true,
-    /// stop the import only through [`Observer::is_interrupted`], which lets the import restore the original times.
+    /// stop the import only through [`ImportEventObserver::is_interrupted`], which lets the import restore the original times.
     fn set_postponing(&self, is_postponing: bool);
 
     /// Whether the import should restore the original expiry times, and end with an error.
@@ -19,9 +19,9 @@ pub trait Observer: Send + Sync {
 }
 
 /// The person or program that runs an import.
-pub trait Operator {
+pub trait ImportOperator {
     /// Displays the import's progress. It is called often, so an implementation may skip updates.
-    fn show(&mut self, progress: &Progress);
+    fn show(&mut self, progress: &ImportPhase);
 
     /// Whether the operator has asked for the next step since the last call: first to pause the source's writes, then to end the import.
     fn wants_next_step(&mut self) -> bool;
@@ -29,7 +29,7 @@ pub trait Operator {
 
 /// The current phase of an import.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Progress {
+pub enum ImportPhase {
     /// The source prepares its RDB.
     Waiting,
     /// The import is resuming from the checkpoint of an interrupted run, so it neither deletes existing keys nor loads an RDB.
@@ -92,7 +92,7 @@ pub struct ReplicationProgress {
 
 /// The result of an import.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Summary {
+pub struct ImportSummary {
     /// Keys that were loaded.
     pub keys: u64,
     /// Keys that were left out, because they had expired or were empty.

@@ -5,31 +5,31 @@ use std::path::Path;
 
 use anyhow::{Context, ensure};
 
-use crate::applier::Applier;
+use crate::applier::TransactionApplier;
 use crate::changes::ChangeDecoder;
 use crate::checkpoint::check_not_cut_over;
 use crate::connection::Connection;
-use crate::deadlines::{DeadlinePostponer, PostponedScope};
+use crate::deadlines::{DeadlinePostponer, PostponedExpiryKinds};
 use crate::expiry::restore_postponed_expiries;
-use crate::files::{InputFile, missing_manifest, open_input_files};
+use crate::files::{InputFile, missing_aof_manifest_path, open_input_files};
 use crate::missing::AOF_UNSUPPORTED_ERROR;
 use crate::options::{ExistingDataPolicy, Options};
 use crate::preflight::warn_of_eviction;
-use crate::progress::{Operator, Progress, RdbLoadProgress, Summary};
-use crate::snapshot::{READ_BYTES, load};
-use crate::translate::translate;
+use crate::progress::{ImportOperator, ImportPhase, ImportSummary, RdbLoadProgress};
+use crate::snapshot::{READ_CHUNK_BYTES, load_rdb_snapshot};
+use crate::translate::translate_replicated_command;
 
 /// Imports the RDB or append-only data at `path`, which may be a single file, an AOF manifest or a directory.
-pub(crate) fn import(
+pub(crate) fn import_files(
     options: &Options,
     path: &Path,
-    applier: &mut Applier,
+    applier: &mut TransactionApplier,
     deadlines: &DeadlinePostponer,
-    operator: &mut dyn Operator,
-) -> anyhow::Result<Summary> {
+    operator: &mut dyn ImportOperator,
+) -> anyhow::Result<ImportSummary> {
     let (mut parts, report) = (open_input_files(path)?, applier.report().clone());
     for part in parts.iter_mut().filter(|_| options.existing == ExistingDataPolicy::Prefer) {
-        ensure!(!part.expects_commands()?, AOF_UNSUPPORTED_ERROR);
+        ensure!(!part.is_aof_or_aof_preamble()?, AOF_UNSUPPORTED_ERROR);
     }
     let has_commands = parts.iter().any(|part| part.may_have_commands);
     for newer in ["appendonlydir", "appendonly.aof"].map(|name| path.with_file_name(name)) {
@@ -38,7 +38,7 @@ pub(crate) fn import(
                 .print_message(&format!("not copied: {}, which may have later writes than this file", newer.display()));
         }
     }
-    if let Some(manifest) = missing_manifest(path) {
+    if let Some(manifest) = missing_aof_manifest_path(path) {
         let lack = if parts.len() == 1 { "no increment is beside this base" } else { "there may be more increments" };
         report.print_message(&format!(
             "warning: {} is missing, and {lack}: later writes are not copied",
@@ -50,7 +50,7 @@ pub(crate) fn import(
     check_not_cut_over(applier.checkpoint_state())?;
     applier.begin_import(options)?;
     if was_interrupted && applier.keeps_existing_keys() {
-        deadlines.set_postponed_scope(PostponedScope::KeysAndFields);
+        deadlines.set_postponed_scope(PostponedExpiryKinds::KeysAndFields);
     }
     // Postpone expiry times if AOF commands follow: one of them may extend a TTL that has run out by now.
     deadlines.set_postponing(has_commands && !applier.adds_only_missing_keys());
@@ -65,7 +65,7 @@ pub(crate) fn import(
         replayed.with_context(|| part.path.display().to_string())?;
     }
     restore_postponed_expiries(&options.target, deadlines.postponed_scope(), applier, operator)?;
-    Ok(Summary { keys: progress.keys, refused: report.refused_commands(), ..Summary::default() })
+    Ok(ImportSummary { keys: progress.keys, refused: report.refused_commands(), ..ImportSummary::default() })
 }
 
 /// Imports one file.
@@ -73,13 +73,14 @@ fn import_file(
     part: &mut InputFile,
     progress: &mut RdbLoadProgress,
     options: &Options,
-    applier: &mut Applier,
+    applier: &mut TransactionApplier,
     deadlines: &DeadlinePostponer,
-    operator: &mut dyn Operator,
+    operator: &mut dyn ImportOperator,
 ) -> anyhow::Result<()> {
     let (start, mut rest) = (progress.bytes, Vec::new());
     if part.has_rdb {
-        let loaded = load(&mut part.content, progress, options, applier, deadlines, operator, &mut |_| Ok(()))?;
+        let loaded =
+            load_rdb_snapshot(&mut part.content, progress, options, applier, deadlines, operator, &mut |_| Ok(()))?;
         if let Some(indexes) = loaded.unread_indexes {
             indexes.report_not_copied(applier);
         }
@@ -94,7 +95,7 @@ fn import_file(
     }
     let mut changes = ChangeDecoder::new(progress.bytes - start - rest.len() as u64, 0, applier.string_bytes_max());
     changes.feed(&rest);
-    let (mut chunk, lost_replies) = (vec![0; READ_BYTES], applier.report().lost_replies());
+    let (mut chunk, lost_replies) = (vec![0; READ_CHUNK_BYTES], applier.report().lost_replies());
     loop {
         while let Some(mut change) = changes.next()? {
             ensure!(
@@ -103,7 +104,7 @@ fn import_file(
             );
             applier.report().assign_change_number(&mut change.commands);
             for command in change.commands {
-                translate(command, deadlines, applier)
+                translate_replicated_command(command, deadlines, applier)
                     .into_iter()
                     .try_for_each(|command| applier.queue_command(command))?;
             }
@@ -115,7 +116,7 @@ fn import_file(
         }
         changes.feed(&chunk[..read]);
         progress.bytes += read as u64;
-        operator.show(&Progress::Loading(*progress));
+        operator.show(&ImportPhase::Loading(*progress));
     }
     applier.flush()?;
     ensure!(
@@ -131,8 +132,8 @@ fn import_file(
 }
 
 /// Reads the zeros with which some stores fill a dump's last block.
-fn skip_padding(mut padding: impl Read, applier: &Applier) -> anyhow::Result<()> {
-    let mut chunk = vec![0; READ_BYTES];
+fn skip_padding(mut padding: impl Read, applier: &TransactionApplier) -> anyhow::Result<()> {
+    let mut chunk = vec![0; READ_CHUNK_BYTES];
     loop {
         applier.report().check_interrupt()?;
         let count = padding.read(&mut chunk)?;

@@ -1,4 +1,4 @@
-//! [`Report`]: prints refusals, repairs and overwrites as they happen, and counts them for the final summary.
+//! [`ImportReport`]: prints refusals, repairs and overwrites as they happen, and counts them for the final summary.
 
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
@@ -8,9 +8,9 @@ use bytes::Bytes;
 use dstore_transfer::command::{Command, Key, format_key_name};
 
 use crate::connection::Connection;
-use crate::counts::{Counts, SkipReason};
+use crate::counts::{ImportCounters, SkipReason};
 use crate::overwrites::{KeyPreexistence, OverwriteDetector};
-use crate::progress::{CappedListing, Observer, Summary};
+use crate::progress::{CappedListing, ImportEventObserver, ImportSummary};
 
 /// After this many messages of one kind, only one message per [`THROTTLED_LINE_INTERVAL`] is printed.
 const UNTHROTTLED_LINES_MAX: u64 = 1000;
@@ -18,15 +18,15 @@ const THROTTLED_LINE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The messages and counters of an import. All its threads share them through clones of this handle.
 #[derive(Clone)]
-pub(crate) struct Report {
-    observer: Arc<dyn Observer>,
-    state: Arc<Mutex<State>>,
+pub(crate) struct ImportReport {
+    observer: Arc<dyn ImportEventObserver>,
+    state: Arc<Mutex<ReportState>>,
     /// Set if the import may overwrite keys of the cluster.
     overwrites: Arc<OnceLock<OverwriteDetector>>,
 }
 
 #[derive(Default)]
-struct State {
+struct ReportState {
     /// The refused commands that affect only keys. A comparison with the source finds the differences that their refusal has caused.
     repairable: CappedListing,
     /// Refused commands and skipped data that a comparison of keys cannot repair.
@@ -41,8 +41,8 @@ struct State {
     overwritten: CappedListing,
     kept: CappedListing,
     loaded_or_kept: u64,
-    counts: Counts,
-    /// Number of calls of [`Report::record_refused_command`].
+    counts: ImportCounters,
+    /// Number of calls of [`ImportReport::record_refused_command`].
     refusals: u64,
     overwrite_lines: MessageQuota,
     refusal_lines: MessageQuota,
@@ -58,7 +58,7 @@ struct MessageQuota {
 }
 
 impl MessageQuota {
-    fn print_throttled(&mut self, lines_max: u64, observer: &dyn Observer, line: &str) {
+    fn print_throttled(&mut self, lines_max: u64, observer: &dyn ImportEventObserver, line: &str) {
         self.count += 1;
         if self.count <= lines_max {
             observer.tell(line);
@@ -69,12 +69,12 @@ impl MessageQuota {
     }
 }
 
-impl Report {
-    pub(crate) fn new(observer: Arc<dyn Observer>) -> Report {
-        Report { observer, state: Arc::default(), overwrites: Arc::default() }
+impl ImportReport {
+    pub(crate) fn new(observer: Arc<dyn ImportEventObserver>) -> ImportReport {
+        ImportReport { observer, state: Arc::default(), overwrites: Arc::default() }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, ReportState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -106,7 +106,7 @@ impl Report {
         self.print_and_list_refusal(command, why);
     }
 
-    /// Returns the number of refused commands. The count excludes refusals recorded by [`Report::record_refused_key`], because other
+    /// Returns the number of refused commands. The count excludes refusals recorded by [`ImportReport::record_refused_key`], because other
     /// threads may add those at any time.
     pub(crate) fn refused_command_count(&self) -> u64 {
         self.state().refusals
@@ -164,20 +164,20 @@ impl Report {
     }
 
     /// Reports data other than keys and commands, such as a search index, that was not copied.
-    pub(crate) fn note_not_copied(&self, line: &str) {
+    pub(crate) fn report_uncopied_data(&self, line: &str) {
         let mut state = self.state();
         state.refusal_lines.print_throttled(UNTHROTTLED_LINES_MAX, &*self.observer, &format!("refused: {line}"));
         state.lost.push(line.to_owned());
     }
 
     /// The number of refused commands whose effects neither recopying keys nor resuming the import can restore.
-    pub(crate) fn unrepairable_count(&self) -> u64 {
+    pub(crate) fn unrepairable_command_count(&self) -> u64 {
         let state = self.state();
         state.lost.count - state.lost_libraries
     }
 
     /// Restores the count of unrepairable commands from the checkpoint of an interrupted import.
-    pub(crate) fn restore_unrepairable_count(&self, count: u64) {
+    pub(crate) fn resume_unrepairable_command_count(&self, count: u64) {
         if count > 0 {
             self.print_message(&format!(
                 "refused: {count} commands before the interruption, which no repair makes up for"
@@ -224,15 +224,15 @@ impl Report {
     }
 
     /// For each key that the import writes for the first time in `commands`, checks whether the cluster already has the key. Call this
-    /// before sending the commands, and pass the result to [`Report::record_overwritten_keys`].
+    /// before sending the commands, and pass the result to [`ImportReport::record_overwritten_keys`].
     pub(crate) fn probe_preexisting_keys(
         &self,
         commands: &[Command],
         cluster: &mut Connection,
     ) -> anyhow::Result<KeyPreexistence> {
-        self.overwrites
-            .get()
-            .map_or(Ok(KeyPreexistence::new()), |overwrites| overwrites.check_first_writes(commands, cluster))
+        self.overwrites.get().map_or(Ok(KeyPreexistence::new()), |overwrites| {
+            overwrites.probe_keys_before_first_write(commands, cluster)
+        })
     }
 
     /// Notes the keys of the cluster that a command has overwritten.
@@ -256,7 +256,7 @@ impl Report {
 
     /// Records that a key was not imported because it already exists in the cluster. `is_repeated` means that the command was a retry. Such
     /// a key is counted separately, since the first attempt may have created it.
-    pub(crate) fn note_kept_key(&self, key: &Key, is_repeated: bool) {
+    pub(crate) fn record_kept_existing_key(&self, key: &Key, is_repeated: bool) {
         if is_repeated {
             self.state().loaded_or_kept += 1;
         } else {
@@ -266,11 +266,11 @@ impl Report {
 
     /// Returns `summary` with this report's counters filled in. Reduces `summary.keys` from the keys read to the keys loaded, by
     /// subtracting those that were skipped or already existed in the cluster.
-    pub(crate) fn complete_summary(&self, summary: Summary) -> Summary {
-        let State { overwritten, kept, loaded_or_kept, counts, .. } = &*self.state();
-        let summary = counts.adjust_summary(summary);
+    pub(crate) fn add_counters_to_summary(&self, summary: ImportSummary) -> ImportSummary {
+        let ReportState { overwritten, kept, loaded_or_kept, counts, .. } = &*self.state();
+        let summary = counts.apply_counts_to_summary(summary);
         let keys = summary.keys.saturating_sub(kept.count + loaded_or_kept);
-        Summary {
+        ImportSummary {
             keys,
             overwritten: overwritten.clone(),
             kept: kept.clone(),

@@ -9,17 +9,17 @@ use bytes::Bytes;
 use dstore_rdb::{Entry, Event, FileReader};
 use dstore_transfer::command::{Command, Key};
 
-use crate::applier::Applier;
+use crate::applier::TransactionApplier;
 use crate::counts::SkipReason;
 use crate::deadlines::DeadlinePostponer;
-use crate::indexes::{self, UndecodedIndexes};
-use crate::load::{COMMAND_BYTES_MAX, Loader};
+use crate::indexes::{self, UndecodableSearchIndexes};
+use crate::load::{COMMAND_BYTES_MAX, ParallelKeyLoader};
 use crate::missing;
 use crate::options::{Options, Source};
-use crate::progress::{Operator, Progress, RdbLoadProgress};
+use crate::progress::{ImportOperator, ImportPhase, RdbLoadProgress};
 use crate::value::{PendingRdbValue, RdbFeeder};
 
-pub(crate) const READ_BYTES: usize = 256 << 10;
+pub(crate) const READ_CHUNK_BYTES: usize = 256 << 10;
 /// Time between two checks that no other import has taken over.
 const CHECKPOINT_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -29,32 +29,32 @@ pub(crate) struct LoadedRdb {
     pub(crate) rest: Vec<u8>,
     /// The database that is selected at the start of the replication stream after the RDB.
     pub(crate) database: u64,
-    pub(crate) unread_indexes: Option<UndecodedIndexes>,
+    pub(crate) unread_indexes: Option<UndecodableSearchIndexes>,
 }
 
 /// Loads the RDB at the start of `source`, and adds its keys and bytes to `progress`. Passes each key to `note`.
-pub(crate) fn load(
+pub(crate) fn load_rdb_snapshot(
     source: &mut dyn Read,
     progress: &mut RdbLoadProgress,
     options: &Options,
-    applier: &mut Applier,
+    applier: &mut TransactionApplier,
     deadlines: &DeadlinePostponer,
-    operator: &mut dyn Operator,
+    operator: &mut dyn ImportOperator,
     note: &mut dyn FnMut(&Key) -> anyhow::Result<()>,
 ) -> anyhow::Result<LoadedRdb> {
     let report = applier.report().clone();
-    let mut loader = Loader::new(&options.target, options.connections, &report)?;
+    let mut loader = ParallelKeyLoader::new(&options.target, options.connections, &report)?;
     let mut reader = FileReader::new(applier.string_bytes_max());
     reader.keep_values();
     reader.keep_module_data();
-    let (mut chunk, keys) = (vec![0; READ_BYTES], Cell::new(progress.keys));
+    let (mut chunk, keys) = (vec![0; READ_CHUNK_BYTES], Cell::new(progress.keys));
     let mut feed = |reader: &mut FileReader| {
         report.check_interrupt()?;
         let count = source.read(&mut chunk)?;
         ensure!(count > 0, "the RDB is cut off: its last bytes are missing");
         reader.feed(&chunk[..count]);
         (progress.bytes, progress.keys) = (progress.bytes + count as u64, keys.get());
-        operator.show(&Progress::Loading(*progress));
+        operator.show(&ImportPhase::Loading(*progress));
         Ok(())
     };
     let (mut version, mut database, mut stream_database) = (0, 0, 0);
@@ -94,23 +94,25 @@ pub(crate) fn load(
         }
     }
     progress.keys = keys.get();
-    operator.show(&Progress::Loading(*progress));
+    operator.show(&ImportPhase::Loading(*progress));
     loader.finish()?;
     Ok(LoadedRdb { rest: reader.rest().to_vec(), database: stream_database, unread_indexes })
 }
 
-/// Copies one key, and reports it if it is skipped or refused. Small values go to the `Loader`, which does its own reporting.
+/// Copies one key, and reports it if it is skipped or refused. Small values go to the `ParallelKeyLoader`, which does its own reporting.
 fn load_key(
     value @ PendingRdbValue { key, deadline_ms, deadlines, .. }: &PendingRdbValue<'_>,
     reader: &mut FileReader,
     feed: &mut RdbFeeder<'_>,
-    (applier, loader): (&mut Applier, &mut Loader),
+    (applier, loader): (&mut TransactionApplier, &mut ParallelKeyLoader),
     options: &Options,
 ) -> anyhow::Result<()> {
     let (refusals, empty_keys) = (applier.report().refused_command_count(), applier.report().empty_key_count());
     let copied = match applier.adds_only_missing_keys() {
         true => missing::copy_value_if_absent(value, reader, feed, applier, &options.target),
-        false => applier.write_key_or_clean_up(key, |applier| value.copy(reader, feed, applier)),
+        false => {
+            applier.write_key_or_clean_up(key, |applier| value.build_restore_or_stream_value(reader, feed, applier))
+        }
     };
     match copied.with_context(|| format!("the key {key}"))? {
         Some(command) if command.memory_bytes() <= COMMAND_BYTES_MAX.min(applier.value_bytes_max()) => {
@@ -123,14 +125,14 @@ fn load_key(
     if applier.report().refused_command_count() > refusals {
         applier.report().record_skipped_key(SkipReason::Refused);
     } else if !applier.adds_only_missing_keys()
-        && deadline_ms.is_some_and(|ms| loader.is_deadline_past(deadlines.map_key_deadline(ms)))
+        && deadline_ms.is_some_and(|ms| loader.is_deadline_past(deadlines.key_deadline_to_write(ms)))
     {
         applier.report().record_skipped_key(SkipReason::Expired);
     }
     Ok(())
 }
 
-fn load_library(code: &[u8], applier: &mut Applier) -> anyhow::Result<()> {
+fn load_library(code: &[u8], applier: &mut TransactionApplier) -> anyhow::Result<()> {
     let args: &[&[u8]] = if applier.adds_only_missing_keys() {
         &[b"FUNCTION", b"LOAD", code]
     } else {
@@ -140,7 +142,12 @@ fn load_library(code: &[u8], applier: &mut Applier) -> anyhow::Result<()> {
 }
 
 /// Handles an AUX field of an RDB: loads a script, or warns of a slot migration.
-fn handle_aux_field(name: Entry<'_>, value: Entry<'_>, options: &Options, applier: &mut Applier) -> anyhow::Result<()> {
+fn handle_aux_field(
+    name: Entry<'_>,
+    value: Entry<'_>,
+    options: &Options,
+    applier: &mut TransactionApplier,
+) -> anyhow::Result<()> {
     // Redis describes its migration as `id:from:to:import:state:slots`.
     let is_importing = |task: &str| task.contains(":import:") && !task.contains(":completed:");
     let has_foreign_keys = name.is(b"slot-import")

@@ -1,4 +1,4 @@
-//! Connects to the source of an import. [`Server`] describes the source, and a replication link writes everything that the source sends to
+//! Connects to the source of an import. [`SourceServer`] describes the source, and a replication link writes everything that the source sends to
 //! a queue on disk.
 //!
 //! ```text
@@ -29,7 +29,7 @@ use dstore_resp::encode_request;
 
 use crate::client::{Client, Dial, Login, Stream};
 use crate::endpoint::Endpoint;
-use crate::spool::{Reader, Writer, create_spool};
+use crate::spool::{SpoolReader, SpoolWriter, create_spool};
 
 /// Maximum time for connecting and for a reply.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -41,7 +41,7 @@ const PROGRESS_ACK_INTERVAL: Duration = Duration::from_millis(100);
 const READ_TIMEOUT: Duration = Duration::from_millis(200);
 /// How long reconnecting is tried after a link is lost.
 const RECONNECT_TIMEOUT: Duration = Duration::from_secs(300);
-const READ_BYTES: usize = 256 << 10;
+const READ_CHUNK_BYTES: usize = 256 << 10;
 /// The maximum size of a reply from the source, chosen to fit a SCAN page of the longest keys. Values are read in pieces, so this does not
 /// limit their size.
 const REPLY_BYTES_MAX: usize = 64 << 20;
@@ -57,7 +57,7 @@ const REPLCONF_DISKLESS: &[[&str; 2]] = &[["capa", "psync2"], ["capa", "eof"], [
 
 /// A Redis or Valkey server.
 #[derive(Clone)]
-pub struct Server {
+pub struct SourceServer {
     /// The server's address, as `host:port`.
     pub address: String,
     /// The credentials for the server.
@@ -68,13 +68,13 @@ pub struct Server {
     pub dial: Dial,
 }
 
-impl Server {
+impl SourceServer {
     /// Reads `redis://[user@]host[:port]`, or `rediss://` for TLS. Connections are plain until `dial` is set to something else.
     ///
     /// # Errors
     ///
     /// The URL is malformed, or has a password or a database. The message names the accepted form.
-    pub fn parse(url: &str) -> anyhow::Result<Server> {
+    pub fn parse(url: &str) -> anyhow::Result<SourceServer> {
         const URL_SYNTAX_ERROR: &str = "a source is written redis://host:port";
         let Endpoint { address, login, has_tls, database } = url.parse().context(URL_SYNTAX_ERROR)?;
         let has_tls = has_tls.context(URL_SYNTAX_ERROR)?;
@@ -86,7 +86,7 @@ impl Server {
         if database.is_some() {
             bail!("{URL_SYNTAX_ERROR}; all its databases are copied");
         }
-        Ok(Server { address, login, has_tls, dial: Arc::new(Client::connect) })
+        Ok(SourceServer { address, login, has_tls, dial: Arc::new(Client::connect) })
     }
 
     /// Opens a connection for commands.
@@ -115,37 +115,37 @@ pub(crate) struct ReplicationPosition {
 /// What a source sends after a PSYNC.
 pub(crate) enum PsyncReply {
     /// A full resynchronization: an RDB, then the commands from `position` on.
-    Snapshot { end: RdbEnd, position: ReplicationPosition },
+    Snapshot { end: RdbTransferEnd, position: ReplicationPosition },
     /// A partial resynchronization: the commands from the requested position. After a failover, `history` is the new replication id.
     Commands { history: Option<String> },
 }
 
 /// Where an RDB ends.
 #[derive(Clone, PartialEq)]
-pub(crate) enum RdbEnd {
+pub(crate) enum RdbTransferEnd {
     /// The RDB ends after this many more bytes.
     After(u64),
     /// The RDB ends with a delimiter, as in diskless replication. The source sends nothing after it until it gets an acknowledgement.
     Delimiter { delimiter: Vec<u8>, last_bytes: Vec<u8> },
 }
 
-impl RdbEnd {
-    const REACHED: RdbEnd = RdbEnd::After(0);
+impl RdbTransferEnd {
+    const REACHED: RdbTransferEnd = RdbTransferEnd::After(0);
 
     /// Tracks the progress towards the end of the RDB as `bytes` arrive. Returns how many of these bytes come after the RDB, and so belong
     /// to the command stream.
-    fn advance_over(&mut self, bytes: &[u8]) -> u64 {
+    fn consume_and_count_trailing(&mut self, bytes: &[u8]) -> u64 {
         match self {
-            RdbEnd::After(left) => {
+            RdbTransferEnd::After(left) => {
                 let of_snapshot = (*left).min(bytes.len() as u64);
                 *left -= of_snapshot;
                 bytes.len() as u64 - of_snapshot
             }
-            RdbEnd::Delimiter { delimiter, last_bytes } => {
+            RdbTransferEnd::Delimiter { delimiter, last_bytes } => {
                 last_bytes.extend_from_slice(&bytes[bytes.len().saturating_sub(RDB_EOF_MARK_BYTES)..]);
                 last_bytes.drain(..last_bytes.len().saturating_sub(RDB_EOF_MARK_BYTES));
                 if last_bytes == delimiter {
-                    *self = RdbEnd::REACHED;
+                    *self = RdbTransferEnd::REACHED;
                 }
                 0
             }
@@ -156,7 +156,7 @@ impl RdbEnd {
 /// A replication link, with the thread that receives its data.
 pub(crate) struct ReplicationLink {
     /// The replication stream: the RDB without its length header, then commands.
-    pub(crate) stream: Reader,
+    pub(crate) stream: SpoolReader,
     shared: Arc<SharedLinkState>,
     thread: Option<JoinHandle<()>>,
 }
@@ -175,7 +175,7 @@ impl ReplicationLink {
     ///
     /// The server is unreachable, or does not allow replicas; or the directory cannot be written to.
     pub(crate) fn open(
-        server: &Server,
+        server: &SourceServer,
         from: Option<&ReplicationPosition>,
         directory: &Path,
     ) -> anyhow::Result<(ReplicationLink, PsyncReply)> {
@@ -187,7 +187,7 @@ impl ReplicationLink {
             (PsyncReply::Snapshot { end, position }, _) => (position.clone(), end.clone()),
             (PsyncReply::Commands { history }, Some(from)) => {
                 let history = history.as_ref().unwrap_or(&from.history).clone();
-                (ReplicationPosition { history, offset: from.offset }, RdbEnd::REACHED)
+                (ReplicationPosition { history, offset: from.offset }, RdbTransferEnd::REACHED)
             }
             (PsyncReply::Commands { .. }, None) => bail!("the source continues a replication that was not begun"),
         };
@@ -232,9 +232,9 @@ impl Drop for ReplicationLink {
 
 /// The link's thread: copies the replication stream to the disk queue, sends acknowledgements, and reconnects.
 struct ReplicationReceiver {
-    server: Server,
+    server: SourceServer,
     connection: BufReader<Box<dyn Stream>>,
-    snapshot_end: RdbEnd,
+    snapshot_end: RdbTransferEnd,
     received: ReplicationPosition,
     acknowledged: u64,
     acknowledged_at: Instant,
@@ -242,10 +242,10 @@ struct ReplicationReceiver {
 }
 
 impl ReplicationReceiver {
-    fn run(mut self, mut writer: Writer) {
+    fn run(mut self, mut writer: SpoolWriter) {
         let why = loop {
             let Err(lost) = self.receive(&mut writer) else { break "stopped".to_owned() };
-            if self.snapshot_end != RdbEnd::REACHED || lost.is::<SpoolWriteError>() {
+            if self.snapshot_end != RdbTransferEnd::REACHED || lost.is::<SpoolWriteError>() {
                 break format!("{lost:#}");
             }
             if let Err(error) = self.reconnect() {
@@ -257,13 +257,13 @@ impl ReplicationReceiver {
 
     /// Copies the replication stream to the disk queue and sends acknowledgements, until the `ReplicationLink` value is dropped. Fails if
     /// the connection is lost or the queue cannot be written.
-    fn receive(&mut self, writer: &mut Writer) -> anyhow::Result<()> {
-        let mut chunk = vec![0; READ_BYTES];
+    fn receive(&mut self, writer: &mut SpoolWriter) -> anyhow::Result<()> {
+        let mut chunk = vec![0; READ_CHUNK_BYTES];
         self.connection.get_ref().set_read_timeout(READ_TIMEOUT)?;
         while !self.shared.is_over.load(Ordering::Relaxed) {
             let applied = self.shared.applied.load(Ordering::Relaxed);
             let interval = if applied > self.acknowledged { PROGRESS_ACK_INTERVAL } else { ACK_INTERVAL };
-            if self.acknowledged_at.elapsed() >= interval && matches!(self.snapshot_end, RdbEnd::After(_)) {
+            if self.acknowledged_at.elapsed() >= interval && matches!(self.snapshot_end, RdbTransferEnd::After(_)) {
                 (self.acknowledged, self.acknowledged_at) = (applied, Instant::now());
                 let mut ack = Vec::new();
                 encode_request(&["REPLCONF", "ACK", &applied.to_string()], &mut ack);
@@ -273,7 +273,7 @@ impl ReplicationReceiver {
                 Ok(0) => bail!("the source has closed the link"),
                 Ok(count) => {
                     writer.write(&chunk[..count]).map_err(SpoolWriteError)?;
-                    self.received.offset += self.snapshot_end.advance_over(&chunk[..count]);
+                    self.received.offset += self.snapshot_end.consume_and_count_trailing(&chunk[..count]);
                 }
                 Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => {}
                 Err(error) => return Err(error).context("the link to the source was lost"),
@@ -323,13 +323,13 @@ impl std::fmt::Display for SpoolWriteError {
 /// Connects to `server` as a replica, using REPLCONF and PSYNC. The next byte on the returned connection starts the RDB or, after a partial
 /// resynchronization, the command stream.
 fn psync_handshake(
-    server: &Server,
+    server: &SourceServer,
     from: Option<&ReplicationPosition>,
     options: &[[&str; 2]],
 ) -> anyhow::Result<(BufReader<Box<dyn Stream>>, PsyncReply)> {
     let context = || format!("the source {}", server.address);
     let stream = server.connect()?.into_stream()?;
-    let mut connection = BufReader::with_capacity(READ_BYTES, stream);
+    let mut connection = BufReader::with_capacity(READ_CHUNK_BYTES, stream);
     // Error replies are ignored: a source rejects the options that it does not know.
     for [name, value] in options {
         call_handshake_command(&mut connection, &["REPLCONF", name, value]).with_context(context)?;
@@ -355,8 +355,8 @@ fn psync_handshake(
     };
     let announced = read_nonempty_line(&mut connection).with_context(context)?;
     let end = match announced.strip_prefix("$EOF:").filter(|delimiter| delimiter.len() == RDB_EOF_MARK_BYTES) {
-        Some(delimiter) => Some(RdbEnd::Delimiter { delimiter: delimiter.into(), last_bytes: Vec::new() }),
-        None => announced.strip_prefix('$').and_then(|bytes| bytes.parse().ok()).map(RdbEnd::After),
+        Some(delimiter) => Some(RdbTransferEnd::Delimiter { delimiter: delimiter.into(), last_bytes: Vec::new() }),
+        None => announced.strip_prefix('$').and_then(|bytes| bytes.parse().ok()).map(RdbTransferEnd::After),
     };
     let end = end.with_context(|| format!("the source announced `{announced}` instead of an RDB"))?;
     Ok((connection, PsyncReply::Snapshot { end, position }))
@@ -389,7 +389,7 @@ mod tests {
 
     #[test]
     fn sources_are_read_from_urls() {
-        let read = |url| Server::parse(url).map(|server| (server.login.user, server.address));
+        let read = |url| SourceServer::parse(url).map(|server| (server.login.user, server.address));
         assert_eq!(read("redis://cache").unwrap(), (None, "cache:6379".to_owned()));
         assert_eq!(read("valkey://me@10.0.0.1:7000/").unwrap(), (Some("me".to_owned()), "10.0.0.1:7000".to_owned()));
         assert_eq!(read("redis://[::1]:7000").unwrap().1, "[::1]:7000");

@@ -12,16 +12,16 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// The size of each file of the disk queue. A file's disk space is freed once the reader has read the whole file.
-const FILE_BYTES: u64 = 64 << 20;
+const BYTES_PER_SPOOL_FILE: u64 = 64 << 20;
 
 #[derive(Debug)]
 struct SharedSpool {
-    state: Mutex<State>,
+    state: Mutex<SpoolState>,
     changed: Condvar,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct SpoolState {
     /// The files that the reader has not opened yet.
     files: VecDeque<Arc<File>>,
     /// The total number of bytes written to the queue. The reader's position never exceeds this number.
@@ -32,7 +32,7 @@ struct State {
 
 /// The writing end of the disk queue.
 #[derive(Debug)]
-pub(crate) struct Writer {
+pub(crate) struct SpoolWriter {
     shared: Arc<SharedSpool>,
     directory: PathBuf,
     file: Arc<File>,
@@ -41,7 +41,7 @@ pub(crate) struct Writer {
 
 /// The reading end of the disk queue. A read blocks until data is available.
 #[derive(Debug)]
-pub(crate) struct Reader {
+pub(crate) struct SpoolReader {
     shared: Arc<SharedSpool>,
     file: Option<Arc<File>>,
     at: u64,
@@ -52,15 +52,15 @@ pub(crate) struct Reader {
 /// # Errors
 ///
 /// The directory cannot be written to.
-pub(crate) fn create_spool(directory: &Path) -> io::Result<(Writer, Reader)> {
+pub(crate) fn create_spool(directory: &Path) -> io::Result<(SpoolWriter, SpoolReader)> {
     let shared = Arc::new(SharedSpool { state: Mutex::default(), changed: Condvar::new() });
     let file = shared.add_file(directory)?;
-    let writer = Writer { shared: shared.clone(), directory: directory.to_owned(), file, at: 0 };
-    Ok((writer, Reader { shared, file: None, at: 0 }))
+    let writer = SpoolWriter { shared: shared.clone(), directory: directory.to_owned(), file, at: 0 };
+    Ok((writer, SpoolReader { shared, file: None, at: 0 }))
 }
 
 impl SharedSpool {
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, SpoolState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -72,14 +72,14 @@ impl SharedSpool {
     }
 }
 
-impl Writer {
+impl SpoolWriter {
     /// Appends bytes.
     pub(crate) fn write(&mut self, mut bytes: &[u8]) -> io::Result<()> {
         while !bytes.is_empty() {
-            if self.at > 0 && self.at.is_multiple_of(FILE_BYTES) {
+            if self.at > 0 && self.at.is_multiple_of(BYTES_PER_SPOOL_FILE) {
                 self.file = self.shared.add_file(&self.directory)?;
             }
-            let left = FILE_BYTES - self.at % FILE_BYTES;
+            let left = BYTES_PER_SPOOL_FILE - self.at % BYTES_PER_SPOOL_FILE;
             let (now, later) = bytes.split_at(bytes.len().min(left as usize));
             (&*self.file).write_all(now)?;
             self.at += now.len() as u64;
@@ -97,7 +97,7 @@ impl Writer {
     }
 }
 
-impl Reader {
+impl SpoolReader {
     /// Bytes that wait to be read.
     pub(crate) fn unread_bytes(&self) -> u64 {
         self.shared.state().written - self.at
@@ -109,7 +109,7 @@ impl Reader {
     ///
     /// The queue has ended, and everything was read.
     pub(crate) fn wait_for_data(&self, patience: Duration) -> io::Result<bool> {
-        let idle = |state: &mut State| state.written == self.at && state.end.is_none();
+        let idle = |state: &mut SpoolState| state.written == self.at && state.end.is_none();
         let (state, _) = self
             .shared
             .changed
@@ -122,21 +122,21 @@ impl Reader {
     }
 }
 
-impl Read for Reader {
+impl Read for SpoolReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         while !self.wait_for_data(Duration::from_secs(3600))? {}
-        let left = (FILE_BYTES - self.at % FILE_BYTES).min(self.unread_bytes());
+        let left = (BYTES_PER_SPOOL_FILE - self.at % BYTES_PER_SPOOL_FILE).min(self.unread_bytes());
         let wanted = buffer.len().min(usize::try_from(left).unwrap_or(usize::MAX));
         if self.file.is_none() {
             self.file = self.shared.state().files.pop_front();
         }
         let file = self.file.as_ref().ok_or(io::ErrorKind::UnexpectedEof)?;
-        let count = file.read_at(&mut buffer[..wanted], self.at % FILE_BYTES)?;
+        let count = file.read_at(&mut buffer[..wanted], self.at % BYTES_PER_SPOOL_FILE)?;
         if count == 0 && wanted > 0 {
             return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "a file of the queue was cut"));
         }
         self.at += count as u64;
-        if self.at.is_multiple_of(FILE_BYTES) {
+        if self.at.is_multiple_of(BYTES_PER_SPOOL_FILE) {
             self.file = None;
         }
         Ok(count)
@@ -152,7 +152,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let (mut writer, mut reader) = create_spool(directory.path()).unwrap();
         let piece: Vec<u8> = (0..1_000_003_u32).map(|at| at as u8).collect();
-        let pieces = (2 * FILE_BYTES / piece.len() as u64 + 1) as usize;
+        let pieces = (2 * BYTES_PER_SPOOL_FILE / piece.len() as u64 + 1) as usize;
         let written = std::thread::spawn({
             let piece = piece.clone();
             move || {

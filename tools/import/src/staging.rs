@@ -10,7 +10,7 @@ use dstore_resp::Reply;
 use dstore_transfer::command::{Command, Key};
 use dstore_transfer::pieces::CommandSink;
 
-use crate::conditional::{Attempt, transaction};
+use crate::conditional::{ConditionalWriteOutcome, run_watched_transaction};
 use crate::connection::Connection;
 
 /// A temporary key expires this many seconds after the last write to it.
@@ -40,14 +40,16 @@ pub(crate) struct StagedWrite<'a> {
     /// Whether the temporary key existed after the last transaction.
     exists: bool,
     /// Why the attempt was given up.
-    failure: Option<Attempt>,
+    failure: Option<ConditionalWriteOutcome>,
 }
 
 /// Returns a refusal if an argument of `command` is longer than `value_bytes_max`. Such a command must not be sent, because the node would
 /// close the connection.
-pub(crate) fn refuse_if_oversized(command: &Command, value_bytes_max: usize) -> Option<Attempt> {
+pub(crate) fn refuse_if_oversized(command: &Command, value_bytes_max: usize) -> Option<ConditionalWriteOutcome> {
     let is_too_long = command.args.iter().any(|arg| arg.len() > value_bytes_max);
-    is_too_long.then(|| Attempt::Refused("a part of it needs nodes with a larger --value-bytes-max".to_owned()))
+    is_too_long.then(|| {
+        ConditionalWriteOutcome::Refused("a part of it needs nodes with a larger --value-bytes-max".to_owned())
+    })
 }
 
 impl<'a> StagedWrite<'a> {
@@ -73,23 +75,23 @@ impl<'a> StagedWrite<'a> {
 
     /// Builds the value under the temporary key with the commands that `pieces` emits, then renames that key to the destination. Returns
     /// `None` if the value ends up empty, for example because all its fields have expired.
-    pub(crate) fn write(
+    pub(crate) fn write_temp_key_and_rename(
         mut self,
         pieces: impl FnOnce(&Key, &mut CommandSink<'_>) -> anyhow::Result<()>,
         value_bytes_max: usize,
-    ) -> anyhow::Result<Option<Attempt>> {
+    ) -> anyhow::Result<Option<ConditionalWriteOutcome>> {
         let temporary = self.temporary.clone();
         let built = pieces(&temporary, &mut |command| match refuse_if_oversized(&command, value_bytes_max) {
-            Some(refusal) => self.give_up(refusal),
+            Some(refusal) => self.abort_with_outcome(refusal),
             None => self.queue_command(command),
         });
         let written = match (built.and_then(|()| self.flush()), self.failure.take()) {
-            (_, Some(refusal @ Attempt::Refused(_))) => Ok(Some(refusal)),
-            (_, Some(_)) => Ok(Some(Attempt::NotExecuted)),
+            (_, Some(refusal @ ConditionalWriteOutcome::Refused(_))) => Ok(Some(refusal)),
+            (_, Some(_)) => Ok(Some(ConditionalWriteOutcome::NotExecuted)),
             (Ok(()), None) if self.exists => self.rename_to_destination().map(Some),
             (built, None) => built.map(|()| None),
         };
-        if !matches!(written, Ok(Some(Attempt::Executed))) {
+        if !matches!(written, Ok(Some(ConditionalWriteOutcome::Executed))) {
             // Best effort: the user may lack permission for the temporary key. If the key stays, it expires.
             let _ = self
                 .cluster
@@ -98,7 +100,7 @@ impl<'a> StagedWrite<'a> {
         written
     }
 
-    fn give_up(&mut self, why: Attempt) -> anyhow::Result<()> {
+    fn abort_with_outcome(&mut self, why: ConditionalWriteOutcome) -> anyhow::Result<()> {
         self.failure = Some(why);
         bail!("the attempt is given up")
     }
@@ -118,20 +120,20 @@ impl<'a> StagedWrite<'a> {
         commands.append(&mut self.queued);
         commands.push(self.temporary.build_command("EXPIRE", &[TEMPORARY_KEY_TTL_S]));
         self.queued_bytes = 0;
-        let replies = match transaction(self.cluster, (&[], &[]), &commands)? {
+        let replies = match run_watched_transaction(self.cluster, (&[], &[]), &commands)? {
             Ok(replies) => replies,
-            Err(why) => return self.give_up(why),
+            Err(why) => return self.abort_with_outcome(why),
         };
         if replies.first() != Some(&Reply::Integer(self.exists.into())) {
-            return self.give_up(Attempt::NotExecuted);
+            return self.abort_with_outcome(ConditionalWriteOutcome::NotExecuted);
         } else if let error @ Some(_) = replies.iter().find(|reply| matches!(reply, Reply::Error(_))) {
-            return self.give_up(Attempt::of(error)?);
+            return self.abort_with_outcome(ConditionalWriteOutcome::from_reply(error)?);
         }
         self.exists = replies.last() == Some(&Reply::Integer(1));
         Ok(())
     }
 
-    fn rename_to_destination(&mut self) -> anyhow::Result<Attempt> {
+    fn rename_to_destination(&mut self) -> anyhow::Result<ConditionalWriteOutcome> {
         let (temporary, name, seen) = (&self.temporary, &self.to.key.name, self.to.seen);
         let deadline = match self.to.deadline_ms {
             Some(ms) => temporary.build_command("PEXPIREAT", &[ms.to_string().as_bytes()]),
@@ -141,13 +143,13 @@ impl<'a> StagedWrite<'a> {
         let commands = [deadline, temporary.build_command(rename, &[name]), temporary.build_command("DEL", &[])];
         // Retry only the rename, which is much faster than a rebuild. It cannot succeed twice, since it removes the temporary key.
         for attempt in 0..RENAME_ATTEMPTS_MAX {
-            let replies = transaction(self.cluster, (&[name][..watched], &[seen][..watched]), &commands)?;
-            match replies.map_or_else(Ok, |replies| Attempt::of(replies.get(1)))? {
-                Attempt::Unknown => {}
-                Attempt::NotExecuted | Attempt::Refused(_) if attempt > 0 => break,
+            let replies = run_watched_transaction(self.cluster, (&[name][..watched], &[seen][..watched]), &commands)?;
+            match replies.map_or_else(Ok, |replies| ConditionalWriteOutcome::from_reply(replies.get(1)))? {
+                ConditionalWriteOutcome::Unknown => {}
+                ConditionalWriteOutcome::NotExecuted | ConditionalWriteOutcome::Refused(_) if attempt > 0 => break,
                 written => return Ok(written),
             }
         }
-        Ok(Attempt::Unknown)
+        Ok(ConditionalWriteOutcome::Unknown)
     }
 }

@@ -6,15 +6,19 @@ use dstore_rdb::{VectorSetReader, seal_payload};
 use dstore_resp::{CommandFlags, Group, resolve};
 use dstore_transfer::command::{Command, equals_any_ignore_case, parse_number};
 
-use crate::applier::Applier;
+use crate::applier::TransactionApplier;
 use crate::deadlines::DeadlinePostponer;
 use crate::definitions;
 
 pub(crate) const DELETES_KEPT_KEYS_ERROR: &str = "it would delete the keys that --existing keep keeps";
 
 /// Rewrites a replicated command into commands for the cluster. A command that cannot be copied is reported as refused, and yields none.
-pub(crate) fn translate(mut command: Command, deadlines: &DeadlinePostponer, applier: &Applier) -> Vec<Command> {
-    if let Some(mut commands) = definitions::translate(&command) {
+pub(crate) fn translate_replicated_command(
+    mut command: Command,
+    deadlines: &DeadlinePostponer,
+    applier: &TransactionApplier,
+) -> Vec<Command> {
+    if let Some(mut commands) = definitions::translate_search_definition(&command) {
         for drop in
             commands.extract_if(.., |command| applier.keeps_existing_keys() && definitions::deletes_documents(command))
         {
@@ -61,7 +65,9 @@ fn rewrite_restore_payload(
             seal_payload(&mut sealed, u16::from_le_bytes([*low, *high]));
             *payload = sealed.into();
         }
-        if let Some(postponed) = deadlines.postpone_in_payload(payload, bytes_max).map_err(|error| error.to_string())? {
+        if let Some(postponed) =
+            deadlines.postpone_dump_field_deadlines(payload, bytes_max).map_err(|error| error.to_string())?
+        {
             *payload = postponed.into();
         }
     }
@@ -69,7 +75,7 @@ fn rewrite_restore_payload(
 }
 
 fn rewrite_command_args(args: &mut Vec<Bytes>, deadlines: &DeadlinePostponer) -> Option<()> {
-    let (of_key, of_field) = (&|ms| deadlines.map_key_deadline(ms), &|ms| deadlines.map_field_deadline(ms));
+    let (of_key, of_field) = (&|ms| deadlines.key_deadline_to_write(ms), &|ms| deadlines.field_deadline_to_write(ms));
     match &args[0].to_ascii_uppercase()[..] {
         b"EXPIRE" | b"PEXPIRE" | b"EXPIREAT" | b"PEXPIREAT" => {
             // Drop NX, XX, GT and LT: the source replicates the command only if its condition has held.
@@ -97,11 +103,11 @@ fn rewrite_command_args(args: &mut Vec<Bytes>, deadlines: &DeadlinePostponer) ->
             Some(())
         }
         b"HEXPIRE" | b"HPEXPIRE" | b"HEXPIREAT" | b"HPEXPIREAT" => {
-            move_fields_last(args, 1)?;
+            move_fields_clause_to_end(args, 1)?;
             rewrite_expiry_time(args, 0, 2, of_field)
         }
         name @ (b"HSETEX" | b"HGETEX") => {
-            let fields_at = move_fields_last(args, if name == b"HSETEX" { 2 } else { 1 })?;
+            let fields_at = move_fields_clause_to_end(args, if name == b"HSETEX" { 2 } else { 1 })?;
             rewrite_expiry_option(&mut args[2..fields_at], of_field)
         }
         b"XADD" | b"XTRIM" => rewrite_stream_options(args),
@@ -140,7 +146,7 @@ fn rewrite_expiry_time(args: &mut [Bytes], unit_at: usize, time_at: usize, choos
 
 /// Moves the `FIELDS n ...` clause to the end of `args`, since Redis also accepts options after that clause. `each` is the number of
 /// arguments per field. Returns the new index of `FIELDS`.
-fn move_fields_last(args: &mut [Bytes], each: usize) -> Option<usize> {
+fn move_fields_clause_to_end(args: &mut [Bytes], each: usize) -> Option<usize> {
     let at = (2..args.len()).find(|at| equals_any_ignore_case(&args[*at], &["FIELDS"]))?;
     let length = 2 + each * parse_number::<u32>(args.get(at + 1)?)? as usize;
     let options = args.len().checked_sub(at + length)?;
@@ -175,14 +181,14 @@ mod tests {
 
     use super::*;
     use crate::deadlines::original_deadline_ms;
-    use crate::progress::Observer;
-    use crate::report::Report;
+    use crate::progress::ImportEventObserver;
+    use crate::report::ImportReport;
     use crate::tests::command;
     use dstore_transfer::command::format_key_name;
 
     struct Nobody;
 
-    impl Observer for Nobody {
+    impl ImportEventObserver for Nobody {
         fn tell(&self, _: &str) {}
 
         fn set_postponing(&self, _: bool) {}
@@ -194,7 +200,7 @@ mod tests {
 
     #[test]
     fn every_form_of_a_deadline_is_postponed_and_nothing_else() {
-        let deadlines = DeadlinePostponer::new(&Report::new(Arc::new(Nobody)));
+        let deadlines = DeadlinePostponer::new(&ImportReport::new(Arc::new(Nobody)));
         deadlines.set_postponing(true);
         // A postponed time is shown with a plus.
         for (line, expected) in [
@@ -230,7 +236,7 @@ mod tests {
             };
             assert_eq!(args.iter().map(word).collect::<Vec<_>>().join(" "), expected);
         }
-        let lookalike = deadlines.map_key_deadline(5);
-        assert_eq!(original_deadline_ms(deadlines.map_key_deadline(lookalike)), None);
+        let lookalike = deadlines.key_deadline_to_write(5);
+        assert_eq!(original_deadline_ms(deadlines.key_deadline_to_write(lookalike)), None);
     }
 }

@@ -58,13 +58,13 @@ impl UnverifiedKeys {
     pub(crate) fn mark_all_unverified(&mut self) {
         self.is_all = true;
         if let Some(moves) = &mut self.moves {
-            moves.mark_suspect(moves.moved_slots().clone());
+            moves.mark_slots_possibly_stale(moves.moved_slots().clone());
         }
     }
 
     /// Whether the import should compare keys now, without waiting for the cutover. Returns true if all keys are unverified, or if the
     /// timer for migrated slots has expired; an expired timer is restarted.
-    pub(crate) fn take_due_comparison(&mut self) -> bool {
-        self.moves.as_mut().is_some_and(SlotMigrations::take_due_comparison) || self.is_all
+    pub(crate) fn claim_key_comparison_if_due(&mut self) -> bool {
+        self.moves.as_mut().is_some_and(SlotMigrations::claim_key_comparison_if_due) || self.is_all
     }
 }

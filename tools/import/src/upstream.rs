@@ -1,20 +1,20 @@
-//! [`Upstream`]: decodes the replication stream of one server into changes, and tracks the position in it.
+//! [`ReplicationUpstream`]: decodes the replication stream of one server into changes, and tracks the position in it.
 
 use std::io::Read;
 use std::time::{Duration, Instant};
 
-use crate::changes::{Change, ChangeDecoder};
+use crate::changes::{ChangeDecoder, SourceChange};
 use crate::checkpoint::ReplicationCursor;
 use crate::moves::is_slot_migration_notice;
 use crate::preflight::SENTINEL_CHANNEL;
-use crate::snapshot::READ_BYTES;
+use crate::snapshot::READ_CHUNK_BYTES;
 use crate::source::ReplicationLink;
 
 /// A Sentinel counts as gone after this time without a hello message. It publishes one every two seconds.
 const SENTINEL_HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The replication stream of one source server, after its RDB is loaded.
-pub(crate) struct Upstream {
+pub(crate) struct ReplicationUpstream {
     /// The server's node id in a Redis Cluster; empty for a single server.
     pub(crate) id: String,
     link: ReplicationLink,
@@ -25,8 +25,8 @@ pub(crate) struct Upstream {
     sentinel_heard_at: Option<Instant>,
 }
 
-impl Upstream {
-    /// Creates an `Upstream` that decodes the replication stream from `cursor` on. `received` holds the bytes after `cursor` that the
+impl ReplicationUpstream {
+    /// Creates an `ReplicationUpstream` that decodes the replication stream from `cursor` on. `received` holds the bytes after `cursor` that the
     /// caller has already read from the link.
     pub(crate) fn new(
         id: String,
@@ -34,10 +34,10 @@ impl Upstream {
         cursor: ReplicationCursor,
         received: &[u8],
         string_bytes_max: usize,
-    ) -> Upstream {
+    ) -> ReplicationUpstream {
         let mut changes = ChangeDecoder::new(cursor.position.offset, cursor.database, string_bytes_max);
         changes.feed(received);
-        Upstream { id, link, changes, cursor, heard_at: Instant::now(), sentinel_heard_at: None }
+        ReplicationUpstream { id, link, changes, cursor, heard_at: Instant::now(), sentinel_heard_at: None }
     }
 
     pub(crate) fn cursor(&self) -> ReplicationCursor {
@@ -71,7 +71,7 @@ impl Upstream {
     }
 
     /// Tells the server that the cluster has all changes up to the cursor.
-    pub(crate) fn acknowledge(&self) {
+    pub(crate) fn acknowledge_applied_offset(&self) {
         self.link.acknowledge_offset(self.cursor.position.offset);
     }
 
@@ -80,7 +80,7 @@ impl Upstream {
         if !self.link.stream.wait_for_data(patience)? {
             return Ok(0);
         }
-        let mut chunk = vec![0; self.unread_bytes().min(READ_BYTES as u64) as usize];
+        let mut chunk = vec![0; self.unread_bytes().min(READ_CHUNK_BYTES as u64) as usize];
         let count = self.link.stream.read(&mut chunk)?;
         self.changes.feed(&chunk[..count]);
         self.heard_at = Instant::now();
@@ -88,7 +88,7 @@ impl Upstream {
     }
 
     /// Decodes the next change. Skips messages between Sentinels, and between the nodes of a Redis Cluster.
-    pub(crate) fn next(&mut self) -> anyhow::Result<Option<Change>> {
+    pub(crate) fn next(&mut self) -> anyhow::Result<Option<SourceChange>> {
         while let Some(mut change) = self.changes.next()? {
             (self.cursor.position.offset, self.cursor.database) = (change.end, change.database);
             change.commands.retain(|command| !is_slot_migration_notice(command));

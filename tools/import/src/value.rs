@@ -7,9 +7,9 @@ use dstore_rdb::{Element, Event, FileReader, Kind, ModuleName, RdbError, StreamP
 use dstore_transfer::command::{Command, Key};
 use dstore_transfer::module_value;
 use dstore_transfer::pieces::CommandBuilder;
-use dstore_transfer::types::vector_set::{Batch, VectorSetDecoder};
+use dstore_transfer::types::vector_set::{VectorElementBatch, VectorSetDecoder};
 
-use crate::applier::{Applier, CHECKPOINT_KEY};
+use crate::applier::{CHECKPOINT_KEY, TransactionApplier};
 use crate::counts::SkipReason;
 use crate::deadlines::DeadlinePostponer;
 
@@ -24,7 +24,7 @@ pub(crate) type RdbFeeder<'a> = dyn FnMut(&mut FileReader) -> anyhow::Result<()>
 /// A sink for the commands that build a large value.
 pub(crate) trait LargeValueSink {
     /// The import's writer to the cluster, which also holds the cluster's size limits and the `Report`.
-    fn applier(&self) -> &Applier;
+    fn applier(&self) -> &TransactionApplier;
 
     /// Takes the next command. Its first argument is the key.
     fn put(&mut self, command: Command) -> anyhow::Result<()>;
@@ -33,13 +33,13 @@ pub(crate) trait LargeValueSink {
     fn refuse(&mut self, key: &Key, why: &str);
 }
 
-impl LargeValueSink for Applier {
-    fn applier(&self) -> &Applier {
+impl LargeValueSink for TransactionApplier {
+    fn applier(&self) -> &TransactionApplier {
         self
     }
 
     fn put(&mut self, command: Command) -> anyhow::Result<()> {
-        Applier::queue_command(self, command)
+        TransactionApplier::queue_command(self, command)
     }
 
     fn refuse(&mut self, key: &Key, why: &str) {
@@ -61,18 +61,20 @@ pub(crate) struct PendingRdbValue<'a> {
 impl PendingRdbValue<'_> {
     /// Reads the value from `reader`, which must be set to retain the value's raw bytes. For a small value, returns a RESTORE command. For
     /// a large value, sends the commands that build it to `output` instead.
-    pub(crate) fn copy(
+    pub(crate) fn build_restore_or_stream_value(
         &self,
         reader: &mut FileReader,
         feed: &mut RdbFeeder<'_>,
         output: &mut dyn LargeValueSink,
     ) -> anyhow::Result<Option<Command>> {
         let is_mark = self.key.database == 0 && self.key.name == CHECKPOINT_KEY;
-        if !is_mark && module_value::matches_prefix(reader.value_bytes(), output.applier().string_bytes_max()) {
+        if !is_mark
+            && module_value::is_decodable_value_prefix(reader.value_bytes(), output.applier().string_bytes_max())
+        {
             return self.copy_module_value(reader, feed, output);
         }
         if is_mark || self.kind == Kind::Module {
-            return self.skip("the import uses this key itself".to_owned(), reader, feed, output);
+            return self.skip_value_and_report("the import uses this key itself".to_owned(), reader, feed, output);
         }
         let large_bytes = LARGE_VALUE_BYTES_MIN.min(output.applier().value_bytes_max() / 2);
         let (mut bytes, mut large, mut is_set) = (0, None, false);
@@ -111,7 +113,10 @@ impl PendingRdbValue<'_> {
     fn set_deadline(&self, output: &mut dyn LargeValueSink) -> anyhow::Result<()> {
         let Some(deadline_ms) = self.deadline_ms else { return Ok(()) };
         output.put(
-            self.key.build_command("PEXPIREAT", &[self.deadlines.map_key_deadline(deadline_ms).to_string().as_bytes()]),
+            self.key.build_command(
+                "PEXPIREAT",
+                &[self.deadlines.key_deadline_to_write(deadline_ms).to_string().as_bytes()],
+            ),
         )
     }
 
@@ -129,8 +134,11 @@ impl PendingRdbValue<'_> {
                     if VectorSetReader::recognizes(reader.value_bytes()) {
                         return self.copy_vector_set(reader, feed, output);
                     }
-                    if !module_value::matches_prefix(reader.value_bytes(), output.applier().string_bytes_max()) {
-                        return self.skip(why, reader, feed, output);
+                    if !module_value::is_decodable_value_prefix(
+                        reader.value_bytes(),
+                        output.applier().string_bytes_max(),
+                    ) {
+                        return self.skip_value_and_report(why, reader, feed, output);
                     }
                     feed(reader)?;
                 }
@@ -172,9 +180,19 @@ impl PendingRdbValue<'_> {
                     elements.feed(reader.value_bytes());
                     continue;
                 }
-                Err(_) => return self.skip(unsupported_module_message(ModuleName::VECTOR_SET), reader, feed, output),
+                Err(_) => {
+                    return self.skip_value_and_report(
+                        unsupported_module_message(ModuleName::VECTOR_SET),
+                        reader,
+                        feed,
+                        output,
+                    );
+                }
             };
-            match batch.get_or_insert_with(|| Batch::new(header, output.applier().value_bytes_max())).add(element) {
+            match batch
+                .get_or_insert_with(|| VectorElementBatch::new(header, output.applier().value_bytes_max()))
+                .add(element)
+            {
                 Some(payload) if is_created => output.put(self.key.build_command("KV.VRESTORE", &[&payload]))?,
                 Some(payload) => {
                     // Delete first, so that a failed RESTORE leaves no old set to append to.
@@ -185,7 +203,7 @@ impl PendingRdbValue<'_> {
                 None => {}
             }
         }
-        let Some(payload) = batch.as_mut().map(Batch::take_payload) else { return Ok(None) };
+        let Some(payload) = batch.as_mut().map(VectorElementBatch::take_payload) else { return Ok(None) };
         if !is_created {
             return Ok(Some(self.restore_command_for_payload(payload)));
         }
@@ -196,13 +214,15 @@ impl PendingRdbValue<'_> {
     /// Builds the RESTORE command for an RDB-encoded value.
     fn restore_command_for_value(&self, mut payload: Vec<u8>, output: &dyn LargeValueSink) -> anyhow::Result<Command> {
         seal_payload(&mut payload, self.version);
-        let payload =
-            self.deadlines.postpone_in_payload(&payload, output.applier().value_bytes_max())?.unwrap_or(payload);
+        let payload = self
+            .deadlines
+            .postpone_dump_field_deadlines(&payload, output.applier().value_bytes_max())?
+            .unwrap_or(payload);
         Ok(self.restore_command_for_payload(payload))
     }
 
     fn restore_command_for_payload(&self, payload: Vec<u8>) -> Command {
-        let deadline = self.deadline_ms.map_or(0, |ms| self.deadlines.map_key_deadline(ms)).to_string();
+        let deadline = self.deadline_ms.map_or(0, |ms| self.deadlines.key_deadline_to_write(ms)).to_string();
         let mut command = self.key.build_command("RESTORE", &[deadline.as_bytes()]);
         command.args.extend([payload.into(), "REPLACE".into(), "ABSTTL".into()]);
         command
@@ -210,7 +230,7 @@ impl PendingRdbValue<'_> {
 
     /// Reads past a value that cannot be copied, and reports it with the reason `why`. If the value turns out to belong to a module,
     /// reports the unsupported module type as the reason instead.
-    fn skip(
+    fn skip_value_and_report(
         &self,
         mut why: String,
         reader: &mut FileReader,
@@ -252,7 +272,7 @@ impl PendingRdbValue<'_> {
         };
         while let Some(Event::Element(mut element)) = next_rdb_event(&mut elements)? {
             if let Element::Field { deadline_ms: Some(ms), .. } = &mut element {
-                *ms = self.deadlines.map_field_deadline(ms.cast_signed()).cast_unsigned();
+                *ms = self.deadlines.field_deadline_to_write(ms.cast_signed()).cast_unsigned();
             }
             pieces.add(element, &mut |command| output.put(command))?;
         }

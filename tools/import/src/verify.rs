@@ -2,7 +2,7 @@
 //!
 //! The cluster is never ahead of the source, and nothing is applied while some keys are read on both sides. So:
 //!
-//! - A key that was found equal stays equal until a command writes it. `Follower` collects such keys for the next round.
+//! - A key that was found equal stays equal until a command writes it. `ReplicationFollower` collects such keys for the next round.
 //! - A key really differs if no command writes it up to an offset that was read after its value. Only then is it repaired.
 //!
 //! If the source changes nothing during a round, that round has seen every difference. All this also holds for a Redis Cluster, with one
@@ -24,23 +24,23 @@ use dstore_transfer::command::Key;
 use dstore_transfer::command_file::scratch_file;
 
 use crate::applier::CHECKPOINT_KEY;
-use crate::compare::{Comparer, Comparison, Difference, FetchedValue, rdb_version_for_type};
-use crate::connection::Scan;
+use crate::compare::{FetchedValue, KeyComparer, KeyComparisonResult, KeyDifference, rdb_version_for_type};
+use crate::connection::KeyspaceScan;
 use crate::deadlines::DeadlinePostponer;
-use crate::follow::Follower;
+use crate::follow::ReplicationFollower;
 use crate::key_set::{BATCH_KEYS, KeySet};
 use crate::moves::SlotMigrations;
-use crate::progress::{CappedListing, Operator, Progress};
-use crate::snapshot::READ_BYTES;
+use crate::progress::{CappedListing, ImportOperator, ImportPhase};
+use crate::snapshot::READ_CHUNK_BYTES;
 use crate::value::PendingRdbValue;
 
 /// One round of comparing the source with the cluster and repairing differences, over the unverified keys or over all keys.
 pub(crate) struct VerifyRound<'r, 'a> {
-    pub(crate) sides: &'r mut Comparer,
-    pub(crate) follower: &'r mut Follower<'a>,
+    pub(crate) sides: &'r mut KeyComparer,
+    pub(crate) follower: &'r mut ReplicationFollower<'a>,
     pub(crate) deadlines: &'r DeadlinePostponer,
     pub(crate) directory: &'r Path,
-    pub(crate) operator: &'r mut dyn Operator,
+    pub(crate) operator: &'r mut dyn ImportOperator,
     /// Keys that were found only in the cluster. Somebody else may have written them, so they are never deleted.
     pub(crate) extra: &'r mut KeySet,
     pub(crate) repairs: bool,
@@ -49,7 +49,7 @@ pub(crate) struct VerifyRound<'r, 'a> {
 impl VerifyRound<'_, '_> {
     /// Compares the unverified keys. Returns those that still differ.
     pub(crate) fn run(mut self) -> anyhow::Result<CappedListing> {
-        self.unverify_maybe_stale_slots()?;
+        self.mark_stale_slot_keys_unverified()?;
         let mut different = CappedListing::default();
         let is_all = std::mem::take(&mut self.follower.unverified_keys().is_all);
         for batch in self.follower.unverified_keys().keys.drain_batches()? {
@@ -75,9 +75,14 @@ impl VerifyRound<'_, '_> {
 
     /// Queues for comparison all keys that the target cluster has in suspect hash slots. A slot is suspect if the source may have deleted
     /// keys in it without replicating each deletion.
-    fn unverify_maybe_stale_slots(&mut self) -> anyhow::Result<()> {
-        let slots =
-            self.follower.unverified_keys().moves.as_mut().map(SlotMigrations::take_suspect_slots).unwrap_or_default();
+    fn mark_stale_slot_keys_unverified(&mut self) -> anyhow::Result<()> {
+        let slots = self
+            .follower
+            .unverified_keys()
+            .moves
+            .as_mut()
+            .map(SlotMigrations::take_possibly_stale_slots)
+            .unwrap_or_default();
         if slots.is_empty() {
             return Ok(());
         }
@@ -88,8 +93,8 @@ impl VerifyRound<'_, '_> {
             );
             return Ok(());
         }
-        let mut scan = Scan::of_cluster();
-        while let Some((database, names)) = scan.next(&mut self.sides.cluster)? {
+        let mut scan = KeyspaceScan::of_all_target_databases();
+        while let Some((database, names)) = scan.next_key_page(&mut self.sides.cluster)? {
             for name in names
                 .into_iter()
                 .filter(|name| slots.contains(&hash_slot(name)) && (database != 0 || name != CHECKPOINT_KEY))
@@ -108,10 +113,10 @@ impl VerifyRound<'_, '_> {
         let keys_total = databases.iter().flatten().fold(0, |sum: u64, (_, keys)| sum.saturating_add(*keys));
         let (mut keys, mut different) = (0, CappedListing::default());
         for (at, databases) in databases.iter().enumerate() {
-            let mut scan = Scan::new(databases.iter().map(|(database, _)| *database));
-            while let Some((database, names)) = scan.next(&mut self.sides.source.members()[at].connection)? {
+            let mut scan = KeyspaceScan::new(databases.iter().map(|(database, _)| *database));
+            while let Some((database, names)) = scan.next_key_page(&mut self.sides.source.members()[at].connection)? {
                 keys += names.len() as u64;
-                self.operator.show(&Progress::Comparing { keys, keys_total });
+                self.operator.show(&ImportPhase::Comparing { keys, keys_total });
                 for names in names.chunks(BATCH_KEYS) {
                     different.append(self.compare_and_repair_keys(database, names)?);
                 }
@@ -121,8 +126,8 @@ impl VerifyRound<'_, '_> {
     }
 
     fn find_keys_absent_from_source(&mut self) -> anyhow::Result<()> {
-        let mut scan = Scan::of_cluster();
-        while let Some((database, mut names)) = scan.next(&mut self.sides.cluster)? {
+        let mut scan = KeyspaceScan::of_all_target_databases();
+        while let Some((database, mut names)) = scan.next_key_page(&mut self.sides.cluster)? {
             names.retain(|name| database != 0 || name != CHECKPOINT_KEY);
             if names.is_empty() {
                 continue;
@@ -140,7 +145,7 @@ impl VerifyRound<'_, '_> {
     /// exist in the source or that the source has written earlier. Keys that differ afterwards stay queued for the next comparison.
     fn compare_and_repair_keys(&mut self, database: u64, names: &[Bytes]) -> anyhow::Result<CappedListing> {
         self.follower.apply_next_chunks(Duration::ZERO)?;
-        let Comparison { mut differences, vector_sets } =
+        let KeyComparisonResult { mut differences, vector_sets } =
             self.sides.compare(database, names, self.deadlines.is_postponing())?;
         if self.follower.unverified_keys().has_cutover_begun() {
             for key in &vector_sets {
@@ -174,12 +179,12 @@ impl VerifyRound<'_, '_> {
     }
 
     /// Copies keys again, unless the source writes them meanwhile. Returns the names of those that were copied.
-    fn repair(&mut self, database: u64, differences: &[Difference]) -> anyhow::Result<Vec<Bytes>> {
-        let mut wanted: Vec<&Difference> =
+    fn repair(&mut self, database: u64, differences: &[KeyDifference]) -> anyhow::Result<Vec<Bytes>> {
+        let mut wanted: Vec<&KeyDifference> =
             differences.iter().filter(|found| found.kind != Some(Kind::Module)).collect();
         let keys: BTreeSet<Key> = wanted.iter().map(|difference| difference.key.clone()).collect();
         // Catch up first: most differences are only replication lag.
-        let keys = self.follower.catch_up(&self.sides.source.replication_offsets()?, keys)?;
+        let keys = self.follower.catch_up_and_drop_written_keys(&self.sides.source.replication_offsets()?, keys)?;
         wanted.retain(|difference| keys.contains(&difference.key));
         if wanted.is_empty() {
             return Ok(Vec::new());
@@ -187,7 +192,7 @@ impl VerifyRound<'_, '_> {
         let names: Vec<Bytes> = wanted.iter().map(|difference| difference.key.name.clone()).collect();
         let file = scratch_file(self.directory)?;
         let fetched = self.sides.download_source_values(database, &names, &file)?;
-        let keys = self.follower.catch_up(&self.sides.source.replication_offsets()?, keys)?;
+        let keys = self.follower.catch_up_and_drop_written_keys(&self.sides.source.replication_offsets()?, keys)?;
         for (difference, fetched) in wanted.into_iter().zip(fetched).filter(|(found, _)| keys.contains(&found.key)) {
             self.recopy_key(difference, fetched, &file).with_context(|| format!("the key {}", difference.key))?;
         }
@@ -195,7 +200,7 @@ impl VerifyRound<'_, '_> {
         Ok(keys.into_iter().map(|key| key.name).collect())
     }
 
-    fn recopy_key(&mut self, difference: &Difference, fetched: FetchedValue, file: &File) -> anyhow::Result<()> {
+    fn recopy_key(&mut self, difference: &KeyDifference, fetched: FetchedValue, file: &File) -> anyhow::Result<()> {
         let (key, applier, FetchedValue { mut span, deadline_ms }) =
             (&difference.key, self.follower.applier(), fetched);
         let Some(kind) = difference.kind.filter(|_| !span.is_empty()) else {
@@ -214,8 +219,11 @@ impl VerifyRound<'_, '_> {
         *reader.value_bytes() = type_number;
         let value =
             PendingRdbValue { key, deadline_ms, version, kind, deadlines: self.deadlines, directory: self.directory };
-        let restore =
-            value.copy(&mut reader, &mut |reader| read(READ_BYTES).map(|chunk| reader.feed(&chunk)), applier)?;
+        let restore = value.build_restore_or_stream_value(
+            &mut reader,
+            &mut |reader| read(READ_CHUNK_BYTES).map(|chunk| reader.feed(&chunk)),
+            applier,
+        )?;
         restore.map_or(Ok(()), |command| applier.queue_command(command))
     }
 }

@@ -15,7 +15,7 @@ use crate::primaries::Primaries;
 pub(crate) const PAUSE_DURATION: Duration = Duration::from_secs(20);
 /// How long the import waits for a primary to confirm `CLIENT PAUSE`. After that, it assumes that the primary is stuck in a MIGRATE to a
 /// paused primary, and unpauses the others. The timeout doubles each time it expires.
-const CONFIRMATION: Duration = Duration::from_millis(250);
+const PAUSE_CONFIRMATION_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Keeps writes paused on the source servers: background threads renew `CLIENT PAUSE` until this value is dropped. The pause can expire
 /// while this process is suspended, so only the replication streams show whether the source has accepted a write.
@@ -29,12 +29,12 @@ impl WritePause {
     pub(crate) fn begin(source: &mut Primaries) -> anyhow::Result<WritePause> {
         let mut hold = WritePause { since: Instant::now(), renewers: Vec::new() };
         let servers = source.members().iter().map(|member| Connection::to_source(&member.server, Duration::ZERO));
-        for mut server in pause_all(servers.collect())? {
+        for mut server in pause_writes_on_all_servers(servers.collect())? {
             let (sender, receiver) = channel();
             let thread = std::thread::Builder::new().name("hold".to_owned()).spawn(move || {
                 while receiver.recv_timeout(PAUSE_DURATION / 4) == Err(RecvTimeoutError::Timeout) {
                     // A failed renewal of the pause is ignored here: the main thread notices if the source is gone.
-                    let _ = pause(&mut server);
+                    let _ = pause_server_writes(&mut server);
                 }
                 server
             })?;
@@ -49,11 +49,11 @@ impl WritePause {
     }
 
     /// Ends the pause immediately with `CLIENT UNPAUSE`, instead of letting it expire.
-    pub(crate) fn lift(self) {
+    pub(crate) fn resume_writes(self) {
         for (sender, thread) in self.renewers {
             drop(sender);
             if let Ok(mut server) = thread.join() {
-                unpause(&mut server);
+                resume_server_writes(&mut server);
             }
         }
     }
@@ -63,25 +63,25 @@ impl WritePause {
 ///
 /// A primary that sends a key with MIGRATE blocks until the receiver accepts it, and a paused receiver does not. To avoid this deadlock, if a server
 /// does not answer, the servers paused so far are released, and paused again after it.
-fn pause_all(mut waiting: VecDeque<Connection>) -> anyhow::Result<Vec<Connection>> {
-    let (mut paused, mut patience) = (Vec::new(), CONFIRMATION);
+fn pause_writes_on_all_servers(mut waiting: VecDeque<Connection>) -> anyhow::Result<Vec<Connection>> {
+    let (mut paused, mut patience) = (Vec::new(), PAUSE_CONFIRMATION_TIMEOUT);
     while let Some(mut server) = waiting.pop_front() {
         let (sender, receiver) = channel::<()>();
         let result = std::thread::scope(|scope| {
             let asking = std::thread::Builder::new().name("hold".to_owned()).spawn_scoped(scope, || {
-                let result = pause(&mut server);
+                let result = pause_server_writes(&mut server);
                 drop(sender);
                 result
             })?;
             if receiver.recv_timeout(patience) == Err(RecvTimeoutError::Timeout) {
-                paused.iter_mut().for_each(unpause);
+                paused.iter_mut().for_each(resume_server_writes);
                 waiting.extend(paused.drain(..));
                 patience = patience.saturating_mul(2);
             }
             asking.join().map_err(|_| anyhow!("a thread has panicked"))?
         });
         if let Err(error) = result {
-            paused.iter_mut().for_each(unpause);
+            paused.iter_mut().for_each(resume_server_writes);
             return Err(error);
         }
         paused.push(server);
@@ -90,13 +90,13 @@ fn pause_all(mut waiting: VecDeque<Connection>) -> anyhow::Result<Vec<Connection
 }
 
 /// Pauses a server's writes for [`PAUSE_DURATION`] from now.
-pub(crate) fn pause(source: &mut Connection) -> anyhow::Result<()> {
+pub(crate) fn pause_server_writes(source: &mut Connection) -> anyhow::Result<()> {
     source.run_with_retries(0, |client| {
         client.call(&["CLIENT", "PAUSE", &PAUSE_DURATION.as_millis().to_string(), "WRITE"]).map(drop)
     })
 }
 
-fn unpause(source: &mut Connection) {
+fn resume_server_writes(source: &mut Connection) {
     // If UNPAUSE fails, the pause expires by itself.
     let _ = source.call_if_supported(&["CLIENT", "UNPAUSE"]);
 }

@@ -11,7 +11,7 @@ use crate::replies::ReplyCounter;
 use crate::stream::Stream;
 
 /// The maximum number of bytes in one read from a socket.
-const READ_BYTES: usize = 256 << 10;
+const READ_CHUNK_BYTES: usize = 256 << 10;
 
 /// The longest wait between two calls of [`LoadGenerator::should_continue`].
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -109,7 +109,7 @@ impl LoadRun {
         let mut opener = ConnectionOpener::new(target.clone());
         let opened = (0..connections).map(|at| opener.open(at)).collect::<Result<Vec<_>, _>>()?;
         let connector = Reconnector::start(opener)?;
-        let input = vec![0; READ_BYTES];
+        let input = vec![0; READ_CHUNK_BYTES];
         let mut run = LoadRun { pipeline, poll: Poll::new()?, connections: Vec::new(), busy: 0, connector, input };
         for (at, stream) in opened.into_iter().enumerate() {
             let connection = run.register(at, stream)?;

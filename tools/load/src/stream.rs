@@ -38,7 +38,7 @@ impl Stream {
             let mut socket = UnixStream::connect(path)?;
             socket.set_read_timeout(Some(timeout))?;
             socket.set_write_timeout(Some(timeout))?;
-            greet(&mut socket, greeting)?;
+            send_handshake_request(&mut socket, greeting)?;
             socket.set_nonblocking(true)?;
             return Ok(Stream { socket: Box::new(mio::net::UnixStream::from_std(socket)), tls: None });
         }
@@ -53,9 +53,9 @@ impl Stream {
         match &mut tls {
             Some(tls) => {
                 tls.complete_io(&mut socket)?;
-                greet(&mut rustls::Stream::new(tls, &mut socket), greeting)?;
+                send_handshake_request(&mut rustls::Stream::new(tls, &mut socket), greeting)?;
             }
-            None => greet(&mut socket, greeting)?,
+            None => send_handshake_request(&mut socket, greeting)?,
         }
         socket.set_nonblocking(true)?;
         Ok(Stream { socket: Box::new(mio::net::TcpStream::from_std(socket)), tls })
@@ -82,7 +82,7 @@ fn dial(address: &str, timeout: Duration) -> anyhow::Result<std::net::TcpStream>
 }
 
 /// Sends a connection's initial request, such as AUTH, and reads the one-line reply.
-fn greet(stream: &mut (impl Read + Write), greeting: &[u8]) -> anyhow::Result<()> {
+fn send_handshake_request(stream: &mut (impl Read + Write), greeting: &[u8]) -> anyhow::Result<()> {
     if greeting.is_empty() {
         return Ok(());
     }

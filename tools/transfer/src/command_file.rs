@@ -43,7 +43,7 @@ impl CommandFile {
 
     /// Returns a second handle to the list, which must be completely written. Both handles share one file offset, so only one of them may
     /// be read at a time.
-    pub fn duplicate(&mut self) -> io::Result<CommandFile> {
+    pub fn try_clone_handle(&mut self) -> io::Result<CommandFile> {
         self.file.flush()?;
         Ok(CommandFile { file: BufWriter::new(self.file.get_ref().try_clone()?), count: self.count })
     }

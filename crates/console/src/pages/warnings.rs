@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use dstore_client::debounce::{PERSISTENT_AFTER, ProblemDebouncer};
+use dstore_client::debounce::{PROBLEM_PERSISTENT_AFTER, ProblemDebouncer};
 use dstore_client::info::VOTER;
 use dstore_client::placement::PlacementSummary;
 use dstore_client::stalls::STUCK_STATE_PREFIX;
@@ -78,7 +78,7 @@ pub(super) fn urgent(what: impl Into<String>, advice: impl Into<String>) -> Warn
         problems: vec![what.clone()],
         what,
         advice: advice.into(),
-        patience: PERSISTENT_AFTER,
+        patience: PROBLEM_PERSISTENT_AFTER,
         is_announced: false,
     }
 }
@@ -137,7 +137,7 @@ fn silent(status: &ClusterStatus) -> impl Iterator<Item = Warning> {
         );
         let warning = urgent(format!("Node {} does not answer.", name_of(node)), advice);
         // A node tells its address for clients at the end of its first start.
-        let patience = if node.address == node.peer_address { FIRST_START } else { PERSISTENT_AFTER };
+        let patience = if node.address == node.peer_address { FIRST_START } else { PROBLEM_PERSISTENT_AFTER };
         Warning { is_announced: true, patience, ..warning.about([format!("node {} is silent", node.node)]) }
     })
 }

@@ -44,7 +44,7 @@ const QUEUED_REQUESTS_MAX: usize = 16_384;
 
 /// After this many of its batches were refused, a request runs as its own transaction. It can then lock all its keys,
 /// so it cannot starve.
-const BATCH_REFUSALS_MAX: u32 = 5;
+const UNBATCH_AFTER_REFUSALS: u32 = 5;
 
 /// After this many failed try-locks, a request is forwarded to the leader of the contended key's range.
 const LOCK_CONFLICTS_MAX: u32 = 3;
@@ -399,7 +399,7 @@ impl Batches {
                     mark!(GuestDismissed);
                     outbox.answer(member.inner.request, Err(Refused::Dismissed));
                 }
-                _ if member.refusals >= BATCH_REFUSALS_MAX => self.run_unbatched(member, outbox),
+                _ if member.refusals >= UNBATCH_AFTER_REFUSALS => self.run_unbatched(member, outbox),
                 (Some(RefusalReason::Dismissed(_)), _) => staying.push(member),
                 (None, _) if reserves && member.refusals == 1 && is_sporadic => staying.push(member),
                 (None | Some(RefusalReason::Observed(())), Some(cause)) if is_better(&cause) => {

@@ -25,7 +25,7 @@ use crate::cache::RangeCache;
 const LONG_QUEUE_CLIENTS_MIN: usize = 8;
 
 /// How long a blocking command behind a long queue waits for other requests that could share its batch.
-const BATCHING_DELAY: Duration = Duration::from_millis(20);
+const BLOCKED_COMMAND_BATCH_DELAY: Duration = Duration::from_millis(20);
 
 /// The transactions of forwarded blocking commands, indexed by key and by connection.
 #[derive(Debug, Default)]
@@ -71,7 +71,7 @@ impl BlockedRequests {
     pub(super) fn batching_delay(&self, home: RangeId, command: &Command) -> Duration {
         let waiting = |key: &Bytes| self.by_key.get(&home).and_then(|keys| keys.get(key)).map_or(0, BTreeSet::len);
         if awaited_keys(command).iter().map(waiting).min() >= Some(LONG_QUEUE_CLIENTS_MIN) {
-            BATCHING_DELAY
+            BLOCKED_COMMAND_BATCH_DELAY
         } else {
             Duration::ZERO
         }

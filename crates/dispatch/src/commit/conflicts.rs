@@ -8,13 +8,13 @@ use bytes::Bytes;
 
 /// Batches try-lock their keys while needless aborts affect more than one in this many requests. An abort is needless if only other
 /// requests in the batch had a conflict. `NEEDLESS_ABORTS_BURST_MAX` sets how large a random burst of such aborts is tolerated.
-const NEEDLESS_ABORTS_ONE_IN: usize = 4;
+const REQUESTS_PER_NEEDLESS_ABORT_MIN: usize = 4;
 const NEEDLESS_ABORTS_BURST_MAX: usize = 12;
 
 /// Contention counts as widespread if more than one in this many writes has a conflict, not counting repeated conflicts on the same key.
 /// All writes to the affected ranges are then forwarded to one leader.
-const CONTENTION_ONE_IN: usize = 10;
-const CONTENTION_BURST_MAX: usize = 7;
+const WRITES_PER_CONFLICT_MIN: usize = 10;
+const TOLERATED_CONFLICT_BURST_MAX: usize = 7;
 
 /// How many keys of recent conflicts are remembered. Another conflict on one of them indicates a single hot key, so it does not count
 /// towards widespread contention.
@@ -23,8 +23,8 @@ const RECENT_CONFLICT_KEYS_MAX: usize = 16;
 /// Leaky-bucket counters of the conflicts of this node's write batches.
 #[derive(Debug, Default)]
 pub(super) struct ConflictStats {
-    /// `waste` grows while needless aborts exceed the rate set by `NEEDLESS_ABORTS_ONE_IN`, and shrinks otherwise. `contention` does the
-    /// same for conflicts and `CONTENTION_ONE_IN`.
+    /// `waste` grows while needless aborts exceed the rate set by `REQUESTS_PER_NEEDLESS_ABORT_MIN`, and shrinks otherwise. `contention` does the
+    /// same for conflicts and `WRITES_PER_CONFLICT_MIN`.
     waste: usize,
     contention: usize,
     /// The hashes of the keys of the last conflicts.
@@ -44,14 +44,15 @@ impl ConflictStats {
             if !self.recent.contains(&hash) {
                 self.recent.push_front(hash);
                 self.recent.truncate(RECENT_CONFLICT_KEYS_MAX);
-                self.contention += CONTENTION_ONE_IN;
+                self.contention += WRITES_PER_CONFLICT_MIN;
             }
         }
-        self.contention = self.contention.saturating_sub(members).min(2 * CONTENTION_BURST_MAX * CONTENTION_ONE_IN);
+        self.contention =
+            self.contention.saturating_sub(members).min(2 * TOLERATED_CONFLICT_BURST_MAX * WRITES_PER_CONFLICT_MIN);
         // The cap is high, so that a few large batches that avoid conflicts by chance do not end try-locking.
-        self.waste = (self.waste + spared * NEEDLESS_ABORTS_ONE_IN)
+        self.waste = (self.waste + spared * REQUESTS_PER_NEEDLESS_ABORT_MIN)
             .saturating_sub(members)
-            .min(10 * NEEDLESS_ABORTS_BURST_MAX * NEEDLESS_ABORTS_ONE_IN);
+            .min(10 * NEEDLESS_ABORTS_BURST_MAX * REQUESTS_PER_NEEDLESS_ABORT_MIN);
     }
 
     /// Whether `count` conflicts among `members` requests look sporadic, so that a local retry is better than forwarding.
@@ -60,11 +61,11 @@ impl ConflictStats {
     }
 
     pub(super) fn should_try_lock(&self) -> bool {
-        self.waste >= NEEDLESS_ABORTS_BURST_MAX * NEEDLESS_ABORTS_ONE_IN
+        self.waste >= NEEDLESS_ABORTS_BURST_MAX * REQUESTS_PER_NEEDLESS_ABORT_MIN
     }
 
     pub(super) fn is_contention_widespread(&self) -> bool {
-        self.contention >= CONTENTION_BURST_MAX * CONTENTION_ONE_IN
+        self.contention >= TOLERATED_CONFLICT_BURST_MAX * WRITES_PER_CONFLICT_MIN
     }
 }
 

@@ -14,7 +14,7 @@ use super::outbox::Outbox;
 const RANGE_PAIRS_MAX: usize = 256;
 
 /// Reported keys are truncated to this length.
-const KEY_BYTES_MAX: usize = 66;
+const REPORTED_KEY_BYTES_MAX: usize = 66;
 
 /// The number of commands across ranges, in total and for each pair of ranges.
 #[derive(Debug, Default)]
@@ -57,10 +57,10 @@ impl CrossRangeCounts {
     }
 }
 
-/// Shortens an encoded key to at most `KEY_BYTES_MAX` bytes for reporting. The result also stops before the first zero byte in the key's
+/// Shortens an encoded key to at most `REPORTED_KEY_BYTES_MAX` bytes for reporting. The result also stops before the first zero byte in the key's
 /// name, because that byte begins an escape sequence or the name's terminator.
 fn truncate_key_for_report(head: &[u8]) -> Bytes {
-    let name = &head[..head.len().min(KEY_BYTES_MAX)];
+    let name = &head[..head.len().min(REPORTED_KEY_BYTES_MAX)];
     let end = name.iter().skip(2).position(|byte| *byte == 0).map_or(name.len(), |at| at + 2);
     Bytes::copy_from_slice(&name[..end])
 }

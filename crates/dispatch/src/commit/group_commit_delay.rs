@@ -15,7 +15,7 @@ const GROUP_COMMIT_DELAY_MAX: Duration = Duration::from_millis(2);
 
 /// The maximum number of consecutive batches that skip the group commit delay. The number of skips doubles each time that a delay ends
 /// before the expected writers arrive.
-const BACKOFF_BATCHES_MAX: u32 = 32;
+const BATCHES_SKIPPING_DELAY_MAX: u32 = 32;
 
 /// Decides whether a queue's next batch waits for more writers, and for how long.
 #[derive(Debug, Default)]
@@ -36,7 +36,7 @@ impl GroupCommitDelay {
         match self.expected.take() {
             Some((expected, _)) if writers < expected => {
                 self.skipped = self.backoff;
-                self.backoff = (self.backoff * 2).clamp(1, BACKOFF_BATCHES_MAX);
+                self.backoff = (self.backoff * 2).clamp(1, BATCHES_SKIPPING_DELAY_MAX);
             }
             Some(_) => self.backoff = 0,
             None => self.skipped = self.skipped.saturating_sub(1),

@@ -21,11 +21,11 @@ const LOCK_SET_GROWTHS_MAX: u32 = 4;
 
 /// The number of lock grants that a transaction must get within its original timeout. Each further grant extends the timeout, because each
 /// may take a round trip.
-const GRANTS_PER_TIMEOUT: usize = 2;
+const LOCK_GRANTS_PER_REQUEST_TIMEOUT: usize = 2;
 
 /// A transaction whose lock request stalls in one range releases its locks in the other ranges. After more than this many releases, each
 /// further release requires twice as many stalls as the last, so that the transaction cannot starve.
-const EAGER_RELEASES_MAX: u32 = 4;
+const EAGER_LOCK_RELEASES_MAX: u32 = 4;
 
 /// A leader that has not answered for this many renewals counts as stalled.
 const UNANSWERED_RENEWALS_MAX: u32 = 3;
@@ -322,7 +322,7 @@ impl TransactionLocks {
             return;
         }
         self.stalls += 1;
-        if self.stalls >= 2u32.saturating_pow(self.stall_releases.saturating_sub(EAGER_RELEASES_MAX)) {
+        if self.stalls >= 2u32.saturating_pow(self.stall_releases.saturating_sub(EAGER_LOCK_RELEASES_MAX)) {
             (self.stalled_on, self.stall_releases) = (Some(range), self.stall_releases + 1);
             for (_, (participant, _)) in self.asked.extract_if(.., |other, _| *other != range) {
                 outbox.send(participant, (self.id, self.name), Action::Release(()));
@@ -364,7 +364,7 @@ impl TransactionLocks {
     /// Whether the transaction now holds more locks than any earlier attempt did. Only that counts as progress, so a
     /// transaction that keeps failing at the same range times out.
     pub(super) fn update_held_locks_peak(&mut self) -> bool {
-        let before = self.grants_max.max(GRANTS_PER_TIMEOUT);
+        let before = self.grants_max.max(LOCK_GRANTS_PER_REQUEST_TIMEOUT);
         self.grants_max = before.max(self.grants().count());
         self.grants_max > before
     }

@@ -32,7 +32,7 @@ use crate::evaluation::{BatchRequests, Evaluation, EvaluationStatus, MemberResul
 const BATCH_RESULT_BYTES_MAX: usize = 512 << 10;
 
 /// A request whose changes and replies exceed this size must run outside the batch.
-const MEMBER_RESULT_BYTES_MAX: usize = 2 << 20;
+const RESULT_BYTES_PER_REQUEST_MAX: usize = 2 << 20;
 
 /// Why a request was excluded from its batch.
 enum ExclusionReason {
@@ -249,7 +249,7 @@ impl<'a, 'b> BatchPass<'a, 'b> {
                 self.serve_ready_keys()?;
             }
             if self.spent - spent > self.sources.limits().read_bytes_max
-                || self.result_bytes() > bytes + MEMBER_RESULT_BYTES_MAX
+                || self.result_bytes() > bytes + RESULT_BYTES_PER_REQUEST_MAX
             {
                 return Ok(Err(ExclusionReason::Unbatchable));
             }

@@ -15,8 +15,8 @@ const ENTRY_OVERHEAD_BYTES: usize = 96;
 
 /// After an optimistic search conflicts with a write, this many searches of the index skip the optimistic attempt. If the index is written
 /// constantly, only one search in nine then wastes an evaluation.
-const OPTIMISTIC_SKIPS_PER_CONFLICT: u32 = 8;
-const OPTIMISTIC_SKIPS_MAX: u32 = 1024;
+const PESSIMISTIC_SEARCHES_PER_CONFLICT: u32 = 8;
+const PESSIMISTIC_SEARCHES_MAX: u32 = 1024;
 
 #[derive(Debug)]
 struct KnownIndex {
@@ -60,11 +60,14 @@ impl IndexCache {
         }
     }
 
-    /// Records an optimistic search: a conflict adds `OPTIMISTIC_SKIPS_PER_CONFLICT` to the index's skip count, and a success resets it.
+    /// Records an optimistic search: a conflict adds `PESSIMISTIC_SEARCHES_PER_CONFLICT` to the index's skip count, and a success resets it.
     pub(crate) fn record_optimistic_attempt(&mut self, name: &[u8], met_conflict: bool) {
         if let Some(known) = self.all.get_mut(name) {
-            known.skips =
-                if met_conflict { OPTIMISTIC_SKIPS_MAX.min(known.skips + OPTIMISTIC_SKIPS_PER_CONFLICT) } else { 0 };
+            known.skips = if met_conflict {
+                PESSIMISTIC_SEARCHES_MAX.min(known.skips + PESSIMISTIC_SEARCHES_PER_CONFLICT)
+            } else {
+                0
+            };
         }
     }
 

@@ -12,7 +12,7 @@ use dstore_transaction::messages::{Pause, Subject};
 
 /// After snapshots have blocked writers, the next ones wait for this multiple of that time. So writers are blocked at
 /// most a quarter of the time.
-const COOLDOWN_FACTOR: u32 = 3;
+const COOLDOWN_TO_WRITE_STALL_RATIO: u32 = 3;
 
 /// The maximum number of active rate limiters, and of snapshot requests that wait at each limiter. A request beyond either limit is
 /// admitted without waiting.
@@ -49,7 +49,8 @@ impl SnapshotRateLimiters {
             Some(pacer) if has_ended => {
                 pacer.waiting.retain(|other| *other != subject);
                 if pacer.pausing.extract_if(.., |other| *other == subject).count() > 0 && pacer.pausing.is_empty() {
-                    pacer.opens_at = now + self.patience.min(now.since(pacer.opened_at) * COOLDOWN_FACTOR);
+                    pacer.opens_at =
+                        now + self.patience.min(now.since(pacer.opened_at) * COOLDOWN_TO_WRITE_STALL_RATIO);
                 }
             }
             Some(pacer) if pacer.waiting.len() < WAITING_SNAPSHOTS_MAX => pacer.waiting.push(subject),

@@ -10,7 +10,7 @@ use super::{ClientNotice, Sender, Target};
 
 /// The maximum number of closed connections remembered for leaderless ranges, divided equally among all ranges. The
 /// deduplication records of further ones stay until this node restarts.
-const UNREPORTED_CONNECTIONS_MAX: usize = 1 << 20;
+const UNREPORTED_DISCONNECTS_MAX: usize = 1 << 20;
 
 /// The closed connections that are still to be reported to leaders.
 #[derive(Default)]
@@ -34,7 +34,7 @@ impl Sender {
             let mut missed = missed.remove(&range).unwrap_or_default();
             let Some((leader, term)) = self.router.ranges.route(range).leader else {
                 missed
-                    .extend(new.iter().take((UNREPORTED_CONNECTIONS_MAX / ranges.len()).saturating_sub(missed.len())));
+                    .extend(new.iter().take((UNREPORTED_DISCONNECTS_MAX / ranges.len()).saturating_sub(missed.len())));
                 self.closed.missed.insert(range, missed);
                 continue;
             };
@@ -83,10 +83,10 @@ mod tests {
             told
         };
         assert_eq!(
-            [UNREPORTED_CONNECTIONS_MAX / 2, 7].map(|count| close(&mut sender, count)),
-            [[UNREPORTED_CONNECTIONS_MAX / 2, 0], [7, 0]]
+            [UNREPORTED_DISCONNECTS_MAX / 2, 7].map(|count| close(&mut sender, count)),
+            [[UNREPORTED_DISCONNECTS_MAX / 2, 0], [7, 0]]
         );
         sender.set_route(now, RangeId(3), led);
-        assert_eq!([1, 1].map(|count| close(&mut sender, count)), [[1, UNREPORTED_CONNECTIONS_MAX / 2 + 1], [1, 1]]);
+        assert_eq!([1, 1].map(|count| close(&mut sender, count)), [[1, UNREPORTED_DISCONNECTS_MAX / 2 + 1], [1, 1]]);
     }
 }

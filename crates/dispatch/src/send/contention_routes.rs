@@ -19,7 +19,7 @@ const ROUTE_TTL: Duration = Duration::from_secs(10);
 
 /// Limits on the number and the length of the remembered keys.
 const TRACKED_KEYS_MAX: usize = 4096;
-const KEY_BYTES_MAX: usize = 1024;
+const TRACKED_KEY_BYTES_MAX: usize = 1024;
 
 /// Under widespread contention, a key becomes hot if this many requests write it before another key takes its slot in
 /// `ContentionRoutes::written`.
@@ -52,7 +52,7 @@ impl ContentionRoutes {
             self.hot.insert(data_key.into(), now + ROUTE_TTL);
             return;
         }
-        if self.warm.len() + self.hot.len() < TRACKED_KEYS_MAX && data_key.len() <= KEY_BYTES_MAX {
+        if self.warm.len() + self.hot.len() < TRACKED_KEYS_MAX && data_key.len() <= TRACKED_KEY_BYTES_MAX {
             self.warm.insert(data_key.into(), now + CONFLICT_WINDOW);
         }
         self.ranges.extend(ranges.into_iter().map(|range| (range, now + CONFLICT_WINDOW)));
@@ -71,7 +71,7 @@ impl ContentionRoutes {
         for (hash, key) in BTreeMap::from_iter(hashed) {
             let slot = self.written.entry(hash as u8).or_default();
             *slot = (hash, if slot.0 == hash { slot.1.wrapping_add(1) } else { 1 });
-            if slot.1 == HOT_KEY_WRITES_MIN && self.hot.len() < TRACKED_KEYS_MAX && key.len() <= KEY_BYTES_MAX {
+            if slot.1 == HOT_KEY_WRITES_MIN && self.hot.len() < TRACKED_KEYS_MAX && key.len() <= TRACKED_KEY_BYTES_MAX {
                 self.hot.insert(key[..].into(), now + ROUTE_TTL);
             }
         }
@@ -79,7 +79,7 @@ impl ContentionRoutes {
 
     /// Records that clients are blocked on a key at range `home`. Writes of the key go there, so that a push and its pop commit together.
     pub(super) fn record_blocked_key(&mut self, now: Time, data_key: &[u8], home: RangeId) {
-        if self.awaited.len() < TRACKED_KEYS_MAX && data_key.len() <= KEY_BYTES_MAX {
+        if self.awaited.len() < TRACKED_KEYS_MAX && data_key.len() <= TRACKED_KEY_BYTES_MAX {
             self.awaited.insert(data_key.into(), (home, now + ROUTE_TTL));
         }
     }
@@ -87,7 +87,7 @@ impl ContentionRoutes {
     /// Records that a blocking command on a key was forwarded to the leader of the range `home`. Cross-range writes of the key then go to
     /// the same leader, so that one batch serves all clients in order.
     pub(super) fn record_forwarded_key(&mut self, now: Time, data_key: &[u8], home: RangeId) {
-        if self.requested.len() < TRACKED_KEYS_MAX && data_key.len() <= KEY_BYTES_MAX {
+        if self.requested.len() < TRACKED_KEYS_MAX && data_key.len() <= TRACKED_KEY_BYTES_MAX {
             self.requested.insert(data_key.into(), (home, now + ROUTE_TTL));
         }
     }

@@ -20,7 +20,7 @@ use dstore_raft::Time;
 use dstore_wire::waits::Cause;
 use dstore_wire::{Batch, Done, Item, LaneId, PerSession, SessionId, SessionLane};
 
-use super::queue::{Queue, SubBatchLocation, Watches};
+use super::queue::{Queue, SubBatchLocation, WatchedKeysByMulti};
 use super::{FinishedSubBatch, Sender};
 
 /// The maximum number of parallel request streams of a session; further ranges share streams. Each may buffer the
@@ -164,7 +164,11 @@ impl Sender {
 
     /// [`Sender::form_sub_batch`] for a session with per-key ordering. Returns one request stream with a new sub-batch, and
     /// queues the others as retries.
-    pub(super) fn form_parallel_sub_batches(&mut self, id: SessionId, watches: &mut Watches) -> Option<SessionLane> {
+    pub(super) fn form_parallel_sub_batches(
+        &mut self,
+        id: SessionId,
+        watches: &mut WatchedKeysByMulti,
+    ) -> Option<SessionLane> {
         let (queue, lanes) = (self.queues.own.get_mut(id)?, self.queues.lanes.get_or_default(id));
         // Send nothing in parallel while keyspace notifications are on: a connection's events must stay in order, and
         // each leader sends its own.
@@ -240,7 +244,7 @@ mod tests {
             sender.submit(id, item("DEL a"), None, item("DEL a").work.bytes());
             let queue = &mut sender.queues.lanes.get_or_default(id).all.entry(number).or_default().queue;
             sender.queues.own.get_or_default(id).move_to_lane(queue);
-            assert!(queue.form_sub_batch(&sender.router, sender.timeout, 0, &mut Watches::new()));
+            assert!(queue.form_sub_batch(&sender.router, sender.timeout, 0, &mut WatchedKeysByMulti::new()));
             queue.sub_batch_mut().unwrap().place = place;
         }
         let finished =

@@ -49,7 +49,7 @@ use self::large_answers::LargeAnswers;
 pub use self::output::ClientNotice;
 use self::output::Outputs;
 pub(crate) use self::output::SenderOutput;
-pub use self::queue::Watches;
+pub use self::queue::WatchedKeysByMulti;
 use self::queue::{Queue, SubBatch, SubBatchLocation};
 use self::router::Router;
 pub(crate) use self::router::Target;
@@ -185,7 +185,7 @@ impl Sender {
 
     /// Builds a session's next sub-batch, if there is one. Returns its request stream, which the caller must then route.
     #[inline]
-    pub fn form_sub_batch(&mut self, id: SessionId, watches: &mut Watches) -> Option<SessionLane> {
+    pub fn form_sub_batch(&mut self, id: SessionId, watches: &mut WatchedKeysByMulti) -> Option<SessionLane> {
         let queue = self.queues.own.get_mut(id)?;
         if queue.has_per_key_ordering() {
             return self.form_parallel_sub_batches(id, watches);
@@ -654,7 +654,7 @@ mod tests {
         sender.submit(session, item.clone(), None, item.work.bytes());
         let id = session.first_lane();
         assert!(
-            sender.form_sub_batch(session, &mut Watches::new()) == Some(id)
+            sender.form_sub_batch(session, &mut WatchedKeysByMulti::new()) == Some(id)
                 && sender.route_sub_batch(NOW, id).is_none()
         );
         (sender, id)

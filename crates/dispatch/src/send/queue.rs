@@ -23,7 +23,7 @@ const BATCH_BYTES_MAX: usize = 1 << 20;
 const BATCH_ITEMS_MAX: usize = 1024;
 
 /// The keys that a session watches, each with the sequence number of the MULTI that checks it.
-pub type Watches = Vec<(u64, Watched)>;
+pub type WatchedKeysByMulti = Vec<(u64, Watched)>;
 
 /// The items of a session that are in flight to one range.
 #[derive(Debug)]
@@ -97,7 +97,7 @@ pub(super) enum SubBatchLocation {
 #[derive(Debug, Default)]
 pub(super) struct Queue {
     /// The requests that are not yet part of a sub-batch. A MULTI block is paired with the number that identifies its watched keys in
-    /// `Watches`.
+    /// `WatchedKeysByMulti`.
     unsent: VecDeque<(Item, Option<u64>)>,
     sub_batch: Option<SubBatch>,
     /// Bytes of the arguments of the unsent items and of the sub-batch.
@@ -213,7 +213,7 @@ impl Queue {
         router: &Router,
         timeout: Duration,
         late_after_ns: u64,
-        watches: &mut Watches,
+        watches: &mut WatchedKeysByMulti,
     ) -> bool {
         let (None, Some((first, _))) = (&self.sub_batch, self.unsent.front()) else { return false };
         let (start, joined) = (first.arrived.max(self.answered), self.cross_range_item_count(router, watches));
@@ -276,7 +276,7 @@ impl Queue {
 
     /// How many of the next pipelined commands should run as one cross-range transaction; 0 if they are sent range by range.
     #[inline]
-    fn cross_range_item_count(&self, router: &Router, watches: &Watches) -> usize {
+    fn cross_range_item_count(&self, router: &Router, watches: &WatchedKeysByMulti) -> usize {
         if router.ranges.ids_in_key_order().len() == 1
             || self.unsent.len() == 1
             || self.last_number < self.by_runs_until
@@ -448,7 +448,7 @@ pub(super) mod tests {
             router.ranges.update_span(RangeId(range), (&key::encode(0, name), &Bytes::new()), range);
         }
         lines.iter().for_each(|line| queue.push(item(line), None, item(line).work.bytes()));
-        while queue.form_sub_batch(&router, Duration::ZERO, 0, &mut Watches::default()) {
+        while queue.form_sub_batch(&router, Duration::ZERO, 0, &mut WatchedKeysByMulti::default()) {
             assert!(!queue.can_form_sub_batch(), "one sub-batch at a time");
             let SubBatch { target, batch, .. } = queue.sub_batch().unwrap();
             let (first, len) = (batch.first, batch.items.len());

@@ -14,7 +14,7 @@ use crate::search::indexes::searched_index;
 
 /// A pipeline with this many runs (consecutive commands for one range) joins a cross-range batch: one transaction with the requests of many
 /// clients. That takes one commit instead of one for each run.
-const CROSS_RANGE_RUNS_MIN: usize = 3;
+const RANGE_RUNS_FOR_BATCHING_MIN: usize = 3;
 
 /// The receiver of a sub-batch: the commands of one connection that are sent together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -52,7 +52,7 @@ impl Router {
             runs += if place.is_none() { 2 } else { usize::from(place != last) };
             (count, last) = (count + 1, place);
         }
-        if runs >= CROSS_RANGE_RUNS_MIN { count } else { 0 }
+        if runs >= RANGE_RUNS_FOR_BATCHING_MIN { count } else { 0 }
     }
 
     /// Whether the work is a MULTI that watches a key outside of this range.

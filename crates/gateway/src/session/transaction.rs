@@ -1,7 +1,7 @@
 //! [`MultiState`]: the commands that a session has queued since MULTI, and the keys that it watches.
 
 use bytes::Bytes;
-use dstore_dispatch::Watches;
+use dstore_dispatch::WatchedKeysByMulti;
 use dstore_resp::{ARG_OVERHEAD_BYTES, CommandId, CommandSpec, Reply};
 use dstore_wire::{Command, Done, Watched, Work, bytes_of};
 
@@ -75,7 +75,7 @@ pub(crate) struct MultiState {
     /// Incremented by each transaction and UNWATCH, so that keys watched earlier do not affect later transactions.
     number: u64,
     /// Watched keys, each with the number of its transaction.
-    pub(crate) watched: Watches,
+    pub(crate) watched: WatchedKeysByMulti,
     /// WATCH commands without a reply yet.
     watches_pending: usize,
 }

@@ -5,8 +5,8 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use dstore_search::{
-    Budget, CorpusStatistics, Documents, Error, FieldsToLoad, INDEXED_BYTES_MAX, IndexDefinition, IndexingBacklog,
-    PageSource, PartialResult, Segment, SegmentCache, Visitor,
+    Budget, CorpusStatistics, DocumentVisitor, Documents, Error, FieldsToLoad, INDEXED_BYTES_PER_DOCUMENT_MAX,
+    IndexDefinition, IndexingBacklog, PageSource, PartialResult, Segment, SegmentCache,
 };
 
 use super::contents::{Contents, Role, Unindexed};
@@ -92,7 +92,13 @@ impl<'a, 'e> StoredDocuments<'a, 'e> {
     }
 
     /// Shows these fields of a document, or else the covered ones.
-    fn show(&self, key: &[u8], slot: Slot, fields: Option<&FieldsToLoad>, each: &mut Visitor<'_>) -> Result<(), Error> {
+    fn show(
+        &self,
+        key: &[u8],
+        slot: Slot,
+        fields: Option<&FieldsToLoad>,
+        each: &mut DocumentVisitor<'_>,
+    ) -> Result<(), Error> {
         let reader = &self.reader;
         let (remote, meter) = (reader.evaluation.view.remote(), reader.evaluation.context.meter);
         let (missed_before, spent_before) = (remote.map(RemoteRanges::missed_bytes), meter.spent());
@@ -112,7 +118,7 @@ impl<'a, 'e> StoredDocuments<'a, 'e> {
             return Ok(());
         }
         // A small document is not the reason if the whole search reaches a limit.
-        let is_suspect = loaded.is_err() || meter.spent() - spent_before > INDEXED_BYTES_MAX as u64;
+        let is_suspect = loaded.is_err() || meter.spent() - spent_before > INDEXED_BYTES_PER_DOCUMENT_MAX as u64;
         let shown = reader.or_stop(loaded).and_then(|loaded| loaded.map_or(Ok(()), |loaded| each(loaded.named(key))));
         if shown.is_err() && is_suspect {
             reader.blame(key);
@@ -120,14 +126,14 @@ impl<'a, 'e> StoredDocuments<'a, 'e> {
         shown
     }
 
-    fn show_key(&self, key: &[u8], fields: Option<&FieldsToLoad>, each: &mut Visitor<'_>) -> Result<(), Error> {
+    fn show_key(&self, key: &[u8], fields: Option<&FieldsToLoad>, each: &mut DocumentVisitor<'_>) -> Result<(), Error> {
         if !self.reader.index.prefixes().iter().any(|prefix| key.starts_with(prefix)) || !self.is_visible(key) {
             return Ok(());
         }
         self.show(key, self.reader.or_stop(self.reader.evaluation.open(key))?, fields, each)
     }
 
-    fn scan(&self, mut span: Range<Bytes>, each: &mut Visitor<'_>) -> Result<(), Error> {
+    fn scan(&self, mut span: Range<Bytes>, each: &mut DocumentVisitor<'_>) -> Result<(), Error> {
         while !span.is_empty() {
             let slots =
                 self.reader.or_stop(self.reader.next_slots(&mut span, SCAN_BYTES, |key| self.is_visible(key)))?;
@@ -167,7 +173,7 @@ impl Documents for StoredDocuments<'_, '_> {
         Ok(&self.contents()?.segments)
     }
 
-    fn visit(&self, each: &mut Visitor<'_>) -> Result<(), Error> {
+    fn visit(&self, each: &mut DocumentVisitor<'_>) -> Result<(), Error> {
         self.scanned.set(0);
         self.contents()?.unindexed.iter().try_for_each(|unindexed| match unindexed {
             Unindexed::Keys(keys) => keys.iter().try_for_each(|key| self.load(key, each)),
@@ -175,11 +181,11 @@ impl Documents for StoredDocuments<'_, '_> {
         })
     }
 
-    fn load(&self, key: &[u8], each: &mut Visitor<'_>) -> Result<(), Error> {
+    fn load(&self, key: &[u8], each: &mut DocumentVisitor<'_>) -> Result<(), Error> {
         self.show_key(key, None, each)
     }
 
-    fn load_fields(&self, key: &[u8], fields: &FieldsToLoad, each: &mut Visitor<'_>) -> Result<(), Error> {
+    fn load_fields(&self, key: &[u8], fields: &FieldsToLoad, each: &mut DocumentVisitor<'_>) -> Result<(), Error> {
         self.show_key(key, Some(fields), each)
     }
 

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use dstore_gateway::{BackupStep, Gateway};
 use dstore_raft::Time;
 use dstore_range::{
-    AppliedState, METADATA_RANGE, RANGE_FAULT_ISOLATION, RECOVERY_TERM_LEAP, SYSTEM_RANGE, backup_spans_of,
+    AppliedState, METADATA_RANGE, RANGE_FAULT_ISOLATION, SYSTEM_RANGE, TERMS_SKIPPED_ON_RECOVERY, backup_spans_of,
     decode_level,
 };
 use dstore_resp::Reply;
@@ -372,7 +372,7 @@ fn only_log<E: Engine>(
 
 /// The number of recoveries before a term. Within one epoch, a committed entry is never replaced.
 fn epoch(term: Term) -> u64 {
-    term.0 / RECOVERY_TERM_LEAP
+    term.0 / TERMS_SKIPPED_ON_RECOVERY
 }
 
 fn behind(kind: Kind, range: RangeId, Position { index, term }: Position) -> Wanted {

@@ -24,7 +24,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use dstore_raft::{Configuration, NodeId};
-use dstore_range::{LocalDescriptor, SplitMergePhase, UNSPLIT_FEEDS_RANGE, boundary_ops, tombstone_ops};
+use dstore_range::{GLOBAL_CHANGE_FEEDS_RANGE, LocalDescriptor, SplitMergePhase, boundary_ops, tombstone_ops};
 use dstore_storage::layout::{Stamp, local, system};
 use dstore_storage::log::HardState;
 use dstore_storage::{EngineError, Log, LogError, LogIndex, LogOp, Position, RangeId, Reader, Term, WriteOp};
@@ -278,7 +278,7 @@ pub(super) fn leave_cluster(
     }
     let annexes = BTreeSet::from_iter(kept.iter().filter_map(|kept| kept.shape.as_ref()?.split_merge_partner()));
     for range in gone {
-        if annexes.contains(&range) && range != UNSPLIT_FEEDS_RANGE {
+        if annexes.contains(&range) && range != GLOBAL_CHANGE_FEEDS_RANGE {
             ops.extend([delete(local::request_span(range)), WriteOp::Delete { key: local::retired_key(range) }]);
         } else {
             ops.push(delete(local::span(range)));

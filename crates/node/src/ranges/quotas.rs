@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dstore_kv::{DatabaseSet, PerDatabase, Quota, Shared};
 use dstore_raft::Time;
-use dstore_range::{DataSize, NEAR_LIMIT_DIVISOR, NodeError, Range, RangeCommand, divide_eviction_bytes};
+use dstore_range::{DataSize, NodeError, QUOTA_HEADROOM_DIVISOR, Range, RangeCommand, divide_eviction_bytes};
 use dstore_storage::{Engine, RangeId};
 use dstore_wire::eviction::{ScoreStep, Scores};
 use dstore_wire::{DATABASES, Now};
@@ -117,7 +117,8 @@ impl<E: Engine> Ranges<E> {
         // Reports grow old without any event.
         self.count_sizes(now.mono);
         let size = self.resources.pool.size.get().bytes;
-        let is_near = |quota: &Quota| quota.evicts() && quota.excess(&size, quota.bytes_max / NEAR_LIMIT_DIVISOR) > 0;
+        let is_near =
+            |quota: &Quota| quota.evicts() && quota.excess(&size, quota.bytes_max / QUOTA_HEADROOM_DIVISOR) > 0;
         let near = Vec::from_iter(
             self.metadata_range().into_iter().flat_map(|it| it.cluster_settings().quotas()).filter(is_near),
         );
@@ -165,7 +166,7 @@ impl<E: Engine> Ranges<E> {
         // A node that has just started has not heard of all ranges yet.
         let is_unheard = |id: &RangeId| !self.is_everywhere(*id) && self.reports().get(*id).is_none();
         let has_candidates = offers.has_candidates || self.descriptors().ranges.keys().any(is_unheard);
-        let wanted = quota.excess(&self.resources.pool.size.get().bytes, quota.bytes_max / NEAR_LIMIT_DIVISOR);
+        let wanted = quota.excess(&self.resources.pool.size.get().bytes, quota.bytes_max / QUOTA_HEADROOM_DIVISOR);
         let allowances = divide_eviction_bytes(&offers.steps, wanted.saturating_sub(offers.unranked_bytes));
         for (Led { range, scores, .. }, allowance) in led.iter().zip(allowances) {
             let told = self.reports().get(*range).and_then(|told| scores_for(quota, &told.report.scores));

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use dstore_raft::EntryId;
-use dstore_range::{NodeError, Range, Tombstone, UNSPLIT_FEEDS_RANGE, departed_at, spans_of};
+use dstore_range::{GLOBAL_CHANGE_FEEDS_RANGE, NodeError, Range, Tombstone, departed_at, spans_of};
 use dstore_storage::layout::{index, key, local, tag};
 use dstore_storage::{Direction, Engine, EngineError, RangeId, Reader, WriteOp};
 use dstore_wire::planted;
@@ -50,7 +50,7 @@ impl<E: Engine> Ranges<E> {
             BTreeSet::from_iter(self.user_ranges().filter_map(|replica| replica.descriptor()?.split_merge_partner()));
         // A snapshot has skipped the first split, which would have moved the feeds of the only range.
         let is_uncut = |replica: &Range<E>| replica.has_data() && replica.descriptor().is_none();
-        if !self.user_ranges().any(is_uncut) && !annexes.contains(&UNSPLIT_FEEDS_RANGE) {
+        if !self.user_ranges().any(is_uncut) && !annexes.contains(&GLOBAL_CHANGE_FEEDS_RANGE) {
             self.delete_portion(vec![tag::FEED]..vec![tag::FEED + 1])?;
         }
         for id in metadata::ranges_with_records(self.engine())? {

@@ -25,7 +25,7 @@ const LOCKS_MAX: usize = 1 << 20;
 
 /// How many times a queued lock request may be parked behind a long-running lock owner. Other requests may overtake a parked request, so
 /// without this limit it could starve.
-const OVERTAKE_PERIODS_MAX: u32 = 4;
+const LOCK_WAITER_YIELDS_MAX: u32 = 4;
 
 /// The state of an unreplicated lock.
 #[derive(Debug, Default)]
@@ -170,7 +170,7 @@ impl UnreplicatedLocks {
         if let Some(UnreplicatedLock {
             state: LockState::Queued(locks),
             parked_behind: None,
-            parkings: ..OVERTAKE_PERIODS_MAX,
+            parkings: ..LOCK_WAITER_YIELDS_MAX,
             ..
         }) = self.all.get(&id.into())
             && let owner @ Some(_) = self.long_running_blocker(locks, table)

@@ -11,7 +11,7 @@ use dstore_storage::{Direction, LogIndex, WriteOp};
 
 /// With each proposed log entry, `keys_peak` shrinks by `keys_peak / KEYS_PEAK_DECAY_DIVISOR`. The division rounds down, so
 /// the decay stops just below this many keys.
-const KEYS_PEAK_DECAY_DIVISOR: usize = 32;
+const PEAK_KEY_COUNT_DECAY_ENTRIES: usize = 32;
 
 /// The newest unapplied write to each key, and the unapplied range deletions.
 #[derive(Debug, Default)]
@@ -111,7 +111,7 @@ impl Overlay {
     /// entry is proposed.
     #[inline(never)]
     pub(crate) fn shrink_after_entry(&mut self) {
-        self.keys_peak = self.keys.len().max(self.keys_peak - self.keys_peak / KEYS_PEAK_DECAY_DIVISOR);
+        self.keys_peak = self.keys.len().max(self.keys_peak - self.keys_peak / PEAK_KEY_COUNT_DECAY_ENTRIES);
         self.keys.shrink_for(self.keys_peak);
     }
 

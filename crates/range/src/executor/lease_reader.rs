@@ -24,7 +24,7 @@ const READ_BYTES_MAX: u64 = 128 << 10;
 
 /// Maximum arguments of a command served on an I/O thread. Kept small, because the read blocks the event loop from
 /// applying log entries.
-const ARGS_MAX: usize = 256;
+const LEASE_READ_ARGS_MAX: usize = 256;
 
 /// Serves cached reads on an I/O thread under the leader lease, bypassing the event loop.
 pub struct LeaseReader<E> {
@@ -57,7 +57,8 @@ impl<E: Engine> LeaseReader<E> {
     /// the read is sampled for the load statistics, the result includes its range's id. The caller must then pass the command to that
     /// range's [`record_lease_read`](crate::Range::record_lease_read).
     pub fn read(&mut self, now: Now, command: &Command) -> Option<(Reply, Option<RangeId>)> {
-        let first_key = key::encode_buf(command.db, command.args.get(1).filter(|_| command.args.len() <= ARGS_MAX)?);
+        let first_key =
+            key::encode_buf(command.db, command.args.get(1).filter(|_| command.args.len() <= LEASE_READ_ARGS_MAX)?);
         // Pins the cache before loading the lease. In the other order, the lease could describe an older state than the
         // data.
         let data = self.engine.try_pin()?;

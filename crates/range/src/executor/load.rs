@@ -17,14 +17,14 @@ const RATE_WINDOW_SECONDS: usize = 5;
 /// Minimum time between two samples in one buffer, so that a full buffer covers at least two seconds.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(8);
 /// The capacity of a sample buffer. With this many sampled keys, the sample's median is within about 3 percentiles of the true median.
-const SAMPLES_MAX: usize = 256;
+const KEY_SAMPLES_MAX: usize = 256;
 /// Key samples older than this are ignored.
 const SAMPLE_AGE_MAX: Duration = Duration::from_secs(60);
 /// Sampled keys are truncated to this length.
 const SAMPLED_KEY_BYTES_MAX: usize = 256;
 
 /// A range's generation and Raft term. Load counts restart when either changes.
-pub(crate) type LoadEpoch = (u64, u64);
+pub(crate) type GenerationAndTerm = (u64, u64);
 
 /// The lowest and the highest key that a request accesses, encoded as engine keys.
 pub(crate) type KeyBounds = (Bytes, Bytes);
@@ -32,7 +32,7 @@ pub(crate) type KeyBounds = (Bytes, Bytes);
 /// A range's read and write rates, and samples of the requested keys for choosing a split key.
 #[derive(Debug, Default)]
 pub(crate) struct LoadMeter {
-    epoch: Option<LoadEpoch>,
+    epoch: Option<GenerationAndTerm>,
     epoch_start: Time,
     /// A ring buffer with a slot for each second: the seconds elapsed since `epoch_start`, and the counts of sampled
     /// reads and writes.
@@ -44,7 +44,7 @@ pub(crate) struct LoadMeter {
 
 impl LoadMeter {
     /// Adds a sampled command or MULTI block to the rates and to the key samples.
-    pub(super) fn record_work(&mut self, now: Time, epoch: LoadEpoch, work: &Work) {
+    pub(super) fn record_work(&mut self, now: Time, epoch: GenerationAndTerm, work: &Work) {
         self.add_commands(now, epoch, work.writes(), work.commands().len());
         let names = || {
             work.commands()
@@ -77,7 +77,7 @@ impl LoadMeter {
 
     /// Adds a sampled cross-range transaction to this range's load. Each key that it writes here counts as one command; if it writes
     /// nothing here, each key that it reads does.
-    pub(super) fn record_transaction(&mut self, now: Time, epoch: LoadEpoch, part: &Part) {
+    pub(super) fn record_transaction(&mut self, now: Time, epoch: GenerationAndTerm, part: &Part) {
         let writes = !part.changes.is_empty();
         let keys = if writes { &part.locks.writes.keys } else { &part.locks.reads.keys };
         self.add_commands(now, epoch, writes, keys.len());
@@ -91,7 +91,7 @@ impl LoadMeter {
         });
     }
 
-    fn add_commands(&mut self, now: Time, epoch: LoadEpoch, writes: bool, commands: usize) {
+    fn add_commands(&mut self, now: Time, epoch: GenerationAndTerm, writes: bool, commands: usize) {
         if self.epoch.replace(epoch) != Some(epoch) {
             (self.epoch_start, self.counts) = (now, Default::default());
         }
@@ -105,7 +105,7 @@ impl LoadMeter {
 
     /// The estimated reads and writes per second. Both are zero for the first second after the range's generation or
     /// Raft term changes.
-    pub(crate) fn read_write_rates(&self, now: Time, epoch: LoadEpoch) -> (u64, u64) {
+    pub(crate) fn read_write_rates(&self, now: Time, epoch: GenerationAndTerm) -> (u64, u64) {
         let end = now.since(self.epoch_start).as_secs();
         if self.epoch != Some(epoch) || end == 0 {
             return (0, 0);
@@ -142,7 +142,7 @@ impl<T> Samples<T> {
         if self.0.back().is_none_or(|(at, _)| now.since(*at) >= SAMPLE_INTERVAL)
             && let Some(sample) = sample()
         {
-            if self.0.len() == SAMPLES_MAX {
+            if self.0.len() == KEY_SAMPLES_MAX {
                 self.0.pop_front();
             }
             self.0.push_back((now, sample));
@@ -174,7 +174,7 @@ mod tests {
     fn samples_are_few_and_recent() {
         let mut samples = Samples::default();
         (0..10_000).for_each(|ms| samples.push_if_due(Time::from_millis(ms), || Some(ms)));
-        assert_eq!(samples.recent(Time::from_millis(10_000)).count(), SAMPLES_MAX);
+        assert_eq!(samples.recent(Time::from_millis(10_000)).count(), KEY_SAMPLES_MAX);
         assert_eq!(samples.recent(Time::from_millis(70_000)).count(), 0);
     }
 }

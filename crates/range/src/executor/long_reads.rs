@@ -15,7 +15,7 @@
 //! data.
 //!
 //! There are several [queues](ReadQueueKind), so that a GET of a few megabytes does not wait for a scan of the whole database:
-//! a read that exceeds [`FIRST_ATTEMPT_LIMIT_FACTOR`] times the event loop's limit restarts in `ReadQueueKind::Oversized`. A
+//! a read that exceeds [`FIRST_TRY_READ_LIMIT_FACTOR`] times the event loop's limit restarts in `ReadQueueKind::Oversized`. A
 //! read also restarts if its reply must wait for [memory](dstore_wire::ReplyBudget).
 
 use std::collections::VecDeque;
@@ -42,14 +42,14 @@ use crate::scheduler::{ResumeAction, Scheduler, Task, WaitReason};
 
 /// Maximum concurrent reads per queue, except for searches. The total stays below the number of reader threads, so that
 /// other disk reads still get a thread.
-const RUNNING_PER_QUEUE_MAX: usize = 2;
+const RUNNING_READS_PER_QUEUE_MAX: usize = 2;
 
 /// Maximum concurrent searches. High enough that each core's search thread finds its next job without waiting for the
 /// event loop.
 const SEARCHES_RUNNING_MAX: usize = 16;
 
 /// The read limit of a first attempt on a background thread, as a multiple of the event loop's read limit.
-const FIRST_ATTEMPT_LIMIT_FACTOR: u64 = 128;
+const FIRST_TRY_READ_LIMIT_FACTOR: u64 = 128;
 
 /// The queued and running reads that are too long for the event loop. Their batches wait in the scheduler with [`WaitReason::LongRead`].
 #[derive(Default)]
@@ -129,7 +129,7 @@ impl BackgroundReads {
     fn try_admit(&self, read: &BackgroundRead, applied: Stamp) -> bool {
         let same_queue = self.running.iter().filter(|running| running.read.queue == read.queue);
         let running_max =
-            if read.queue == ReadQueueKind::Searches { SEARCHES_RUNNING_MAX } else { RUNNING_PER_QUEUE_MAX };
+            if read.queue == ReadQueueKind::Searches { SEARCHES_RUNNING_MAX } else { RUNNING_READS_PER_QUEUE_MAX };
         read.as_of_ms.is_none_or(|as_of_ms| applied.ms() >= as_of_ms)
             && same_queue.count() < running_max
             && read.claim.try_grant()
@@ -282,7 +282,7 @@ impl RunningRead {
         let (settings, work) = (executor.settings.clone(), &batch.items[0].work);
         let mut long_work = BackgroundEvaluation::new(work, self.read.claim.clone(), &self.cancel_handle);
         if !is_oversized {
-            long_work.set_read_limit(FIRST_ATTEMPT_LIMIT_FACTOR * settings.limits.portion_bytes_max);
+            long_work.set_read_limit(FIRST_TRY_READ_LIMIT_FACTOR * settings.limits.portion_bytes_max);
         }
         let ownership = replica.state().ownership().cloned();
         let mut cursors = executor.cursors.branch(&work.cursors());

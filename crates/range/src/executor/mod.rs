@@ -29,7 +29,7 @@ use dstore_transaction::messages::{Action, Step};
 use dstore_wire::{Batch, Done, NodeLimits, Now, Request, Work, planted};
 
 use self::hot_keys::HotKeySampler;
-use self::load::{LoadEpoch, LoadMeter};
+use self::load::{GenerationAndTerm, LoadMeter};
 use self::preload::warm_cpu_caches;
 use crate::error::NodeError;
 use crate::eval::decided::DecidedTransactions;
@@ -428,7 +428,7 @@ impl Executor {
 }
 
 /// The range's descriptor generation and Raft term. The load statistics restart when either changes.
-pub(crate) fn load_epoch(replica: &Replica<impl Engine>) -> LoadEpoch {
+pub(crate) fn load_epoch(replica: &Replica<impl Engine>) -> GenerationAndTerm {
     (replica.state().descriptor().map_or(0, |shape| shape.generation), replica.raft().term().0)
 }
 

@@ -26,9 +26,9 @@ const VERSION: u8 = 1;
 const HEADER_BYTES: usize = 21;
 const OP_HEADER_BYTES: usize = 9;
 
-const PUT: u8 = 1;
-const DELETE: u8 = 2;
-const DELETE_RANGE: u8 = 3;
+const PUT_OP_TAG: u8 = 1;
+const DELETE_OP_TAG: u8 = 2;
+const DELETE_RANGE_OP_TAG: u8 = 3;
 
 /// The decoded payload of a log entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -71,9 +71,9 @@ pub(crate) fn encoded_len(op: &WriteOp) -> usize {
 
 fn op_tag_and_operands(op: &WriteOp) -> (u8, &[u8], &[u8]) {
     match op {
-        WriteOp::Put { key, value } => (PUT, key, value),
-        WriteOp::Delete { key } => (DELETE, key, &[]),
-        WriteOp::DeleteRange { start, end } => (DELETE_RANGE, start, end),
+        WriteOp::Put { key, value } => (PUT_OP_TAG, key, value),
+        WriteOp::Delete { key } => (DELETE_OP_TAG, key, &[]),
+        WriteOp::DeleteRange { start, end } => (DELETE_RANGE_OP_TAG, start, end),
     }
 }
 
@@ -158,9 +158,9 @@ pub(crate) fn visit_ops<'a>(
         }
         let (first, second) = (&payload[first_at..second_at], &payload[second_at..at]);
         let look = match kind {
-            PUT => OpRef::Put { key: first, value: second },
-            DELETE if second.is_empty() => OpRef::Delete { key: first },
-            DELETE_RANGE => OpRef::DeleteRange { start: first, end: second },
+            PUT_OP_TAG => OpRef::Put { key: first, value: second },
+            DELETE_OP_TAG if second.is_empty() => OpRef::Delete { key: first },
+            DELETE_RANGE_OP_TAG => OpRef::DeleteRange { start: first, end: second },
             _ => return Err(EntryError::UnknownOperation(number, kind)),
         };
         show(number, look);

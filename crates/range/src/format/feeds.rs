@@ -10,11 +10,11 @@ use dstore_storage::layout::feed::{self, Feed};
 use dstore_storage::layout::{key, local};
 use dstore_storage::{RangeId, WriteOp};
 
-use super::spans::UNSPLIT_FEEDS_RANGE;
+use super::spans::GLOBAL_CHANGE_FEEDS_RANGE;
 
 /// The engine key under which a range stores the KV.WATCH change feed record `key`; see [`feed`].
 pub(crate) fn stored_key(range: RangeId, key: &[u8]) -> Bytes {
-    if range == UNSPLIT_FEEDS_RANGE { Bytes::copy_from_slice(key) } else { local::feed_key(range, key) }
+    if range == GLOBAL_CHANGE_FEEDS_RANGE { Bytes::copy_from_slice(key) } else { local::feed_key(range, key) }
 }
 
 /// A view that maps the keys of the [`feed`] module to one range's local records.

@@ -21,7 +21,7 @@ use dstore_storage::RangeId;
 use dstore_storage::layout::local;
 use dstore_wire::{Batch, Done, Executed, Origin};
 
-const VERSION: u8 = 1;
+const RECORD_FORMAT_VERSION: u8 = 1;
 const HEADER_BYTES: usize = 13;
 const RESULT_TOO_LARGE_MARKER: u32 = u32::MAX;
 
@@ -59,7 +59,7 @@ pub(crate) enum RecordedOutcome {
 /// Encodes the record of a batch; `done` are its results so far.
 pub fn encode(batch: &Batch, done: &[Done]) -> Bytes {
     let mut out = BytesMut::with_capacity(HEADER_BYTES + done.len() * 16);
-    out.put_u8(VERSION);
+    out.put_u8(RECORD_FORMAT_VERSION);
     out.put_u64_le(batch.first);
     out.put_u32_le(u32::try_from(done.len()).expect("batches are bounded far below 2^32 pieces"));
     for (item, done) in batch.items.iter().zip(done) {
@@ -77,7 +77,7 @@ pub fn encode(batch: &Batch, done: &[Done]) -> Bytes {
 impl DedupRecord {
     /// Decodes a record. `None` if it is damaged or has an unknown version.
     pub(crate) fn decode(mut stored: Bytes) -> Option<DedupRecord> {
-        if stored.len() < HEADER_BYTES || stored.get_u8() != VERSION {
+        if stored.len() < HEADER_BYTES || stored.get_u8() != RECORD_FORMAT_VERSION {
             return None;
         }
         let (first, count) = (stored.get_u64_le(), stored.get_u32_le());

@@ -10,7 +10,7 @@ use dstore_storage::layout::{local, tag};
 use dstore_storage::{LogIndex, RangeId, Term, WriteOp};
 use prost::Message as _;
 
-use super::spans::{METADATA_RANGE, UNSPLIT_FEEDS_RANGE, metadata_span};
+use super::spans::{GLOBAL_CHANGE_FEEDS_RANGE, METADATA_RANGE, metadata_span};
 
 /// A range's own descriptor: its key span, its generation, and its split or merge phase. Stored only if the key space is split.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -182,7 +182,7 @@ impl LocalDescriptor {
     pub fn inherited_records_source(&self) -> Option<RangeId> {
         match self.phase {
             Some(SplitMergePhase::Absorbed(AbsorbedRange { range, .. })) => Some(RangeId(range)),
-            Some(SplitMergePhase::Sharded(())) => Some(UNSPLIT_FEEDS_RANGE),
+            Some(SplitMergePhase::Sharded(())) => Some(GLOBAL_CHANGE_FEEDS_RANGE),
             Some(SplitMergePhase::Dividing(_) | SplitMergePhase::Divided(_) | SplitMergePhase::Sealed(_)) | None => {
                 None
             }

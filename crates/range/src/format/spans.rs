@@ -18,7 +18,7 @@ pub const METADATA_RANGE: RangeId = RangeId(2);
 
 /// A cluster that was never split stores its change feeds under global keys, which contain no range id. This placeholder stands for those
 /// keys where a range id is required.
-pub const UNSPLIT_FEEDS_RANGE: RangeId = SYSTEM_RANGE;
+pub const GLOBAL_CHANGE_FEEDS_RANGE: RangeId = SYSTEM_RANGE;
 
 /// The span of the metadata range.
 pub fn metadata_span() -> Range<Bytes> {
@@ -40,7 +40,7 @@ pub fn backup_spans_of(range: RangeId, shape: Option<&LocalDescriptor>) -> Spans
     }
     let annex = shape
         .and_then(LocalDescriptor::inherited_records_source)
-        .filter(|annex| ![range, UNSPLIT_FEEDS_RANGE].contains(annex));
+        .filter(|annex| ![range, GLOBAL_CHANGE_FEEDS_RANGE].contains(annex));
     spans.extend(annex.map(|annex| local(local::expiry_span(annex))));
     spans.sort_by(|a, b| a.start.cmp(&b.start));
     Spans::new(spans).expect("fields and tags ascend")
@@ -60,7 +60,7 @@ pub fn spans_of(range: RangeId, shape: Option<&LocalDescriptor>) -> Spans {
                 spans.extend(index::spans(&shape.span.start..&shape.span.end));
             }
             match shape.split_merge_partner().filter(|annex| *annex != range) {
-                Some(UNSPLIT_FEEDS_RANGE) => spans.push(whole(tag::FEED)),
+                Some(GLOBAL_CHANGE_FEEDS_RANGE) => spans.push(whole(tag::FEED)),
                 Some(annex) => spans.extend(local::annex_spans(annex).map(local)),
                 None => {}
             }

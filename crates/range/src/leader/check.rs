@@ -26,7 +26,7 @@ use super::proposals::Proposals;
 use crate::replica::Replica;
 
 /// A check ends after this time even if replicas have not answered.
-const TIMEOUT: Duration = Duration::from_secs(600);
+const CONSISTENCY_CHECK_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The check does not wait for replicas that were silent for this long.
 const REPLICA_SILENCE_MAX: Duration = Duration::from_secs(5);
@@ -129,7 +129,7 @@ impl ConsistencyCheckStatus {
             let peer = status.peers.iter().find(|peer| peer.id.0 == *node);
             *node != status.id.0 && peer.is_none_or(|peer| now.since(peer.heard_at) > REPLICA_SILENCE_MAX)
         };
-        if self.missing.iter().all(silent) || now.since(self.begun) > TIMEOUT {
+        if self.missing.iter().all(silent) || now.since(self.begun) > CONSISTENCY_CHECK_TIMEOUT {
             self.end(replica);
         }
     }

@@ -36,7 +36,7 @@ use crate::scheduler::{Task, WaitReason};
 
 /// The log entry being built is proposed early once its writes exceed this size, and a command with larger arguments
 /// starts a new entry. This keeps a burst of writes from becoming one huge disk write.
-pub(super) const SHARED_ENTRY_BYTES_MAX: usize = 1 << 20;
+pub(super) const BATCHED_LOG_ENTRY_BYTES_MAX: usize = 1 << 20;
 
 /// The outcome of the leader's attempt to execute a batch.
 enum BatchOutcome {
@@ -268,7 +268,7 @@ impl Leader {
         context: &mut Context<'_, impl Engine>,
     ) -> Result<Attempt, ViewError> {
         let mut is_full = self.proposals.has_entry_to_propose()
-            && work.bytes().max(self.proposals.open_entry_bytes()) > SHARED_ENTRY_BYTES_MAX;
+            && work.bytes().max(self.proposals.open_entry_bytes()) > BATCHED_LOG_ENTRY_BYTES_MAX;
         loop {
             if is_full {
                 run.write_dedup_record(context.now, &mut self.proposals, context.replica);

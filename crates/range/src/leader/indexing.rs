@@ -22,12 +22,12 @@ use crate::output::Output;
 use crate::replica::Replica;
 
 /// One indexing job has an I/O budget of this many times `portion_bytes_max`. The job then takes about a tenth of a second.
-const STEP_BUDGET_FACTOR: u64 = 4;
+const READ_LIMITS_PER_INDEXING_JOB: u64 = 4;
 /// An idle indexer is polled again after this time, or with the next expiry sweep.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// The leader polls an idle indexer less often if it has many sections. Each group of this many sections adds one `POLL_INTERVAL`. A
 /// section is the part of a search index that covers one key span.
-const SECTIONS_PER_POLL: u32 = 200;
+const INDEX_SECTIONS_PER_POLL_INTERVAL: u32 = 200;
 /// The pause after indexing has found corrupt index data, because the rebuilt data may fail in the same way.
 const CORRUPTION_BACKOFF: Duration = Duration::from_secs(1);
 /// Index definitions are reread when the cluster metadata changes, and also at this interval, because the node may learn of a change before
@@ -143,7 +143,7 @@ impl IndexScheduler {
         let (now, settings) = (context.now.mono, context.executor.settings().clone());
         self.is_catalog_new = false;
         let Some(step) = indexer.next_step(now.since(Time::default()).as_millis() as u64) else {
-            self.polls_at = now + POLL_INTERVAL * (1 + indexer.len() as u32 / SECTIONS_PER_POLL);
+            self.polls_at = now + POLL_INTERVAL * (1 + indexer.len() as u32 / INDEX_SECTIONS_PER_POLL_INTERVAL);
             return;
         };
         #[cfg(feature = "marks")]
@@ -155,7 +155,8 @@ impl IndexScheduler {
         self.spawn(purpose, context, move |view| {
             let (limits, cache) = (&settings.limits, settings.state.segments.clone());
             Ok(JobOutput::Indexed(
-                step.run(view, STEP_BUDGET_FACTOR * limits.portion_bytes_max, &limits.commands, cache)?.into(),
+                step.run(view, READ_LIMITS_PER_INDEXING_JOB * limits.portion_bytes_max, &limits.commands, cache)?
+                    .into(),
             ))
         });
     }

@@ -14,7 +14,7 @@ use dstore_wire::Now;
 
 use super::participant::ParticipantState;
 use super::proposals::Proposals;
-use super::steps::{CONFLICT, Response, answer_output, refusal};
+use super::steps::{CONFLICT_RESPONSE, Response, answer_output, refusal};
 use super::{Leader, validation};
 use crate::blocking::{StillBlockedReason, WakeCondition};
 use crate::concurrency::{Blocker, ConcurrencyManager, LockOwner, LockStatus, RemoteWait, WakeOutcome};
@@ -164,7 +164,7 @@ pub(super) fn register_blocked_client(
     let is_covered =
         |key: &Bytes| if is_unchecked { proposals.expect_ownership().contains_key(key) } else { reads.has(key) };
     if !(is_current || is_unchecked) || !wait.keys.iter().all(is_covered) {
-        return CONFLICT;
+        return CONFLICT_RESPONSE;
     }
     let arrived = Time::from_nanos(context.now.mono.as_nanos().saturating_sub(wait.waited_us.saturating_mul(1000)));
     let token = context.scheduler.next_token();

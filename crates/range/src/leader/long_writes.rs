@@ -14,7 +14,7 @@
 //!
 //! 1. The result is as if the work had run at the moment its changes are logged. So nothing that it read may have
 //!    changed or expired between its snapshot and that time.
-//! 2. No starvation. The second attempt locks the keys that the first one used, and the [third](LOCK_ALL_AFTER_ATTEMPTS) locks all keys.
+//! 2. No starvation. The second attempt locks the keys that the first one used, and the [third](LOCK_ALL_KEYS_AFTER_ATTEMPTS) locks all keys.
 //! 3. Only the write at the head of the queue has an unreplicated lock. If that lock would not be granted soon, the write is rerun
 //!    at a coordinator, so that the writes behind it are not held up.
 //! 4. All of this is only in the leader's memory. When leadership is lost, gateways send their batches to the next leader.
@@ -49,14 +49,14 @@ use crate::replica::tracking::ChangeAuthor;
 use crate::scheduler::{ResumeAction, Scheduler, Task, WaitReason};
 
 /// After this many failed attempts, a background write locks all keys of the range.
-const LOCK_ALL_AFTER_ATTEMPTS: u32 = 2;
+const LOCK_ALL_KEYS_AFTER_ATTEMPTS: u32 = 2;
 
 /// The maximum number of attempts for a background write. A write reaches this limit if keys that it reads keep expiring before it
 /// finishes, or if it keeps conflicting with other locks.
-const ATTEMPTS_MAX: u32 = 8;
+const BACKGROUND_WRITE_ATTEMPTS_MAX: u32 = 8;
 
 /// A partly logged large value is garbage collected if no further chunk or commit follows within this many request timeouts.
-const STAGED_TTL_IN_TIMEOUTS: u32 = 2;
+const STAGED_VALUE_TTL_IN_TIMEOUTS: u32 = 2;
 
 /// The queue of the batches that wait with [`WaitReason::LongWrite`], and the progress of the write at its head.
 #[derive(Default)]
@@ -267,7 +267,7 @@ impl BackgroundWrites {
         if matches!(portion.reply, Reply::Error(_)) {
             return Ok(Step::Refuse(Done::Reply(portion.reply)));
         }
-        let timeout = STAGED_TTL_IN_TIMEOUTS * context.executor.settings().limits.request_timeout;
+        let timeout = STAGED_VALUE_TTL_IN_TIMEOUTS * context.executor.settings().limits.request_timeout;
         for op in staged.postpone_cleanup(context.replica.id(), next_ms, timeout) {
             proposals.append_internal_op(context.now, op, context.replica);
         }
@@ -407,7 +407,7 @@ impl BackgroundWrite {
     }
 
     /// Prepares to retry the write after a conflict, by requesting an unreplicated (in-memory) lock for the next attempt. `locks` holds the
-    /// keys that the failed attempt read and wrote. The write gives up after `ATTEMPTS_MAX` attempts.
+    /// keys that the failed attempt read and wrote. The write gives up after `BACKGROUND_WRITE_ATTEMPTS_MAX` attempts.
     fn retry(&mut self, locks: Locks, concurrency: &mut ConcurrencyManager, executor: &Executor) -> Step {
         mark!(LongWriteAgain);
         self.claim.clear();
@@ -415,9 +415,9 @@ impl BackgroundWrite {
         let reads = match self.tries {
             // Each attempt wrote different keys, and hit the read locks of transactions. Let a coordinator rerun the write as a
             // transaction.
-            ATTEMPTS_MAX.. if self.has_met_lock => return Step::Return(Refused::Locked),
-            ATTEMPTS_MAX.. => return refusal_step(READ_KEYS_EXPIRE_TOO_FAST),
-            LOCK_ALL_AFTER_ATTEMPTS.. => KeySet::everything(),
+            BACKGROUND_WRITE_ATTEMPTS_MAX.. if self.has_met_lock => return Step::Return(Refused::Locked),
+            BACKGROUND_WRITE_ATTEMPTS_MAX.. => return refusal_step(READ_KEYS_EXPIRE_TOO_FAST),
+            LOCK_ALL_KEYS_AFTER_ATTEMPTS.. => KeySet::everything(),
             _ => locks.reads,
         };
         concurrency

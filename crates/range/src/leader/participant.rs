@@ -17,7 +17,7 @@ use dstore_transaction::{Locks, Overdue, PreparedPart};
 use dstore_wire::{Now, Origin, planted};
 use prost::Message as _;
 
-use super::execute::SHARED_ENTRY_BYTES_MAX;
+use super::execute::BATCHED_LOG_ENTRY_BYTES_MAX;
 use super::proposals::Proposals;
 use super::steps::{Response, answer_output};
 use super::{forwarded_requests, portions};
@@ -33,7 +33,7 @@ use crate::replica::commits::UncommittedCounts;
 use crate::scheduler::{Scheduler, Task};
 
 /// The maximum number of coordinators in `vote_floors`. No term sees this many, so a peer that names more is faulty.
-const VOTE_FLOORS_MAX: usize = 100_000;
+const TRACKED_COORDINATORS_MAX: usize = 100_000;
 
 /// An answer to a coordinator that is held back until the log entry with timestamp `stamp` is applied.
 #[derive(Debug)]
@@ -175,7 +175,7 @@ impl ParticipantState {
     }
 
     fn is_above_vote_floor(&self, id: Id) -> bool {
-        self.vote_floors.get(&id.node).map_or(self.vote_floors.len() < VOTE_FLOORS_MAX, |floor| *floor < id)
+        self.vote_floors.get(&id.node).map_or(self.vote_floors.len() < TRACKED_COORDINATORS_MAX, |floor| *floor < id)
     }
 
     /// Records that this leader has voted on transaction `id`. Returns true if it had not yet voted on this transaction, or on a later one
@@ -336,7 +336,7 @@ impl ParticipantState {
             && let Some(record) = self.take(id, false)
         {
             if proposals.open_entry_bytes() + record.encoded_len()
-                > SHARED_ENTRY_BYTES_MAX.min(context.executor.settings().limits.entry_bytes_max)
+                > BATCHED_LOG_ENTRY_BYTES_MAX.min(context.executor.settings().limits.entry_bytes_max)
             {
                 proposals.propose_open_entry(context.replica);
             }

@@ -24,7 +24,7 @@ use dstore_transaction::messages::{
 use dstore_wire::Now;
 
 use super::proposals::Proposals;
-use super::steps::{CONFLICT, Response};
+use super::steps::{CONFLICT_RESPONSE, Response};
 use super::sweep::Sweeper;
 use super::versions::FeedVersions;
 use crate::concurrency::ConcurrencyManager;
@@ -133,7 +133,7 @@ pub(super) fn stage_chunk(
     let Some((changes, names)) =
         validate_chunk(lock_id, portion, proposals, concurrency).filter(|_| portion.number == logged)
     else {
-        return Ok(CONFLICT);
+        return Ok(CONFLICT_RESPONSE);
     };
     if let Some(quota_state) = stricter_quota_state(assumptions, portion.has_begun, context.executor) {
         return Ok(Response::Now(RefusalReason::OverQuota(quota_state).into()));

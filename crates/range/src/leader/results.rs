@@ -13,7 +13,7 @@ use crate::scheduler::{Scheduler, Task};
 
 /// Once a log write has run this long, the leader records it as a cause of latency for the waiting requests. Recording it only when the
 /// write ends would miss the requests that time out first.
-const LOG_STALL_MIN: Duration = Duration::from_secs(1);
+const REPORTED_LOG_STALL_MIN: Duration = Duration::from_secs(1);
 
 /// The result of a batch that has run.
 #[derive(Debug)]
@@ -78,7 +78,7 @@ impl PendingResults {
         }
     }
 
-    /// Attributes the wait of all pending requests to the log sync, if this node's disk has stalled and nothing was committed for `LOG_STALL_MIN`.
+    /// Attributes the wait of all pending requests to the log sync, if this node's disk has stalled and nothing was committed for `REPORTED_LOG_STALL_MIN`.
     pub(crate) fn record_log_stall(&self, now: Time, replica: &Replica<impl Engine>) {
         let Some((written, proposed)) =
             replica.log_writes().oldest_submitted_at().zip(replica.commit_latency().first_proposed_at())
@@ -86,7 +86,7 @@ impl PendingResults {
             return;
         };
         let since = written.max(proposed);
-        if now.since(since) >= LOG_STALL_MIN {
+        if now.since(since) >= REPORTED_LOG_STALL_MIN {
             for result in &self.results {
                 result.task.batch().stopwatch.note(since..now, Cause::Sync, Some(replica.raft().id()));
             }

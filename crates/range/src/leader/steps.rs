@@ -19,7 +19,7 @@ use dstore_transaction::{KeySet, Locks};
 use dstore_wire::planted;
 use prost::Message as _;
 
-use super::execute::SHARED_ENTRY_BYTES_MAX;
+use super::execute::BATCHED_LOG_ENTRY_BYTES_MAX;
 use super::portions::stricter_quota_state;
 
 use super::{Leader, deferred_finishes, feeds, locking, portions, reads, validation, versions};
@@ -34,7 +34,7 @@ use crate::scheduler::{Scheduler, WaitReason};
 const RECOVERY_TIMEOUT_MS_MAX: u64 = 600_000;
 
 /// The maximum number of conflicting keys that a participant lists when it votes No on a transaction.
-const REFUSAL_KEYS_MAX: usize = 128;
+const KEYS_LISTED_IN_REFUSAL_MAX: usize = 128;
 
 /// A leader's answer to a transaction message, and when it may be sent.
 pub(super) enum Response {
@@ -45,7 +45,7 @@ pub(super) enum Response {
     Receipt(Verdict),
 }
 
-pub(super) const CONFLICT: Response = Response::Now(Verdict::CONFLICT);
+pub(super) const CONFLICT_RESPONSE: Response = Response::Now(Verdict::CONFLICT);
 
 /// The answer to a transaction message for a range that this node does not lead.
 pub(crate) fn not_leader_answer(to: NodeId, subject: Subject) -> Output {
@@ -57,7 +57,7 @@ pub(super) fn answer_output(to: NodeId, subject: Subject, verdict: Verdict) -> O
 }
 
 pub(super) fn refusal(why: Option<RefusalReason>, keys: impl IntoIterator<Item = Bytes>) -> Response {
-    Response::Now(Verdict::No(Refusal { why, keys: keys.into_iter().take(REFUSAL_KEYS_MAX).collect() }))
+    Response::Now(Verdict::No(Refusal { why, keys: keys.into_iter().take(KEYS_LISTED_IN_REFUSAL_MAX).collect() }))
 }
 
 fn author_of(subject: Subject) -> ChangeAuthor {
@@ -253,7 +253,7 @@ impl Leader {
         let Some((effect_bytes, feed_records)) =
             portions::commit_bytes_upper_bound(&part, &locks.writes, proposals, replica)?
         else {
-            return Ok(CONFLICT);
+            return Ok(CONFLICT_RESPONSE);
         };
         // Refuse a pipeline that writes to a change feed: the feed must show every command, but the transaction keeps only each key's last
         // change.
@@ -266,7 +266,7 @@ impl Leader {
         if bytes.max(effect_bytes) > bytes_max {
             return Ok(Response::Now(RefusalReason::TooLarge(()).into()));
         }
-        if proposals.open_entry_bytes() + bytes > SHARED_ENTRY_BYTES_MAX.min(bytes_max) {
+        if proposals.open_entry_bytes() + bytes > BATCHED_LOG_ENTRY_BYTES_MAX.min(bytes_max) {
             proposals.propose_open_entry(replica);
         }
         if let Some(held) = record.part.held.as_deref() {

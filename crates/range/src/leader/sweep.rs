@@ -39,7 +39,7 @@ const SWEEP_RECORDS_MAX: usize = 500;
 const FEED_SWEEP_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The maximum number of outdated change feed records that one sweep deletes.
-const FEED_RECORDS_MAX: usize = 500;
+const FEED_RECORDS_PER_SWEEP_MAX: usize = 500;
 
 /// An upper estimate of the bytes that an operation takes besides its key.
 const SWEEP_RECORD_OVERHEAD_BYTES: usize = 64;
@@ -167,7 +167,7 @@ impl Sweeper {
         }
         let (now_ms, local) =
             (context.replica.corrected_wall_clock_ms(context.now), unsplit::range_of_feeds(context.replica));
-        let sweep = move |view: &dyn View| feeds::sweep(view, local, now_ms, FEED_RECORDS_MAX);
+        let sweep = move |view: &dyn View| feeds::sweep(view, local, now_ms, FEED_RECORDS_PER_SWEEP_MAX);
         let ops = match sweep(&proposals.view(self.feed_prefetches.next_io_mode(), context.replica)) {
             Err(ViewError::NotInMemory) => {
                 self.feed_prefetches.start(context.replica, context.scheduler, move |view| sweep(view).map(drop));
@@ -176,7 +176,7 @@ impl Sweeper {
             ops => ops?,
         };
         self.feed_prefetches.reset_attempts();
-        let has_more = ops.len() >= FEED_RECORDS_MAX;
+        let has_more = ops.len() >= FEED_RECORDS_PER_SWEEP_MAX;
         if !ops.is_empty() {
             ops.into_iter().for_each(|op| proposals.append_internal_op(context.now, op, context.replica));
             proposals.reload_feeds(context.replica)?;

@@ -18,7 +18,7 @@ use crate::context::Context;
 use crate::eval::view::IoMode;
 use crate::executor::Executor;
 use crate::format::shape::LocalDescriptor;
-use crate::format::spans::{METADATA_RANGE, UNSPLIT_FEEDS_RANGE};
+use crate::format::spans::{GLOBAL_CHANGE_FEEDS_RANGE, METADATA_RANGE};
 use crate::pool::data_size::DataSize;
 use crate::replica::Replica;
 
@@ -39,7 +39,7 @@ pub(super) fn track_ownership(proposals: &mut Proposals, replica: &Replica<impl 
 
 /// The id under which the range stores its change feeds.
 pub(super) fn range_of_feeds(replica: &Replica<impl Engine>) -> RangeId {
-    if replica.state().span().is_some() { replica.id() } else { UNSPLIT_FEEDS_RANGE }
+    if replica.state().span().is_some() { replica.id() } else { GLOBAL_CHANGE_FEEDS_RANGE }
 }
 
 /// Tells the executor which databases are full, if the range is unsplit: only the leader knows the size of such a range. Does nothing for

@@ -12,7 +12,7 @@ use dstore_wire::{Now, planted};
 
 use super::participant::ParticipantState;
 use super::proposals::Proposals;
-use super::steps::{CONFLICT, Response, refusal};
+use super::steps::{CONFLICT_RESPONSE, Response, refusal};
 use super::{feeds, watch};
 use crate::concurrency::{Blocker, ConcurrencyManager, Validation};
 use crate::eval::unlimited_meter;
@@ -88,7 +88,7 @@ pub(super) fn conflict_vote(
         return refusal(participant.in_doubt_refusal(change), []);
     }
     if !part.assumptions.is_batch && !part.assumptions.is_pipeline {
-        return CONFLICT;
+        return CONFLICT_RESPONSE;
     }
     let ownership = proposals.expect_ownership();
     let changed = concurrency.changed_keys(Stamp::from_u64(part.since), &part.after).unwrap_or_default();
@@ -136,7 +136,7 @@ pub(super) fn check_watched(
                 }
             },
         ) {
-            Err(ViewError::NotHere | ViewError::Locked) => return Ok(Err(CONFLICT)),
+            Err(ViewError::NotHere | ViewError::Locked) => return Ok(Err(CONFLICT_RESPONSE)),
             current => Some(current?),
         };
         if version.is_none() {

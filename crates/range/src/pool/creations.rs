@@ -11,7 +11,7 @@ use dstore_storage::WriteOp;
 use dstore_storage::layout::{Stamp, key};
 
 /// The size of the table: 64 KiB, small enough to copy at a split.
-const SLOTS: usize = 1 << 13;
+const CREATION_TIME_TABLE_SLOTS: usize = 1 << 13;
 
 /// An upper bound on each key's last creation time, by key hash. Only the event loop writes the table.
 #[derive(Debug)]
@@ -23,7 +23,7 @@ pub(crate) struct CreationTimes {
 impl CreationTimes {
     /// Creates a table that assumes that any key may have been created as late as `applied`.
     pub(crate) fn new(applied: Stamp) -> CreationTimes {
-        CreationTimes { slots: (0..SLOTS).map(|_| AtomicU64::new(applied.as_u64())).collect() }
+        CreationTimes { slots: (0..CREATION_TIME_TABLE_SLOTS).map(|_| AtomicU64::new(applied.as_u64())).collect() }
     }
 
     /// Overwrites the table with the parent range's, after a split.
@@ -37,7 +37,7 @@ impl CreationTimes {
     }
 
     fn slot(&self, data_key: &[u8]) -> &AtomicU64 {
-        &self.slots[crc32c::crc32c(data_key) as usize % SLOTS]
+        &self.slots[crc32c::crc32c(data_key) as usize % CREATION_TIME_TABLE_SLOTS]
     }
 
     pub(crate) fn record_creation(&self, data_key: &[u8], stamp: u64) {

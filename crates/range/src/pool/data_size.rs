@@ -5,10 +5,10 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use dstore_kv::{DatabaseSet, PerDatabase, Policy, Quota, Shared};
 
 /// Writes wait for eviction once the excess over a size limit is above both the limit divided by this value and
-/// `THROTTLE_EXCESS_BYTES_MIN`. The value leaves room for writes that are already admitted, since the total excess should stay below an
+/// `TOLERATED_QUOTA_EXCESS_BYTES_MIN`. The value leaves room for writes that are already admitted, since the total excess should stay below an
 /// eighth of the limit.
-const THROTTLE_EXCESS_DIVISOR: u64 = 16;
-const THROTTLE_EXCESS_BYTES_MIN: u64 = 64 << 10;
+const TOLERATED_QUOTA_EXCESS_DIVISOR: u64 = 16;
+const TOLERATED_QUOTA_EXCESS_BYTES_MIN: u64 = 64 << 10;
 
 /// The size of a cluster's databases, and which of them have no keys left to evict.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -40,7 +40,8 @@ impl DataSize {
     /// The databases in which eviction does not keep up with the writes.
     pub(crate) fn throttled_databases(&self, shared: &Shared) -> DatabaseSet {
         let is_far_over = |quota: &Quota| {
-            quota.excess(&self.bytes, 0) > (quota.bytes_max / THROTTLE_EXCESS_DIVISOR).max(THROTTLE_EXCESS_BYTES_MIN)
+            quota.excess(&self.bytes, 0)
+                > (quota.bytes_max / TOLERATED_QUOTA_EXCESS_DIVISOR).max(TOLERATED_QUOTA_EXCESS_BYTES_MIN)
         };
         shared
             .quotas()

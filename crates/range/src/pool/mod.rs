@@ -24,10 +24,10 @@ use self::removals::RemovedKeyCounts;
 use crate::scratch::{MemoryScratch, ScratchStorage};
 
 /// The read budget of one event loop iteration, in multiples of `portion_bytes_max`, the limit for one read on the event loop.
-const READ_BUDGET_FACTOR: u64 = 4;
+const READ_LIMITS_PER_LOOP_ITERATION: u64 = 4;
 
 /// The number of slots in a [`KeyHashSlots`]. The table takes 512 KiB, and keeps collisions rare at 100,000 key creations per second.
-const KEY_TABLE_SLOTS: usize = 1 << 16;
+const KEY_HASH_TABLE_SLOTS: usize = 1 << 16;
 
 /// A handle to what the ranges of a node share. The node creates one, and gives each range a clone.
 #[derive(Clone, Debug)]
@@ -70,7 +70,10 @@ impl UnappliedMetadataChange {
 impl NodeResources {
     /// Creates a node's shared resources. The ranges share `replies` with the gateway.
     pub fn new(limits: &NodeLimits, replies: ReplyBudget) -> NodeResources {
-        let turn = TurnBudget { bytes_max: READ_BUDGET_FACTOR * limits.portion_bytes_max, ..TurnBudget::default() };
+        let turn = TurnBudget {
+            bytes_max: READ_LIMITS_PER_LOOP_ITERATION * limits.portion_bytes_max,
+            ..TurnBudget::default()
+        };
         let log_cache = LogCacheBudget { bytes_max: limits.log_cache_bytes_max, shares: Arc::default() };
         NodeResources {
             replies,
@@ -191,8 +194,8 @@ impl KeyHashSlots {
     fn slot(&self, data_key: &[u8]) -> &AtomicU64 {
         let mut hasher = DefaultHasher::new();
         hasher.write(data_key);
-        &self.0.get_or_init(|| (0..KEY_TABLE_SLOTS).map(|_| AtomicU64::new(0)).collect())
-            [hasher.finish() as usize % KEY_TABLE_SLOTS]
+        &self.0.get_or_init(|| (0..KEY_HASH_TABLE_SLOTS).map(|_| AtomicU64::new(0)).collect())
+            [hasher.finish() as usize % KEY_HASH_TABLE_SLOTS]
     }
 }
 

@@ -9,7 +9,7 @@ use dstore_storage::PowerHistogram;
 use super::commit_waits::CommitWaits;
 
 /// Each sample has a weight of 1/N in the moving average of the queueing delay.
-const QUEUEING_EWMA_DIVISOR: u32 = 8;
+const QUEUE_DELAY_EWMA_SAMPLES: u32 = 8;
 
 /// Each sample may raise the recorded minimum commit latency by the sample divided by this value. This lets the minimum adapt when the
 /// network latency to the followers grows.
@@ -76,7 +76,7 @@ impl CommitLatency {
             let least = self.least.map_or(took, |least| took.min(least + took / BASE_LATENCY_DRIFT_DIVISOR));
             (self.least, self.queueing) = (
                 Some(least),
-                self.queueing - self.queueing / QUEUEING_EWMA_DIVISOR + (took - least) / QUEUEING_EWMA_DIVISOR,
+                self.queueing - self.queueing / QUEUE_DELAY_EWMA_SAMPLES + (took - least) / QUEUE_DELAY_EWMA_SAMPLES,
             );
             self.took_us.record(u64::try_from(took.as_micros()).unwrap_or(u64::MAX));
         }

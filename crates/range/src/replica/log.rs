@@ -15,7 +15,7 @@ use dstore_wire::{kind_number, kind_of};
 use crate::error::NodeError;
 
 /// Maximum number of finished reads kept until Raft asks again. Raft may never ask for some of them.
-const FINISHED_READS_MAX: usize = 4;
+const CACHED_ASYNC_LOG_READS_MAX: usize = 4;
 
 /// Checks that the log of a range has all entries after `applied`.
 ///
@@ -105,7 +105,7 @@ impl RangeLog {
         let mut async_reads = async_reads.borrow_mut();
         async_reads.under_way.retain(|under_way| *under_way != from);
         async_reads.read.push_back((from, to_raft_result(found)?));
-        if async_reads.read.len() > FINISHED_READS_MAX {
+        if async_reads.read.len() > CACHED_ASYNC_LOG_READS_MAX {
             async_reads.read.pop_front();
         }
         Ok(())
@@ -356,6 +356,6 @@ mod tests {
             let wanted = range_log.take_read_requests()[0];
             range_log.finish_read(wanted.from, range_log.read_job(wanted)()).unwrap();
         }
-        assert_eq!(range_log.async_reads.unwrap().borrow().read.len(), FINISHED_READS_MAX);
+        assert_eq!(range_log.async_reads.unwrap().borrow().read.len(), CACHED_ASYNC_LOG_READS_MAX);
     }
 }

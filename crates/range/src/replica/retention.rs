@@ -21,10 +21,10 @@ pub const RETAINED_FLUSHES_MAX: usize = 52;
 const REPLICA_SILENCE_MAX: Duration = Duration::from_secs(10);
 
 /// The leader keeps the entries that an unresponsive member needs for this many engine flushes. That gives the member time to restart.
-const FLUSHES_KEPT_FOR_ABSENT: usize = 2;
+const FLUSHES_KEPT_FOR_ABSENT_PEER: usize = 2;
 
 /// The leader keeps the entries that a lagging but responsive member needs for this many engine flushes.
-const FLUSHES_KEPT_FOR_LAGGING: usize = 10;
+const FLUSHES_KEPT_FOR_LAGGING_PEER: usize = 10;
 
 /// While a member receives a snapshot, the leader keeps the entries after the snapshot for this many engine flushes, if disk space is
 /// ample. Without those entries, the member would need one snapshot after another under a steady write load.
@@ -62,9 +62,9 @@ impl LogRetention {
     pub(crate) fn truncatable_index(&self, now: Time, status: &Status, has_room: bool) -> LogIndex {
         let needed_from = status.peers.iter().map(|peer| {
             let (has, flushes) = match peer.state {
-                _ if now.since(peer.heard_at) > REPLICA_SILENCE_MAX => (peer.matched, FLUSHES_KEPT_FOR_ABSENT),
+                _ if now.since(peer.heard_at) > REPLICA_SILENCE_MAX => (peer.matched, FLUSHES_KEPT_FOR_ABSENT_PEER),
                 ProgressState::SnapshotSent { last } if has_room => (last, FLUSHES_KEPT_FOR_SNAPSHOT),
-                _ => (peer.matched, FLUSHES_KEPT_FOR_LAGGING),
+                _ => (peer.matched, FLUSHES_KEPT_FOR_LAGGING_PEER),
             };
             has.max(self.durable_index_flushes_ago(flushes))
         });

@@ -34,7 +34,7 @@ use crate::pool::creations::CreationTimes;
 
 /// Maximum operations in one apply batch, unless a single entry has more. Bounds how long the batch occupies the event
 /// loop.
-const APPLY_OPS_MAX: usize = 2_000;
+const OPS_PER_APPLY_BATCH_MAX: usize = 2_000;
 
 /// A consistency check's id, its log position, and the pending checksum of the engine snapshot at that position.
 pub(crate) type PendingChecksum = (u64, Position, Checksum);
@@ -384,7 +384,8 @@ impl<E: Engine> StateMachine<E> {
         for entry in self.unapplied.iter().take_while(|entry| entry.position.index <= self.committed) {
             let shape = entry.ops.last().and_then(LocalDescriptor::from_write_op).map(Box::new);
             let is_full = || {
-                batch.ops + entry.ops.len() > APPLY_OPS_MAX || batch.bytes + entry.bytes > self.engine.paced_bytes_max()
+                batch.ops + entry.ops.len() > OPS_PER_APPLY_BATCH_MAX
+                    || batch.bytes + entry.bytes > self.engine.paced_bytes_max()
             };
             if batch.entries > 0 && (shape.is_some() || is_full()) {
                 break;

@@ -33,7 +33,7 @@ impl ChangeAuthor {
 }
 
 /// Maximum number of entries whose writers a follower keeps.
-const REPORTED_ENTRIES_MAX: usize = 64;
+const ENTRIES_WITH_KNOWN_WRITERS_MAX: usize = 64;
 
 /// Collects a range's changed keys and their writers, for CLIENT TRACKING.
 #[derive(Debug, Default)]
@@ -104,7 +104,7 @@ impl ChangeTracker {
     /// Stores the writers of an entry, as reported by the leader.
     pub(crate) fn record_reported_writers(&mut self, entry: Position, writers: BTreeMap<Bytes, Origin>) {
         self.heard.insert((entry.index, entry.term), writers);
-        if self.heard.len() > REPORTED_ENTRIES_MAX {
+        if self.heard.len() > ENTRIES_WITH_KNOWN_WRITERS_MAX {
             self.heard.pop_last();
         }
     }

@@ -22,7 +22,7 @@ type InfoEntry = (&'static str, Reply);
 
 /// FT.INFO sets its `indexing` flag only if more than this many documents are still unscanned. Clients wait for the flag to clear. Search
 /// results are complete even during indexing, so that wait is worthwhile only for a large backlog.
-const REPORTED_BACKLOG_MIN: u64 = 1000;
+const REPORTED_INDEXING_BACKLOG_MIN: u64 = 1000;
 
 const SIZE_STAT_NAMES: &str = "offset_vectors_sz_mb doc_table_size_mb sortable_values_size_mb key_table_size_mb tag_overhead_sz_mb \
     text_overhead_sz_mb total_index_memory_sz_mb geoshapes_sz_mb records_per_doc_avg bytes_per_record_avg offsets_per_term_avg \
@@ -187,7 +187,7 @@ pub fn info(
     let IndexStats { count, failures, field_failures, bytes, changed, unscanned, oversized } =
         IndexStats::collect(index, documents)?;
 
-    let awaited = if unscanned > REPORTED_BACKLOG_MIN { unscanned as f64 } else { 0.0 };
+    let awaited = if unscanned > REPORTED_INDEXING_BACKLOG_MIN { unscanned as f64 } else { 0.0 };
     let integers = |names: &'static str| names.split(' ').map(|name| (name, Reply::Integer(0)));
     let doubles = |names: &'static str| names.split(' ').map(|name| (name, Reply::Double(0.0)));
     let index_options = enabled_flag_replies([

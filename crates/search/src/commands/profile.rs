@@ -11,7 +11,7 @@ use crate::budget::Budget;
 use crate::collector::partial_result::{CorpusStatistics, PartialResult, VectorSearchStats};
 use crate::commands::{aggregate, hybrid};
 use crate::documents::fields::FieldsToLoad;
-use crate::documents::{Documents, Visitor};
+use crate::documents::{DocumentVisitor, Documents};
 use crate::error::{Error, refuse};
 use crate::index::IndexDefinition;
 use crate::segment::{PageSource, Segment, SegmentCache};
@@ -131,19 +131,19 @@ impl Documents for ProfiledDocuments<'_> {
         self.documents.segments()
     }
 
-    fn visit(&self, each: &mut Visitor<'_>) -> Result<(), Error> {
+    fn visit(&self, each: &mut DocumentVisitor<'_>) -> Result<(), Error> {
         self.documents.visit(&mut |document| {
             self.visited.update(|count| count + 1);
             each(document)
         })
     }
 
-    fn load(&self, key: &[u8], each: &mut Visitor<'_>) -> Result<(), Error> {
+    fn load(&self, key: &[u8], each: &mut DocumentVisitor<'_>) -> Result<(), Error> {
         self.loaded.update(|count| count + 1);
         self.documents.load(key, each)
     }
 
-    fn load_fields(&self, key: &[u8], fields: &FieldsToLoad, each: &mut Visitor<'_>) -> Result<(), Error> {
+    fn load_fields(&self, key: &[u8], fields: &FieldsToLoad, each: &mut DocumentVisitor<'_>) -> Result<(), Error> {
         self.loaded.update(|count| count + 1);
         self.documents.load_fields(key, fields, each)
     }

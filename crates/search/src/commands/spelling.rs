@@ -13,7 +13,7 @@ use crate::error::{Error, excerpt, refuse};
 use crate::execute::query_doc_frequencies;
 use crate::index::IndexDefinition;
 use crate::query::{Query, QueryOptions};
-use crate::tokenizer::{PATTERN_BYTES_MAX, PHONETIC_MARK, PatternKind, STEM_TERM_PREFIX, SYNONYM_TERM_PREFIX};
+use crate::tokenizer::{PATTERN_BYTES_MAX, PHONETIC_TERM_PREFIX, PatternKind, STEM_TERM_PREFIX, SYNONYM_TERM_PREFIX};
 
 /// FT.SPELLCHECK. The score of a suggestion is the fraction of documents that contain it.
 ///
@@ -31,7 +31,8 @@ pub fn spell_check(
     let (query, checked) = fuzzy_query(index, args, |args| custom.parse_terms_clause(args), documents)?;
     let (terms, total) = query_doc_frequencies(index, &query, documents)?;
     let mut similar = vec![Vec::new(); query.probes.len()];
-    let is_word = |text: &[u8]| !matches!(text, [] | [STEM_TERM_PREFIX | PHONETIC_MARK | SYNONYM_TERM_PREFIX, ..]);
+    let is_word =
+        |text: &[u8]| !matches!(text, [] | [STEM_TERM_PREFIX | PHONETIC_TERM_PREFIX | SYNONYM_TERM_PREFIX, ..]);
     for term in terms.all().iter().filter(|term| term.documents > 0 && is_word(&term.text)) {
         documents.hold(term.probes.len() * (4 * size_of::<Reply>() + term.text.len()))?;
         for &probe in &term.probes {

@@ -60,23 +60,23 @@ impl<'a> Document<'a> {
 }
 
 /// A callback for documents. Returning an error ends the iteration.
-pub type Visitor<'v> = dyn FnMut(Document<'_>) -> Result<(), Error> + 'v;
+pub type DocumentVisitor<'v> = dyn FnMut(Document<'_>) -> Result<(), Error> + 'v;
 
 /// A consistent snapshot of an index's documents: the keys that have its type and one of its prefixes. A command may
 /// read them several times, so they must not change meanwhile.
 ///
 /// Each document is in exactly one state: live in one local segment; not yet indexed, and matched directly; or on a
-/// remote shard, reached through [`Documents::exchange`]. A [`Visitor`] callback may call any method except `visit`.
+/// remote shard, reached through [`Documents::exchange`]. A [`DocumentVisitor`] callback may call any method except `visit`.
 pub trait Documents: PageSource {
     /// The segments of the index.
     fn segments(&self) -> Result<&[Segment], Error>;
     /// Calls `each` once for every unindexed document, in key order, with the fields that the index uses.
-    fn visit(&self, each: &mut Visitor<'_>) -> Result<(), Error>;
+    fn visit(&self, each: &mut DocumentVisitor<'_>) -> Result<(), Error>;
     /// Calls `each` with the document at `key`, if there is one, with the fields that the index uses.
-    fn load(&self, key: &[u8], each: &mut Visitor<'_>) -> Result<(), Error>;
+    fn load(&self, key: &[u8], each: &mut DocumentVisitor<'_>) -> Result<(), Error>;
     /// Calls `each` with the document at `key`, if there is one, with `fields` loaded. Fails if these fields exceed the limits of the
     /// command.
-    fn load_fields(&self, key: &[u8], fields: &FieldsToLoad, each: &mut Visitor<'_>) -> Result<(), Error>;
+    fn load_fields(&self, key: &[u8], fields: &FieldsToLoad, each: &mut DocumentVisitor<'_>) -> Result<(), Error>;
     /// Takes the local scoring statistics, and returns the merged responses to the [shard requests](crate::execute_shard_request())
     /// together with the statistics of the whole index. The caller can then load the documents at the returned keys; the result is `None`
     /// if the whole index is local. The shards are asked only once per command, so a second call returns the same results.

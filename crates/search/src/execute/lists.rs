@@ -24,9 +24,9 @@ const BRUTE_FORCE_ROWS_PER_NEIGHBOUR: u64 = 8;
 /// The number of blocks in a typical IVF list.
 const TYPICAL_LIST_BLOCKS: usize = 7;
 /// IVF lists with a larger total size miss the CPU cache, so the cost of scanning them is multiplied by
-/// `CACHE_MISS_FACTOR`.
+/// `CPU_CACHE_MISS_COST_FACTOR`.
 const PROCESSOR_CACHE_BYTES: usize = 16 << 20;
-const CACHE_MISS_FACTOR: usize = 3;
+const CPU_CACHE_MISS_COST_FACTOR: usize = 3;
 /// If the segments can provide finer, 2-bit distance estimates, an IVF scan widens its confidence margin by this many standard deviations,
 /// and so keeps more candidates. The extra candidates are cheap, because the 2-bit estimates rule out most of them before their documents
 /// are loaded.
@@ -101,7 +101,7 @@ fn scan_ivf_indexes(
     // The expected work is charged in advance, so that a long search moves to another thread before it has blocked the event loop.
     let block_bytes = block_bytes(numbers.len());
     let slowness =
-        if lists * TYPICAL_LIST_BLOCKS * block_bytes > PROCESSOR_CACHE_BYTES { CACHE_MISS_FACTOR } else { 1 };
+        if lists * TYPICAL_LIST_BLOCKS * block_bytes > PROCESSOR_CACHE_BYTES { CPU_CACHE_MISS_COST_FACTOR } else { 1 };
     let mut prepaid = slowness * IvfScan::cost_of_scanning(blocks * block_bytes);
     documents.spend(
         prepaid + slowness * IvfScan::cost_of_scanning(lists * code_bytes(numbers.len()) / 3) + 10 * numbers.len(),

@@ -33,7 +33,7 @@ use self::rows::{RowMatcher, SegmentCandidates};
 use crate::budget::{Budget, ScopedBudget};
 use crate::collector::partial_result::PartialResult;
 use crate::documents::fields::FieldsToLoad;
-use crate::documents::{Document, Documents, Visitor, remote_listing};
+use crate::documents::{Document, DocumentVisitor, Documents, remote_listing};
 use crate::error::Error;
 use crate::index::IndexDefinition;
 use crate::index::field_values::{FieldValues, IndexingOutcome, fields_for_indexing};
@@ -83,7 +83,7 @@ impl MatchedKey<'_> {
         &self,
         fields: &FieldsToLoad,
         documents: &dyn Documents,
-        each: &mut Visitor<'_>,
+        each: &mut DocumentVisitor<'_>,
     ) -> Result<(), Error> {
         match self.document {
             Some(document) => each(document),

@@ -81,8 +81,8 @@ fn depth_and_length_are_limited() {
     assert_eq!(result(&sum), (EXPRESSION_BYTES_MAX / 2).to_string());
     assert!(result(&(sum + " ")).contains("limited to"));
     let formatted = |len| result(&format!("timefmt(0, '{}')", "x".repeat(len)));
-    assert_eq!(formatted(time::FORMAT_BYTES_MAX).len(), time::FORMAT_BYTES_MAX);
-    assert!(formatted(time::FORMAT_BYTES_MAX + 1).contains("limited to"));
+    assert_eq!(formatted(time::TIME_FORMAT_BYTES_MAX).len(), time::TIME_FORMAT_BYTES_MAX);
+    assert!(formatted(time::TIME_FORMAT_BYTES_MAX + 1).contains("limited to"));
 }
 
 #[test]

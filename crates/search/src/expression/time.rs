@@ -12,7 +12,7 @@ use crate::error::{Error, refuse};
 const DEFAULT_FORMAT: &str = "%FT%TZ";
 /// The maximum length of a time format string, in bytes. This also bounds the length of the formatted time, although padding can make that
 /// longer than the format string.
-pub(super) const FORMAT_BYTES_MAX: usize = 1024;
+pub(super) const TIME_FORMAT_BYTES_MAX: usize = 1024;
 const DAY_S: i64 = 86_400;
 
 /// A calendar function such as `dayofweek`. It gets a Unix timestamp and that timestamp's UTC date.
@@ -34,8 +34,8 @@ pub(super) fn apply_calendar_fn(seconds: Option<f64>, part: CalendarFn) -> Value
 
 fn time_format_argument<'c>(call: &'c Call<'_>) -> Result<&'c [u8], Error> {
     let format = call.text_argument_or(1, DEFAULT_FORMAT)?;
-    if format.len() > FORMAT_BYTES_MAX {
-        return refuse(format!("A format of times is limited to {FORMAT_BYTES_MAX} bytes"));
+    if format.len() > TIME_FORMAT_BYTES_MAX {
+        return refuse(format!("A format of times is limited to {TIME_FORMAT_BYTES_MAX} bytes"));
     }
     call.budget.spend(200 + 30 * format.len())?;
     Ok(format)

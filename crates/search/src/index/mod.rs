@@ -23,7 +23,7 @@ use sha2::{Digest as _, Sha256};
 use crate::arguments::{Arguments, OptionError, uppercase_keyword};
 use crate::error::{Error, excerpt, refuse};
 use crate::expression::Filter;
-use crate::index::skips::{DefinitionPart, InitialScanSkips};
+use crate::index::skips::{IndexDefinitionPath, InitialScanSkips};
 use crate::numbers::parse_float;
 use crate::schema::{DocumentType, FieldKind, FieldLocator, Schema};
 use crate::segment::digest_of;
@@ -51,7 +51,7 @@ pub struct IndexDefinition {
     pub(crate) skips: InitialScanSkips,
     /// The index, fields or synonyms that the last command added, if that command had SKIPINITIALSCAN. `set_initial_scan_cutoff` moves them
     /// to `skips`.
-    pending_skips: Option<Vec<DefinitionPart>>,
+    pending_skips: Option<Vec<IndexDefinitionPath>>,
 }
 
 /// The options of FT.CREATE before SCHEMA.
@@ -169,7 +169,7 @@ impl IndexDefinition {
             options,
             synonyms: BTreeMap::new(),
             skips: InitialScanSkips::default(),
-            pending_skips: (!skips_at.is_empty()).then(|| vec![DefinitionPart::new()]),
+            pending_skips: (!skips_at.is_empty()).then(|| vec![IndexDefinitionPath::new()]),
         })
     }
 

@@ -6,24 +6,24 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 
 /// Identifies a part of a definition: `[]` for the whole index, `[name]` for a field, or `[word, group]` for a synonym.
-pub(crate) type DefinitionPart = Vec<Bytes>;
+pub(crate) type IndexDefinitionPath = Vec<Bytes>;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct InitialScanSkips {
     /// For each index, field or synonym that was added with SKIPINITIALSCAN: the lowest document version that it applies
     /// to.
-    since: BTreeMap<DefinitionPart, u64>,
+    since: BTreeMap<IndexDefinitionPath, u64>,
     /// The distinct versions in `since`, sorted for the lookup in `latest_cutoff_at`.
     versions: BTreeSet<u64>,
 }
 
 impl InitialScanSkips {
-    pub(crate) fn add(&mut self, subject: DefinitionPart, version: u64) {
+    pub(crate) fn add(&mut self, subject: IndexDefinitionPath, version: u64) {
         self.since.insert(subject, version);
         self.versions.insert(version);
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (&DefinitionPart, &u64)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&IndexDefinitionPath, &u64)> {
         self.since.iter()
     }
 

@@ -7,7 +7,7 @@ use crate::error::{Error, refuse};
 use crate::index::IndexDefinition;
 use crate::schema::FieldMask;
 use crate::tokenizer::{
-    Language, PATTERN_BYTES_MAX, PHONETIC_MARK, Pattern, PatternKind, STEM_TERM_PREFIX, SYNONYM_TERM_PREFIX,
+    Language, PATTERN_BYTES_MAX, PHONETIC_TERM_PREFIX, Pattern, PatternKind, STEM_TERM_PREFIX, SYNONYM_TERM_PREFIX,
     phonetic_code, prefixed_term,
 };
 
@@ -76,7 +76,7 @@ impl Expander<'_> {
             .unwrap_or(has_sounds)
             .then(|| phonetic_code(&word))
             .flatten()
-            .map(|phonetic_code| prefixed_term(PHONETIC_MARK, &phonetic_code));
+            .map(|phonetic_code| prefixed_term(PHONETIC_TERM_PREFIX, &phonetic_code));
         // Also search for the stem without `STEM_TERM_PREFIX`: a word that equals its own stem is indexed without that prefix.
         let stem = self.language.stem(&word);
         let stems = [Some(prefixed_term(STEM_TERM_PREFIX, &stem)), (*stem != word).then(|| stem.to_vec())];

@@ -17,7 +17,7 @@ const NO_INDEX_TTL: u64 = (-1000i64).cast_unsigned();
 const NO_SORT_POSITION: u64 = u64::MAX;
 const NO_TEXT_FIELD_ID: u64 = 0xFFFF;
 /// Redis's default for the initial capacity and block size of a vector index.
-const VECTOR_CAPACITY: u64 = 1024;
+const VECTOR_INDEX_INITIAL_CAPACITY: u64 = 1024;
 /// Redis sets MAXTEXTFIELDS automatically on an index with more TEXT fields than this.
 const NARROW_MASK_TEXT_FIELDS_MAX: u32 = 32;
 
@@ -210,7 +210,7 @@ impl Writer {
     fn write_vector_options(&mut self, vector: &VectorOptions, is_multiple: bool) -> Result<(), Error> {
         let element = enum_code_of(vector.element.name(), numbers::VECTOR_ELEMENT_TYPES)?;
         let metric = enum_code_of(vector.metric.name(), numbers::DISTANCE_METRICS)?;
-        let common = [element, vector.dimensions as u64, metric, is_multiple.into(), VECTOR_CAPACITY];
+        let common = [element, vector.dimensions as u64, metric, is_multiple.into(), VECTOR_INDEX_INITIAL_CAPACITY];
         let tuned = |option| match vector.tuning.iter().find(|(name, _)| *name == option) {
             Some((_, Reply::Integer(value))) => Ok(value.cast_unsigned()),
             _ => unsupported(&format!("this value of {option}")),
@@ -220,7 +220,7 @@ impl Writer {
             Algorithm::Flat => {
                 self.0.integer(numbers::FLAT_ALGORITHM_CODE);
                 self.write_integers(common);
-                self.0.integer(VECTOR_CAPACITY);
+                self.0.integer(VECTOR_INDEX_INITIAL_CAPACITY);
             }
             Algorithm::Hnsw => {
                 self.write_integers(numbers::HNSW_ALGORITHM_CODES);

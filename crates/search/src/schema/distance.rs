@@ -10,7 +10,7 @@ use dstore_vectors::{DistanceEstimator, Metric};
 use half::{bf16, f16};
 
 /// The number of partial sums. Changing it changes the last digits of distances.
-const LANES: usize = 16;
+const PARTIAL_SUM_LANES: usize = 16;
 
 /// The type of a vector's elements. They are little-endian.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -134,11 +134,11 @@ where
         let (left, right) = (decode(left), decode(right));
         if DIFFERENCES { (left - right) * (left - right) } else { left * right }
     };
-    let (left, left_rest) = left.as_chunks::<BYTES>().0.as_chunks::<LANES>();
-    let (right, right_rest) = right.as_chunks::<BYTES>().0.as_chunks::<LANES>();
-    let mut lanes = [T::default(); LANES];
+    let (left, left_rest) = left.as_chunks::<BYTES>().0.as_chunks::<PARTIAL_SUM_LANES>();
+    let (right, right_rest) = right.as_chunks::<BYTES>().0.as_chunks::<PARTIAL_SUM_LANES>();
+    let mut lanes = [T::default(); PARTIAL_SUM_LANES];
     for (left, right) in left.iter().zip(right) {
-        for lane in 0..LANES {
+        for lane in 0..PARTIAL_SUM_LANES {
             lanes[lane] = lanes[lane] + term(left[lane], right[lane]);
         }
     }
@@ -244,7 +244,7 @@ mod tests {
         let dot = |left: &[f64], right: &[f64]| left.iter().zip(right).map(|(a, b)| a * b).sum::<f64>();
         for element in ScalarType::ALL {
             let lowest = if element == ScalarType::UInt8 { 1 } else { -125 };
-            for length in 1..=3 * LANES as i32 {
+            for length in 1..=3 * PARTIAL_SUM_LANES as i32 {
                 let [a, b] =
                     [37, 101].map(|step| Vec::from_iter((0..length).map(|at| f64::from(lowest + at * step % 251))));
                 let (aa, ab, bb) = (dot(&a, &a), dot(&a, &b), dot(&b, &b));

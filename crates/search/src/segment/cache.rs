@@ -16,10 +16,10 @@ use crate::error::Error;
 const ENTRY_OVERHEAD_BYTES: usize = 200;
 /// Pages that are cached as one entry are evicted together, so such an entry may take at most about `1 / BUNDLE_CAPACITY_DIVISOR`
 /// of the cache.
-const BUNDLE_CAPACITY_DIVISOR: usize = 8;
+const CACHE_TO_PAGE_BUNDLE_RATIO_MIN: usize = 8;
 
 /// A content hash: SHA-256, truncated to 128 bits.
-pub(super) type Digest = [u8; 16];
+pub(super) type ContentHash = [u8; 16];
 
 /// Identifies a cache entry within a file.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
@@ -31,10 +31,10 @@ pub(super) enum CacheKey {
     PageBundle(u32),
     Footer,
     /// The rows whose keys a user is not allowed to read. The entry is keyed by the digest of the user's ACL permissions.
-    Forbidden(Digest),
+    Forbidden(ContentHash),
     /// The ordinal of the first expiry-time term whose postings include a live document. Deletions can change that ordinal, so the entry is
     /// keyed by the digest of the live-row bitmap.
-    FirstDeadline(Digest),
+    FirstDeadline(ContentHash),
 }
 
 /// Consecutive pages that are cached as one entry.
@@ -42,13 +42,13 @@ pub(super) type PageBundle = Vec<Vec<u8>>;
 
 /// A cached value with its size in bytes.
 type CacheEntry = (Arc<dyn Any + Send + Sync>, usize);
-type CacheEntries = Cache<(Digest, CacheKey), CacheEntry, SizeWeighter, FixedState>;
+type CacheEntries = Cache<(ContentHash, CacheKey), CacheEntry, SizeWeighter, FixedState>;
 
 #[derive(Clone)]
 struct SizeWeighter;
 
-impl Weighter<(Digest, CacheKey), CacheEntry> for SizeWeighter {
-    fn weight(&self, _: &(Digest, CacheKey), (_, bytes): &CacheEntry) -> u64 {
+impl Weighter<(ContentHash, CacheKey), CacheEntry> for SizeWeighter {
+    fn weight(&self, _: &(ContentHash, CacheKey), (_, bytes): &CacheEntry) -> u64 {
         (ENTRY_OVERHEAD_BYTES + bytes) as u64
     }
 }
@@ -82,13 +82,13 @@ impl SegmentCache {
 
     /// Combines these pages into one cache entry and returns it, so that a reader of many pages needs only one lookup. `None` if a page is not
     /// cached, or the bundle would be too large.
-    pub(super) fn bundle_pages(&self, digest: Digest, numbers: Range<u32>) -> Option<Arc<PageBundle>> {
+    pub(super) fn bundle_pages(&self, digest: ContentHash, numbers: Range<u32>) -> Option<Arc<PageBundle>> {
         let (mut items, key) = (self.lock_entries()?, (digest, CacheKey::PageBundle(numbers.start)));
         if let Some((bundle, _)) = items.get(&key) {
             return bundle.clone().downcast().ok();
         }
         let first_bytes = items.peek(&(digest, CacheKey::Page(numbers.start)))?.1;
-        if numbers.len() * first_bytes > items.capacity() as usize / BUNDLE_CAPACITY_DIVISOR {
+        if numbers.len() * first_bytes > items.capacity() as usize / CACHE_TO_PAGE_BUNDLE_RATIO_MIN {
             return None;
         }
         let keys = numbers.map(|number| (digest, CacheKey::Page(number)));
@@ -103,7 +103,7 @@ impl SegmentCache {
     /// caches the value.
     pub(super) fn get_or_load<T: Any + Send + Sync>(
         &self,
-        key: (Digest, CacheKey),
+        key: (ContentHash, CacheKey),
         load: impl FnOnce() -> Result<(T, usize), Error>,
     ) -> Result<Arc<T>, Error> {
         if let Some(found) = self.lock_entries().and_then(|items| items.get(&key)?.0.clone().downcast().ok()) {

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use sha2::{Digest as _, Sha256};
 
-use super::cache::{CacheKey, Digest, SegmentCache};
+use super::cache::{CacheKey, ContentHash, SegmentCache};
 use crate::budget::Budget;
 use crate::error::{Error, damaged_segment_error};
 
@@ -59,7 +59,7 @@ pub struct FileMeta {
 }
 
 impl FileMeta {
-    pub(super) fn digest(&self) -> Result<Digest, Error> {
+    pub(super) fn digest(&self) -> Result<ContentHash, Error> {
         self.digest.first_chunk().copied().ok_or_else(damaged_segment_error)
     }
 }
@@ -75,7 +75,7 @@ pub(super) struct Extent {
     pub(super) len: u32,
 }
 
-pub(crate) fn digest_of(hasher: Sha256) -> Digest {
+pub(crate) fn digest_of(hasher: Sha256) -> ContentHash {
     *hasher.finalize().first_chunk().expect("SHA-256 has 32 bytes")
 }
 

@@ -22,14 +22,14 @@ const LIST_TARGET_ENTRIES: usize = 128;
 /// The page size for IVF lists. Nearby clusters are stored next to each other, and a search reads hundreds, so large pages save cache lookups.
 const LIST_PAGE_BYTES: usize = 96 << 10;
 /// The minimum number of IVF lists that clustering aims for, even with few vectors.
-const LISTS_MIN: usize = 4;
-/// The maximum number of vectors that are clustered together in memory. `GROUP_INDEXING_BATCHES_MAX` also limits the total size of their
+const IVF_LISTS_MIN: usize = 4;
+/// The maximum number of vectors that are clustered together in memory. `BATCHES_PER_CLUSTERING_MAX` also limits the total size of their
 /// 8-bit codes, as a multiple of the indexing batch size (`step_bytes`).
-const GROUP_VECTORS_MAX: usize = 1 << 17;
-const GROUP_INDEXING_BATCHES_MAX: usize = 8;
+const VECTORS_PER_CLUSTERING_MAX: usize = 1 << 17;
+const BATCHES_PER_CLUSTERING_MAX: usize = 8;
 /// Determines when a vector field is too small for IVF lists, and is searched by brute force. That is the case if the field's 8-bit codes
 /// in a segment take at most `1 / IVF_THRESHOLD_DIVISOR` of the indexing batch size.
-const IVF_THRESHOLD_DIVISOR: usize = 32;
+const BRUTE_FORCE_BATCH_SIZE_DIVISOR: usize = 32;
 
 /// A vector field that is indexed with IVF lists: one declared HNSW or SVS-VAMANA.
 #[derive(Clone, Copy, Debug)]
@@ -42,11 +42,13 @@ pub struct IvfField {
 impl IvfField {
     /// Whether `codes_bytes` bytes of codes are too few to be worth IVF lists.
     pub(crate) fn is_too_small_for_ivf(codes_bytes: usize, step_bytes: usize) -> bool {
-        codes_bytes <= step_bytes / IVF_THRESHOLD_DIVISOR
+        codes_bytes <= step_bytes / BRUTE_FORCE_BATCH_SIZE_DIVISOR
     }
 
     pub(super) fn group_bytes_max(self, step_bytes: usize) -> usize {
-        step_bytes.saturating_mul(GROUP_INDEXING_BATCHES_MAX).clamp(1, GROUP_VECTORS_MAX * code_bytes(self.dimensions))
+        step_bytes
+            .saturating_mul(BATCHES_PER_CLUSTERING_MAX)
+            .clamp(1, VECTORS_PER_CLUSTERING_MAX * code_bytes(self.dimensions))
     }
 
     /// The 8-bit codes in one row of the field's value column.
@@ -123,7 +125,7 @@ impl IvfGroupWriter {
                 unquantized_rows.insert(row);
             }
         }
-        let clusters = cluster_codes(&codes, LIST_TARGET_ENTRIES.min(codes.len() / LISTS_MIN).max(2));
+        let clusters = cluster_codes(&codes, LIST_TARGET_ENTRIES.min(codes.len() / IVF_LISTS_MIN).max(2));
         let (mut centroids, mut lists, mut refinements) = (Vec::new(), Vec::new(), Vec::new());
         for Cluster { centroid, members } in clusters {
             let (mut writer, mut list) = (ListWriter::new(&centroid, metric), Vec::new());

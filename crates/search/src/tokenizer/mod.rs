@@ -15,7 +15,7 @@ pub(crate) use language::{Language, phonetic_code};
 pub(crate) use pattern::{PATTERN_BYTES_MAX, Pattern, PatternKind};
 
 pub(crate) const STEM_TERM_PREFIX: u8 = b'+';
-pub(crate) const PHONETIC_MARK: u8 = b'<';
+pub(crate) const PHONETIC_TERM_PREFIX: u8 = b'<';
 pub(crate) const SYNONYM_TERM_PREFIX: u8 = b'~';
 
 pub(crate) fn prefixed_term(mark: u8, text: &[u8]) -> Vec<u8> {

@@ -70,7 +70,7 @@ impl LogFile {
 
     /// Whether a restore from a backup taken at log index `index` certainly does not need this file. The check uses only the log positions
     /// in the archive's file names.
-    pub(super) fn is_obsolete(&self, index: u64) -> bool {
+    pub(super) fn is_obsolete_for_backup_at(&self, index: u64) -> bool {
         // If the same writer has a later file, this file is needed only if it has entries after `index`.
         let is_superseded = self.next_after.is_some_and(|next| next <= index || next == self.after);
         is_superseded || self.end.is_some_and(|end| end.last < index)

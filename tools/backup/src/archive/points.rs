@@ -45,7 +45,7 @@ const RESTORE_POINT_KEY: &[u8] = b"point";
 const RESTORE_POINT_DETAILS_KEY: &[u8] = &[u8::MAX; 16];
 
 /// Buffered entries are written as a frame when they reach this size, or with the next restore point.
-const FRAME_BYTES: usize = 1 << 20;
+const FRAME_TARGET_BYTES: usize = 1 << 20;
 
 fn next_frame_number(previous: u64, at_ms: u64) -> u64 {
     Stamp::from_ms(at_ms.min(Stamp::MS_MAX)).as_u64().max(previous.saturating_add(1))
@@ -85,7 +85,11 @@ impl MultiRangeWriter {
 
     pub(crate) fn add_entry(&mut self, (range, index): (u64, u64), payload: &[u8]) -> Result<(), StoreError> {
         Records::push(&mut self.records, [range, index].map(u64::to_be_bytes).as_flattened(), payload);
-        if self.records.len() >= FRAME_BYTES { self.write_frame(self.archive.appended_until_ms()) } else { Ok(()) }
+        if self.records.len() >= FRAME_TARGET_BYTES {
+            self.write_frame(self.archive.appended_until_ms())
+        } else {
+            Ok(())
+        }
     }
 
     /// Writes the buffered entries and `point` as one frame. The restore point must not be earlier than the previous
@@ -464,7 +468,7 @@ impl Store {
             let oldest_ms = own.map(Manifest::snapshot_time_ms).min().unwrap_or(u64::MAX);
             for run in contiguous_file_runs(&files).iter().filter(|run| run[0].after > next_frame_number(0, oldest_ms))
             {
-                self.check_is_writers_first_file(&run[0])?;
+                self.check_file_starts_archive_run(&run[0])?;
             }
             count += files.len();
         }
@@ -482,7 +486,7 @@ impl Store {
 
     /// Checks that `file` is the first file that its writer created, and otherwise reports the preceding file as missing. Only a writer's
     /// first file begins with a restore point whose time equals the time in the file's name.
-    fn check_is_writers_first_file(&self, file: &LogFile) -> Result<(), StoreError> {
+    fn check_file_starts_archive_run(&self, file: &LogFile) -> Result<(), StoreError> {
         self.for_each_multi_range_frame(file, &self.read_log_file(file, FILE_BYTES_MAX)?, |frame| match frame.point {
             Some(point) if point.at_ms == earliest_restore_point_ms(file) => Ok(ControlFlow::Break(())),
             _ => Err(self.damaged_file_error(&file.listed.name, "the file before it is missing".to_owned())),

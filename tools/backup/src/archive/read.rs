@@ -169,7 +169,7 @@ impl Store {
     /// Lists the archive files that a replay after a single-range backup may need.
     fn log_files_after_backup(&self, (backup, range): (&Manifest, &RangeBackup)) -> Result<Vec<LogFile>, StoreError> {
         let mut files = LogFile::list(self.backend(), &range_log_directory(&backup.cluster, range.range))?;
-        files.retain(|file| !file.is_obsolete(range.index));
+        files.retain(|file| !file.is_obsolete_for_backup_at(range.index));
         Ok(files)
     }
 
@@ -219,7 +219,7 @@ impl Store {
             // The log of a cluster without a backup is not needed.
             let index = indexes.remove(&directory).into_iter().flatten().min().unwrap_or(u64::MAX);
             for file in LogFile::list(self.backend(), &directory)? {
-                if file.is_obsolete(index)
+                if file.is_obsolete_for_backup_at(index)
                     || is_abandoned(&file)
                         && self.scan_log_file_end(&file, &self.read_log_file(&file, FILE_BYTES_MAX)?)?.last < index
                 {

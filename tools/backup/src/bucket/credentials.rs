@@ -12,11 +12,11 @@ use reqsign_core::SigningCredential;
 use reqsign_core::time::Timestamp;
 
 /// Temporary credentials are renewed this long before they expire.
-const RENEWAL_MARGIN: Duration = Duration::from_secs(300);
+const RENEW_BEFORE_EXPIRY: Duration = Duration::from_secs(300);
 /// Minimum time between attempts to renew credentials that expire soon.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(5);
 /// `reqsign` signs only with credentials that stay valid for at least this time.
-const SIGNING_MARGIN: Duration = Duration::from_secs(10);
+const VALIDITY_FOR_SIGNING_MIN: Duration = Duration::from_secs(10);
 
 /// A cache of the current S3 credentials, which renews them before they expire and after a refusal.
 #[derive(Debug, Default)]
@@ -34,23 +34,23 @@ impl CredentialCache {
         now: Timestamp,
         find: impl FnOnce() -> anyhow::Result<Credential>,
     ) -> anyhow::Result<Credential> {
-        let usable = self.current.clone().filter(|current| current.is_valid_at(now + SIGNING_MARGIN));
+        let usable = self.current.clone().filter(|current| current.is_valid_at(now + VALIDITY_FOR_SIGNING_MIN));
         if let Some(usable) = &usable
             && !self.is_refused
-            && (usable.is_valid_at(now + RENEWAL_MARGIN) || now < self.renewed_at + RENEWAL_INTERVAL)
+            && (usable.is_valid_at(now + RENEW_BEFORE_EXPIRY) || now < self.renewed_at + RENEWAL_INTERVAL)
         {
             return Ok(usable.clone());
         }
         (self.renewed_at, self.is_refused) = (now, false);
         let renewed = find().and_then(|found| {
-            ensure!(found.is_valid_at(now + SIGNING_MARGIN), "the credentials are empty, or have expired");
+            ensure!(found.is_valid_at(now + VALIDITY_FOR_SIGNING_MIN), "the credentials are empty, or have expired");
             Ok(self.current.insert(found).clone())
         });
         renewed.or_else(|error| usable.ok_or(error))
     }
 
     /// Notes that the service has refused the credentials. They may have been rotated, so the next request looks for new ones.
-    pub(super) fn handle_refusal(&mut self) {
+    pub(super) fn mark_credentials_refused(&mut self) {
         self.is_refused = true;
     }
 }
@@ -90,7 +90,7 @@ mod tests {
         let credentials = &mut CredentialCache::default();
         assert_eq!(key(credentials, 0, Some(("a", None))).unwrap(), "a");
         assert_eq!(key(credentials, 9000, Some(("b", None))).unwrap(), "a");
-        credentials.handle_refusal();
+        credentials.mark_credentials_refused();
         assert_eq!(key(credentials, 9000, Some(("b", None))).unwrap(), "b");
     }
 }

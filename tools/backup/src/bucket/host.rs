@@ -20,7 +20,7 @@ use super::http::{HttpClient, SMALL_RESPONSE_BYTES_MAX};
 use crate::hash::sha256;
 
 /// Maximum bytes read from a profile or token file.
-const FILE_BYTES_MAX: u64 = 16 << 20;
+const CREDENTIAL_FILE_BYTES_MAX: u64 = 16 << 20;
 
 #[derive(Debug)]
 struct ReqsignHostAdapter;
@@ -68,7 +68,7 @@ fn normalize_aws_config(text: &str) -> String {
 impl FileRead for ReqsignHostAdapter {
     async fn file_read(&self, path: &str) -> Result<Vec<u8>> {
         let mut bytes = Vec::new();
-        File::open(path)?.take(FILE_BYTES_MAX).read_to_end(&mut bytes)?;
+        File::open(path)?.take(CREDENTIAL_FILE_BYTES_MAX).read_to_end(&mut bytes)?;
         Ok(normalize_aws_config(&String::from_utf8_lossy(&bytes)).into_bytes())
     }
 }

@@ -199,7 +199,7 @@ impl S3Client {
             };
             // Renew the credentials: a service that rejects them may disconnect mid-upload, so its error is lost.
             if matches!(error.kind(), BrokenPipe | ConnectionReset) {
-                lock(&self.credentials).handle_refusal();
+                lock(&self.credentials).mark_credentials_refused();
             }
             RequestFailure { error, is_transient }
         })?;
@@ -231,7 +231,7 @@ impl S3Client {
     ) -> RequestFailure {
         let (status, is_about_key) = (answer.status().as_u16(), CREDENTIAL_ERROR_CODES.contains(&&code[..]));
         if is_about_key || matches!(status, 401 | 403) {
-            lock(&self.credentials).handle_refusal();
+            lock(&self.credentials).mark_credentials_refused();
         }
         let is_transient = matches!(status, 200..300 | 408 | 429 | 500 | 502..)
             || TRANSIENT_CODES.contains(&&code[..])

@@ -13,19 +13,19 @@ use super::{
     ArchiverControl, IDLE_FRAME_INTERVAL_MS, LOG_POLL_INTERVAL, UPLOAD_BACKLOG_BYTES_MAX, WrongCluster, node_time_ms,
 };
 use crate::archive::ArchiveWriter;
-use crate::connection::is_permanent;
+use crate::connection::is_permanent_error;
 use crate::follow_ranges::MultiRangeArchiver;
 use crate::log_source::{
-    LOG_DIVERGED_ERROR_CODE, LOG_GONE_ERROR_CODE, LogEnd, NodeLogSource, NotYetApplied, check_log_not_rewritten,
-    fetch_commit_position, is_error_reply,
+    ArchivedLogEnd, LOG_DIVERGED_ERROR_CODE, LOG_GONE_ERROR_CODE, NodeLogSource, NotYetApplied,
+    check_log_not_rewritten, fetch_commit_position, is_error_reply,
 };
 use crate::point::RestorePoint;
 use crate::standby::SpareConnections;
-use crate::take::{BackupSession, CATCH_UP_TIMEOUT, Progress, request_restore_point};
+use crate::take::{BackupProgress, BackupSession, CATCH_UP_TIMEOUT, request_restore_point};
 
 /// Taking a restore point may block writers. So the pause after each is this multiple of the time spent taking it, up to
 /// `RESTORE_POINT_PAUSE_MAX`.
-const RESTORE_POINT_PAUSE_FACTOR: u32 = 10;
+const PAUSE_TO_RESTORE_POINT_RATIO: u32 = 10;
 const RESTORE_POINT_PAUSE_MAX: Duration = Duration::from_secs(2);
 /// When complete restore points have failed for this long, the archiver writes partial ones, in which some ranges may lag.
 /// The delay is enough for an election, or for failover to another node.
@@ -39,10 +39,10 @@ const RANGE_RECOVERY_TIME_MIN: Duration = Duration::from_secs(3);
 /// Interval at which the archiver looks for new nodes.
 const NODE_DISCOVERY_INTERVAL: Duration = Duration::from_secs(30);
 /// Tolerated clock skew: a restore point may have entries from a leader whose clock is this far ahead.
-const CLOCK_SKEW_MS: u64 = 100;
+const TOLERATED_CLOCK_SKEW_MS: u64 = 100;
 
 /// The state of a multi-range archiver. It is kept across reconnections.
-pub(super) struct MultiRangeState {
+pub(super) struct MultiRangeArchiverState {
     pub(super) logs: MultiRangeArchiver,
     pub(super) standby: SpareConnections,
     /// When the current series of failed requests for a complete restore point began.
@@ -57,18 +57,18 @@ pub(super) struct MultiRangeState {
     has_fallback: bool,
 }
 
-impl MultiRangeState {
-    pub(super) fn new(logs: MultiRangeArchiver) -> MultiRangeState {
+impl MultiRangeArchiverState {
+    pub(super) fn new(logs: MultiRangeArchiver) -> MultiRangeArchiverState {
         let (standby, retry_at) = (SpareConnections::default(), Instant::now());
-        MultiRangeState { logs, standby, failing_since: None, retry_at, unconfirmed: None, has_fallback: false }
+        MultiRangeArchiverState { logs, standby, failing_since: None, retry_at, unconfirmed: None, has_fallback: false }
     }
 
     /// Creates the state for resuming the archive of an earlier archiver process.
-    pub(super) fn resume(logs: MultiRangeArchiver, has_fallback: bool) -> MultiRangeState {
-        MultiRangeState {
+    pub(super) fn resume(logs: MultiRangeArchiver, has_fallback: bool) -> MultiRangeArchiverState {
+        MultiRangeArchiverState {
             unconfirmed: Some(logs.last_restore_point().clone()),
             has_fallback,
-            ..MultiRangeState::new(logs)
+            ..MultiRangeArchiverState::new(logs)
         }
     }
 
@@ -76,7 +76,7 @@ impl MultiRangeState {
     fn verify_resume_position(&mut self, client: &mut Client) -> anyhow::Result<()> {
         let Some(RestorePoint { at_ms, indexes, .. }) = &mut self.unconfirmed else { return Ok(()) };
         for (range, index) in indexes.clone() {
-            let end = LogEnd { range, index, term: 0 };
+            let end = ArchivedLogEnd { range, index, term: 0 };
             let tip = fetch_commit_position(client, end)?;
             if !tip.has_leader {
                 continue;
@@ -84,7 +84,7 @@ impl MultiRangeState {
             match check_log_not_rewritten(
                 client,
                 "ENTRIES",
-                (end, 0..=at_ms.saturating_add(CLOCK_SKEW_MS)),
+                (end, 0..=at_ms.saturating_add(TOLERATED_CLOCK_SKEW_MS)),
                 Duration::ZERO,
             ) {
                 Err(error) if error.is::<NotYetApplied>() && tip.index < index => {
@@ -123,7 +123,7 @@ impl BackupSession<'_> {
     pub(super) fn follow_all_ranges(
         &mut self,
         (client, cluster): (&mut Client, &str),
-        points: &mut MultiRangeState,
+        points: &mut MultiRangeArchiverState,
         control: &mut ArchiverControl<'_>,
     ) -> anyhow::Result<u64> {
         let (mut look_at, mut confirmed_at) = (Instant::now(), None::<Instant>);
@@ -146,7 +146,10 @@ impl BackupSession<'_> {
             let point = match request_restore_point(client) {
                 Ok((point, _)) => point,
                 Err(error) => {
-                    if points.record_restore_point_failure(asked) && is_error_reply(&error) && !is_permanent(&error) {
+                    if points.record_restore_point_failure(asked)
+                        && is_error_reply(&error)
+                        && !is_permanent_error(&error)
+                    {
                         self.archive_partial_restore_point(client, points, control)?;
                     }
                     return Err(error);
@@ -154,7 +157,7 @@ impl BackupSession<'_> {
             };
             points.failing_since = None;
             let pause =
-                (asked.elapsed() * RESTORE_POINT_PAUSE_FACTOR).clamp(LOG_POLL_INTERVAL, RESTORE_POINT_PAUSE_MAX);
+                (asked.elapsed() * PAUSE_TO_RESTORE_POINT_RATIO).clamp(LOG_POLL_INTERVAL, RESTORE_POINT_PAUSE_MAX);
             let after_pause = confirmed_at.replace(asked).is_none_or(|at| at.elapsed() >= RANGE_RECOVERY_TIME_MIN);
             points.verify_resume_position(client)?;
             self.archive_restore_point(client, (&point, after_pause || ends), points, control)?;
@@ -176,7 +179,7 @@ impl BackupSession<'_> {
         &mut self,
         client: &mut Client,
         (point, is_forced): (&RestorePoint, bool),
-        points: &mut MultiRangeState,
+        points: &mut MultiRangeArchiverState,
         control: &mut ArchiverControl<'_>,
     ) -> anyhow::Result<()> {
         let spool = &self.cluster.spool;
@@ -193,7 +196,7 @@ impl BackupSession<'_> {
             points.logs.add_complete_restore_point(point.at_ms)?;
         }
         if was_partial {
-            (self.show)(&Progress::CaughtUp);
+            (self.show)(&BackupProgress::CaughtUp);
         }
         self.flush_and_limit_backlog(&mut points.logs.sequence.archive, control)
     }
@@ -203,7 +206,7 @@ impl BackupSession<'_> {
     fn archive_partial_restore_point(
         &mut self,
         client: &mut Client,
-        points: &mut MultiRangeState,
+        points: &mut MultiRangeArchiverState,
         control: &mut ArchiverControl<'_>,
     ) -> anyhow::Result<bool> {
         points.verify_resume_position(client)?;
@@ -218,7 +221,7 @@ impl BackupSession<'_> {
             timeout: Duration::ZERO,
             make_room,
         })?;
-        if lag.as_ref().is_none_or(|lag| lag.has_all_leaders()) {
+        if lag.as_ref().is_none_or(|lag| lag.every_range_has_leader()) {
             points.retry_at = Instant::now();
         }
         let Some(lag) = lag else { return Ok(false) };
@@ -234,7 +237,7 @@ impl BackupSession<'_> {
         if let Some(behind) =
             points.logs.lagging_range_times_ms().filter(|behind| is_first || (has_lag_changed && !behind.is_empty()))
         {
-            (self.show)(&Progress::Behind(behind));
+            (self.show)(&BackupProgress::Behind(behind));
         }
         self.flush_and_limit_backlog(&mut points.logs.sequence.archive, control).map(|()| true)
     }

@@ -5,7 +5,7 @@
 
 use std::sync::atomic::AtomicBool;
 
-use super::points::MultiRangeState;
+use super::points::MultiRangeArchiverState;
 use super::single_range::SingleRangeArchiver;
 use super::{
     ArchiverControl, ArchiverOutcome, ArchiverState, CatchUpState, UPLOAD_BACKLOG_BYTES_MAX, run_archiver_from_state,
@@ -17,7 +17,7 @@ use crate::gaps::Gaps;
 use crate::manifest::Manifest;
 use crate::reporter::BackupStatusReporter;
 use crate::store::Store;
-use crate::take::{BackupSession, PROGRESS_TIMEOUT, Progress, SourceCluster};
+use crate::take::{BackupProgress, BackupSession, PROGRESS_TIMEOUT, SourceCluster};
 
 /// Of the backups after the end of the archive, only this many of the newest are tried. Nodes are unlikely to have the log of older backups.
 const LATER_BACKUP_CANDIDATES_MAX: usize = 3;
@@ -41,7 +41,7 @@ impl ArchiveResumePosition {
     pub fn candidate_backup_names(
         store: &Store,
         cluster: &SourceCluster<'_>,
-        show: &mut dyn FnMut(&Progress<'_>),
+        show: &mut dyn FnMut(&BackupProgress<'_>),
     ) -> anyhow::Result<Vec<String>> {
         let (_, id, _) = BackupSession::new(cluster, show).retry(PROGRESS_TIMEOUT, BackupSession::connect)?;
         let mut names = Vec::new();
@@ -77,7 +77,7 @@ impl ArchiveResumePosition {
             }
         };
         let tail = if backup.uses_restore_points() {
-            ArchiverState::Ranges(Box::new(MultiRangeState::resume(
+            ArchiverState::Ranges(Box::new(MultiRangeArchiverState::resume(
                 MultiRangeArchiver::resume(store, &backup, make_room)?,
                 !is_last,
             )))
@@ -87,7 +87,7 @@ impl ArchiveResumePosition {
         Ok(ArchiveResumePosition { backup, tail, gaps })
     }
 
-    /// Archives the log from this position until `should_stop` is set. Passes [`Progress::Resumed`] to `show` once it has caught up.
+    /// Archives the log from this position until `should_stop` is set. Passes [`BackupProgress::Resumed`] to `show` once it has caught up.
     ///
     /// # Errors
     ///
@@ -96,12 +96,12 @@ impl ArchiveResumePosition {
         self,
         cluster: &SourceCluster<'_>,
         should_stop: &AtomicBool,
-        show: &mut dyn FnMut(&Progress<'_>),
+        show: &mut dyn FnMut(&BackupProgress<'_>),
     ) -> anyhow::Result<ArchiverOutcome> {
         if let ArchiverState::Ranges(points) = &self.tail
             && let Some(behind) = points.logs.lagging_range_times_ms()
         {
-            show(&Progress::Behind(behind));
+            show(&BackupProgress::Behind(behind));
         }
         let reporter = BackupStatusReporter::new(cluster, &self.backup, self.gaps.as_ref());
         let control = ArchiverControl { should_stop, shown_failure: None, reporter, catch_up: CatchUpState::Reading };

@@ -7,16 +7,16 @@ use std::time::Instant;
 
 use anyhow::{Context, bail, ensure};
 use dstore_import::Client;
-use dstore_range::{Entry, RECOVERY_TERM_LEAP};
+use dstore_range::{Entry, TERMS_SKIPPED_ON_RECOVERY};
 use dstore_storage::layout::Stamp;
 use dstore_storage::snapshot::Records;
 
 use super::{ArchiverControl, IDLE_FRAME_INTERVAL_MS, LOG_POLL_INTERVAL, UPLOAD_BACKLOG_BYTES_MAX, node_time_ms};
 use crate::archive::ArchiveWriter;
-use crate::connection::has_code;
+use crate::connection::has_error_code;
 use crate::files::StorageBackend;
 use crate::log_source::{
-    LOG_DIVERGED_ERROR_CODE, LOG_GONE_ERROR_CODE, LogEnd, NotYetApplied, check_log_not_rewritten,
+    ArchivedLogEnd, LOG_DIVERGED_ERROR_CODE, LOG_GONE_ERROR_CODE, NotYetApplied, check_log_not_rewritten,
     check_no_recovery_since_term, fetch_log_entries, is_error_reply,
 };
 use crate::manifest::Manifest;
@@ -58,12 +58,17 @@ impl SingleRangeArchiver {
         Ok(SingleRangeArchiver { range: range.range, term: range.term, stamp, is_confirmed: false, archive })
     }
 
-    fn archived_log_end(&self) -> LogEnd {
-        LogEnd { range: self.range, index: self.archive.last_index(), term: self.term }
+    fn archived_log_end(&self) -> ArchivedLogEnd {
+        ArchivedLogEnd { range: self.range, index: self.archive.last_index(), term: self.term }
     }
 
     /// After a resumption, checks once that the node's log matches the last archived entry.
-    fn verify_resume_position(&mut self, client: &mut Client, subcommand: &str, end: LogEnd) -> anyhow::Result<()> {
+    fn verify_resume_position(
+        &mut self,
+        client: &mut Client,
+        subcommand: &str,
+        end: ArchivedLogEnd,
+    ) -> anyhow::Result<()> {
         if !self.is_confirmed {
             let ms = Stamp::from_u64(self.stamp).ms();
             match check_log_not_rewritten(client, subcommand, (end, ms..=ms), CATCH_UP_TIMEOUT) {
@@ -108,7 +113,7 @@ impl BackupSession<'_> {
         control: &mut ArchiverControl<'_>,
     ) -> anyhow::Result<u64> {
         let followed = self.follow_unsplit_range(client, log, control);
-        if followed.as_ref().is_err_and(|error| has_code(error, SHARDED_ERROR_CODE))
+        if followed.as_ref().is_err_and(|error| has_error_code(error, SHARDED_ERROR_CODE))
             && let Err(error) = self.archive_until_first_split(client, log, control)
             && !is_error_reply(&error)
         {
@@ -175,12 +180,12 @@ impl BackupSession<'_> {
     ) -> anyhow::Result<()> {
         loop {
             self.wait_for_uploads(&log.archive, UPLOAD_BACKLOG_BYTES_MAX, control)?;
-            let end = LogEnd { term: 0, ..log.archived_log_end() };
+            let end = ArchivedLogEnd { term: 0, ..log.archived_log_end() };
             log.verify_resume_position(client, "ENTRIES", end)?;
             let (term, piece) = fetch_log_entries(client, "ENTRIES", end, CATCH_UP_TIMEOUT)?;
             ensure!(!piece.is_empty(), "it sent no entry");
             ensure!(
-                term / RECOVERY_TERM_LEAP == log.term / RECOVERY_TERM_LEAP,
+                term / TERMS_SKIPPED_ON_RECOVERY == log.term / TERMS_SKIPPED_ON_RECOVERY,
                 "{LOG_DIVERGED_ERROR_CODE} the range was recovered"
             );
             let mut earlier = Vec::new();

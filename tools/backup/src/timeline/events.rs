@@ -52,7 +52,7 @@ pub enum Event {
 
 /// The events of a period.
 #[derive(Debug)]
-pub struct Events {
+pub struct EventsInPeriod {
     /// The events, oldest first.
     pub listed: Vec<Event>,
     /// The number of older events that were omitted to keep `listed` within its size limit.
@@ -84,7 +84,11 @@ impl Store {
     /// # Errors
     ///
     /// The archive cannot be read, or has nothing of the period.
-    pub fn find_timeline_events(&self, filter: &EventFilter, show: &mut dyn FnMut(u64)) -> anyhow::Result<Events> {
+    pub fn find_timeline_events(
+        &self,
+        filter: &EventFilter,
+        show: &mut dyn FnMut(u64),
+    ) -> anyhow::Result<EventsInPeriod> {
         let (mut search, mut detector) = (EventSearch::default(), BurstDetector::new(filter.keys_min, 0));
         let searched = walk_archive(self, filter.period, &mut |step| {
             match step {
@@ -117,7 +121,7 @@ impl Store {
             Event::Flush { stamp, .. } | Event::Burst(DeletionBurst { stamp, .. }) => (stamp.ms(), stamp.as_u64()),
             Event::Gap(gap) => (gap.from_ms, u64::MAX),
         });
-        Ok(Events { listed, omitted, deletions, searched })
+        Ok(EventsInPeriod { listed, omitted, deletions, searched })
     }
 }
 

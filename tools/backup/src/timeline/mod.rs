@@ -19,7 +19,7 @@ mod walk;
 
 pub use self::bursts::DeletionBurst;
 pub use self::effects::RemovalCause;
-pub use self::events::{Event, EventFilter, Events};
+pub use self::events::{Event, EventFilter, EventsInPeriod};
 pub use self::history::{KeyChange, KeyHistoryItem, KeyState};
 pub use self::tail::{ChangeReader, ClientChange};
 pub use self::walk::Period;

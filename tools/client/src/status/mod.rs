@@ -275,7 +275,7 @@ impl ClusterStatus {
 
     /// Whether the cluster may soon promote a learner to voter. That is the case if it has a learner, and the number of voters is even or
     /// below three.
-    pub fn may_gain_voter(&self) -> bool {
+    pub fn may_promote_learner_soon(&self) -> bool {
         let count = |part| self.nodes.iter().filter(|node| node.part == part).count();
         count(LEARNER) > 0 && (count(VOTER) < 3 || count(VOTER).is_multiple_of(2))
     }
@@ -334,7 +334,7 @@ pub fn evaluate_health(asked: &[NodeQueryResult]) -> ClusterStatus {
     let replicas = Replicas::from_replies(asked);
     // Begin with the range that every node replicates: the metadata range, or an unsplit cluster's only range.
     let core = Vec::from_iter(asked.iter().map(|asked| match replicas.get(METADATA_RANGE.0, &asked.node) {
-        Some(metadata) => reply_for_replica(asked, Some(metadata)),
+        Some(metadata) => with_replica_raft_state(asked, Some(metadata)),
         None => asked.clone(),
     }));
     let (view, overview) = (MembershipView::from_replies(&core), newest_placement(asked));
@@ -343,7 +343,7 @@ pub fn evaluate_health(asked: &[NodeQueryResult]) -> ClusterStatus {
     // Use the metadata range's own voter list, because `Member::part` lags: it says `voter` only once the node votes in the system range
     // too.
     let (core_voters, _) = replicas.voters_and_learners(METADATA_RANGE.0, None);
-    let mut status = evaluate_range(
+    let mut status = evaluate_range_health(
         &core,
         &MembershipView { voters: &core_voters, ..MembershipView::from_replies(&core) },
         &live_nodes,
@@ -376,11 +376,12 @@ pub fn evaluate_health(asked: &[NodeQueryResult]) -> ClusterStatus {
         if range != USER_RANGE.0 && replicas.is_being_created_or_removed(range, &members, placed.get(&range).copied()) {
             continue;
         }
-        let answers =
-            Vec::from_iter(members.iter().map(|asked| reply_for_replica(asked, replicas.get(range, &asked.node))));
+        let answers = Vec::from_iter(
+            members.iter().map(|asked| with_replica_raft_state(asked, replicas.get(range, &asked.node))),
+        );
         status.merge_range_status(
             range,
-            evaluate_range(
+            evaluate_range_health(
                 &answers,
                 &MembershipView { best: view.best, voters: &voters, ..MembershipView::from_replies(&answers) },
                 &live_nodes,
@@ -466,7 +467,7 @@ impl<'a> Replicas<'a> {
 }
 
 /// Copies a node's reply, with the top-level Raft fields replaced by those of `replica`.
-fn reply_for_replica(asked: &NodeQueryResult, replica: Option<&RangeInfo>) -> NodeQueryResult {
+fn with_replica_raft_state(asked: &NodeQueryResult, replica: Option<&RangeInfo>) -> NodeQueryResult {
     let RangeInfo { role, term, leader, commit, applied, .. } = replica.cloned().unwrap_or_default();
     let answer = asked.answer.as_ref().map_err(Clone::clone).map(|info| NodeInfo {
         node: info.node.clone(),
@@ -485,7 +486,7 @@ fn reply_for_replica(asked: &NodeQueryResult, replica: Option<&RangeInfo>) -> No
 }
 
 /// Evaluates the health of one range. `live_nodes` has the ids of the nodes that are alive according to their peers.
-fn evaluate_range(
+fn evaluate_range_health(
     asked: &[NodeQueryResult],
     view: &MembershipView<'_>,
     live_nodes: &BTreeSet<String>,

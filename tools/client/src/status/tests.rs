@@ -127,7 +127,7 @@ fn learners_stand_by_and_do_not_count_for_a_majority() {
     let well = with_third(FOLLOWER, ",part=learner", "");
     assert_eq!((well.verdict, &*well.summary), (HealthVerdict::Healthy, "healthy: 3 of 3, 2 of them vote"));
     assert_eq!((&*well.nodes[2].part, &*well.nodes[2].state), ("learner", "ok"));
-    assert!(well.may_gain_voter() && !with_third(FOLLOWER, "", "").may_gain_voter());
+    assert!(well.may_promote_learner_soon() && !with_third(FOLLOWER, "", "").may_promote_learner_soon());
     let mut asked = cluster([LEADER, None, FOLLOWER]);
     // The learner still names the leader, which has stepped down.
     let said = sample_info_text(1, "candidate", None, 5000).replace("client=h3:7001", "client=h3:7001,part=learner");

@@ -32,7 +32,7 @@ const BULK_KEY_JOB_ATTEMPTS_MAX: usize = 3;
 /// The limit of `--value-bytes`. It bounds memory, since each connection buffers a whole pipeline of values.
 const VALUE_BYTES_MAX: i64 = 64 << 10;
 /// Time for a server to answer a PING.
-const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
+const PING_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The arguments of `dstore bench`.
 #[derive(Args)]
@@ -117,7 +117,7 @@ impl Bench {
         }
         let mut run = WorkloadRun::new(kind, keys, value_bytes, Duration::from_secs(self.seconds), stop_flag.clone())?;
         run_load(target, self.connections.into(), kind.pipeline_depth(), &mut run)?;
-        Ok(Some(run.end()))
+        Ok(Some(run.into_total_stats()))
     }
 
     /// Runs a job that preloads or deletes keys, and repeats the job if a connection broke.
@@ -141,7 +141,7 @@ impl Bench {
         let (nodes, Credentials { login, tls, .. }) = self.connect.addresses_and_credentials()?;
         let dial = dialer(tls.clone());
         let ping = |address: &str| {
-            let mut client = dial(address, REPLY_TIMEOUT)?;
+            let mut client = dial(address, PING_TIMEOUT)?;
             client.log_in(&login)?;
             client.call(&["PING"])
         };

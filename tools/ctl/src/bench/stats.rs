@@ -98,7 +98,7 @@ impl LiveStats {
         second.errors.iter().for_each(|(error, times)| self.whole.record_errors(error, *times));
     }
 
-    pub(super) fn end(mut self, now: Instant) -> Stats {
+    pub(super) fn into_total_stats(mut self, now: Instant) -> Stats {
         self.finish_interval(now);
         Stats { during: now - self.begun, ..self.whole }
     }
@@ -154,7 +154,7 @@ mod tests {
         live.print_if_due(now + Duration::from_secs(1));
         live.on_replies(Duration::from_millis(9), 100);
         live.record_errors("ERR no", 3);
-        let stats = live.end(now + Duration::from_secs(2));
+        let stats = live.into_total_stats(now + Duration::from_secs(2));
         assert_eq!(stats.table_cells(), ["200", "1.00", "9.04", "9.04", "9.04", "3"].map(str::to_owned));
         let text = summary(&[("mix", stats)]);
         assert!(text.ends_with("mix: 3 times: ERR no\n"), "{text}");

@@ -140,8 +140,8 @@ impl WorkloadRun {
     }
 
     /// Ends the run, and returns its total statistics.
-    pub(super) fn end(self) -> Stats {
-        self.live.end(Instant::now())
+    pub(super) fn into_total_stats(self) -> Stats {
+        self.live.into_total_stats(Instant::now())
     }
 
     fn encode_next_request(&mut self, output: &mut Vec<u8>) {

@@ -94,7 +94,7 @@ pub(crate) enum RemovalOverride {
 }
 
 /// The failure of a request that was tried on every known node.
-struct NoReply {
+struct AllNodesFailed {
     why: String,
     /// Whether some node redirected the request to a leader that was unreachable.
     names_leader: bool,
@@ -461,7 +461,7 @@ impl PeerClient {
         }
     }
 
-    fn try_each_peer(&mut self, request: &Administer) -> anyhow::Result<Result<Administered, NoReply>> {
+    fn try_each_peer(&mut self, request: &Administer) -> anyhow::Result<Result<Administered, AllNodesFailed>> {
         secrets::read_again(&self.secret_file, &self.secrets);
         let (mut silent, mut names_leader) = (Vec::new(), false);
         let last_responder = self.last_responder.take();
@@ -481,7 +481,7 @@ impl PeerClient {
             }
         }
         silent.dedup();
-        Ok(Err(NoReply { why: silent.join("; "), names_leader }))
+        Ok(Err(AllNodesFailed { why: silent.join("; "), names_leader }))
     }
 
     /// Asks a node, and follows its redirections. On failure returns the last node asked, and the reason.

@@ -14,7 +14,7 @@ use super::ranges::{Range, ShardingClient, SplitKey, escape, format_key};
 const RANGES_MIN: usize = 4;
 const RANGES_MAX: usize = 12;
 /// On average, one change in this many moves a replica, provided that some node has no replica of the chosen range.
-const CHANGES_PER_MOVE: usize = 3;
+const RANGE_CHANGES_PER_REPLICA_MOVE: usize = 3;
 /// How long to pause after a successful split, merge or move. `PAUSE_AFTER_FAILURE` applies after a failed one.
 const PAUSE_AFTER_CHANGE: Duration = Duration::from_millis(100);
 const PAUSE_AFTER_FAILURE: Duration = Duration::from_millis(500);
@@ -62,7 +62,7 @@ impl RangeChurn {
     }
 
     fn maybe_move_random_replica(&mut self, operator: &mut AdminClient) -> anyhow::Result<Option<String>> {
-        if random_below(CHANGES_PER_MOVE)? > 0 {
+        if random_below(RANGE_CHANGES_PER_REPLICA_MOVE)? > 0 {
             return Ok(None);
         }
         let ranges = self.0.ranges()?;
@@ -79,7 +79,7 @@ impl RangeChurn {
     }
 
     fn split_or_merge(&mut self) -> anyhow::Result<String> {
-        let split_keys: Vec<SplitKey> = self.0.ranges()?.iter().skip(1).map(Range::start).collect();
+        let split_keys: Vec<SplitKey> = self.0.ranges()?.iter().skip(1).map(Range::start_key).collect();
         let name = |split_key: &SplitKey| format_key(split_key.db, &escape(&split_key.key));
         // The more ranges there are, the likelier a merge.
         if split_keys.len() + 1 > RANGES_MIN + random_below(RANGES_MAX - RANGES_MIN)? {

@@ -428,7 +428,7 @@ impl ClusterCommand {
             ClusterCommand::Split(at) => connect_sharding_client(&at.connect)?.split(&at.split_key())?,
             ClusterCommand::Merge(at) => connect_sharding_client(&at.connect)?.merge_with_retries(&at.split_key())?,
             ClusterCommand::EnableSharding(connect) => {
-                format!("{}\n{ENABLE_SHARDING_NOTICE}", connect_sharding_client(&connect)?.enable()?)
+                format!("{}\n{ENABLE_SHARDING_NOTICE}", connect_sharding_client(&connect)?.enable_sharding()?)
             }
             ClusterCommand::Move(MoveReplica { range, from, to, access }) => {
                 access.admin_client()?.move_replica(range, &from, &to, print_progress)?
@@ -557,7 +557,7 @@ impl Status {
         let mut healthy_at = None;
         let mut is_settled = |status: &ClusterStatus| {
             healthy_at = (status.verdict == HealthVerdict::Healthy).then(|| healthy_at.unwrap_or_else(Instant::now));
-            healthy_at.is_some_and(|at| !status.may_gain_voter() || at.elapsed() >= LEARNER_PROMOTION_TIMEOUT)
+            healthy_at.is_some_and(|at| !status.may_promote_learner_soon() || at.elapsed() >= LEARNER_PROMOTION_TIMEOUT)
         };
         let status = loop {
             match Status::query_cluster_status(&nodes, &credentials) {

@@ -165,7 +165,7 @@ impl Range {
     }
 
     /// The range's inclusive start key.
-    pub(crate) fn start(&self) -> SplitKey {
+    pub(crate) fn start_key(&self) -> SplitKey {
         SplitKey { db: self.start_db, key: unescape(self.start.as_bytes()).expect("`escape` has made the text") }
     }
 }
@@ -234,7 +234,7 @@ impl ShardingClient {
     /// # Errors
     ///
     /// No node answers, or the cluster refuses.
-    pub(crate) fn enable(&mut self) -> anyhow::Result<String> {
+    pub(crate) fn enable_sharding(&mut self) -> anyhow::Result<String> {
         self.poll_until_done(&[b"ENABLE"])
     }
 
@@ -254,7 +254,7 @@ impl ShardingClient {
     ///
     /// No node answers, or the cluster refuses.
     pub(crate) fn merge(&mut self, split_key: &SplitKey) -> anyhow::Result<String> {
-        let existed = self.has_boundary(split_key)?;
+        let existed = self.has_range_starting_at(split_key)?;
         self.try_merge_once(split_key, existed)
     }
 
@@ -279,7 +279,7 @@ impl ShardingClient {
         let done = match self.poll_until_done(&[b"MERGE", split_key.db.to_string().as_bytes(), &split_key.key]) {
             // The boundary is gone despite the error: the reply to an earlier attempt was lost, or another client has
             // merged the ranges.
-            Err(_) if existed && self.link.is_open() && !self.has_boundary(split_key)? => {
+            Err(_) if existed && self.link.is_open() && !self.has_range_starting_at(split_key)? => {
                 "the ranges are merged".to_owned()
             }
             done => done?,
@@ -289,7 +289,7 @@ impl ShardingClient {
 
     /// Adds the unreachable nodes to a merge's error message, if the ranges are still separate.
     fn add_unreachable_nodes_to_error(&mut self, split_key: &SplitKey, error: anyhow::Error) -> anyhow::Error {
-        if !self.link.is_open() || !self.has_boundary(split_key).unwrap_or(false) {
+        if !self.link.is_open() || !self.has_range_starting_at(split_key).unwrap_or(false) {
             return error;
         }
         let mut silent = Vec::new();
@@ -301,8 +301,8 @@ impl ShardingClient {
         if silent.is_empty() { error } else { anyhow!("{error:#}; no answer from {}", printable(&silent.join(", "))) }
     }
 
-    fn has_boundary(&mut self, split_key: &SplitKey) -> anyhow::Result<bool> {
-        Ok(self.ranges()?.iter().any(|range| range.start() == *split_key))
+    fn has_range_starting_at(&mut self, split_key: &SplitKey) -> anyhow::Result<bool> {
+        Ok(self.ranges()?.iter().any(|range| range.start_key() == *split_key))
     }
 
     /// Waits until the ranges on both sides of `split_key` have leaders and have finished their split or merge. After the timeout, the call
@@ -311,8 +311,8 @@ impl ShardingClient {
         let until = Instant::now() + RETRY_TIMEOUT;
         loop {
             let ranges = self.ranges()?;
-            let first = ranges.partition_point(|range| range.start() < *split_key).saturating_sub(1);
-            let mut beside = ranges[first..].iter().take_while(|range| range.start() <= *split_key);
+            let first = ranges.partition_point(|range| range.start_key() < *split_key).saturating_sub(1);
+            let mut beside = ranges[first..].iter().take_while(|range| range.start_key() <= *split_key);
             let settled = [RangeState::Active, RangeState::Moving].map(RangeState::name);
             if beside.clone().all(|range| settled.contains(&&*range.state)) {
                 return Ok(());

@@ -48,7 +48,7 @@ pub struct Options {
 }
 
 /// The directories, files and ports of a demo cluster.
-pub(super) struct Layout {
+pub(super) struct DemoClusterLayout {
     /// The directory of the demo. Absolute, so that printed commands work in any shell.
     pub(super) dir: PathBuf,
     /// The addresses and files of each node.
@@ -81,13 +81,13 @@ pub(super) struct NodeLayout {
     pub(super) log: PathBuf,
 }
 
-impl Layout {
+impl DemoClusterLayout {
     /// Plans the demo. Creates nothing yet.
     ///
     /// # Errors
     ///
     /// There are too many nodes, too little memory, or invalid ports.
-    pub(super) fn new(options: &Options) -> anyhow::Result<Layout> {
+    pub(super) fn new(options: &Options) -> anyhow::Result<DemoClusterLayout> {
         let &Options { nodes: count, port, memory: ByteSize(memory), .. } = options;
         if !(1..=NODES_MAX).contains(&count) {
             bail!("--nodes is {count}; it must be between 1 and {NODES_MAX}");
@@ -121,7 +121,7 @@ impl Layout {
         let nodes: Vec<NodeLayout> = (0..count).map(place).collect();
         let program = std::env::current_exe().context("cannot find this program's own file")?;
         let was_there = nodes.iter().any(|node| node.data.exists());
-        Ok(Layout {
+        Ok(DemoClusterLayout {
             secret: dir.join("secret"),
             certificates: options.tls.then(|| dir.join("certificates")),
             dir,
@@ -210,7 +210,7 @@ impl Layout {
     }
 
     /// Whether the data is kept when the demo ends.
-    pub(super) fn keeps_data(&self) -> bool {
+    pub(super) fn keeps_data_on_exit(&self) -> bool {
         !self.removes_data
     }
 
@@ -289,7 +289,7 @@ impl Layout {
             say(&format!("node {} was started by hand and still runs: {} stays\n", node.number, self.dir.display()));
             return;
         }
-        if self.keeps_data() {
+        if self.keeps_data_on_exit() {
             say(&format!("{} stays\n", self.dir.display()));
             return;
         }
@@ -355,7 +355,7 @@ mod tests {
     fn each_node_gets_a_configuration_that_a_node_takes() {
         let scratch = tempfile::tempdir().unwrap();
         let dir = scratch.path().join("with space and \"quote\"");
-        let layout = Layout::new(&options(&dir)).unwrap();
+        let layout = DemoClusterLayout::new(&options(&dir)).unwrap();
         layout.create_files().unwrap();
         for (index, node) in layout.nodes.iter().enumerate() {
             let config = Settings::read(&node.config).unwrap().resolve().unwrap();
@@ -379,7 +379,7 @@ mod tests {
     fn with_tls_there_is_no_plain_port_and_the_certificates_go_with_the_rest() {
         let scratch = tempfile::tempdir().unwrap();
         let dir = scratch.path().join("demo");
-        let layout = Layout::new(&Options { tls: true, ..options(&dir) }).unwrap();
+        let layout = DemoClusterLayout::new(&Options { tls: true, ..options(&dir) }).unwrap();
         layout.create_files().unwrap();
         assert!(layout.credentials().unwrap().tls.is_some());
         let config = Settings::read(&layout.nodes[1].config).unwrap().resolve().unwrap();
@@ -393,17 +393,17 @@ mod tests {
     fn data_that_was_there_before_is_never_removed() {
         let scratch = tempfile::tempdir().unwrap();
         fs::create_dir(scratch.path().join("node2")).unwrap();
-        let layout = Layout::new(&options(scratch.path())).unwrap();
+        let layout = DemoClusterLayout::new(&options(scratch.path())).unwrap();
         layout.create_files().unwrap();
         layout.clean_up();
-        assert!(layout.keeps_data() && scratch.path().join("node2").exists());
+        assert!(layout.keeps_data_on_exit() && scratch.path().join("node2").exists());
     }
 
     #[test]
     fn other_things_in_the_directory_stay() {
         let scratch = tempfile::tempdir().unwrap();
         fs::write(scratch.path().join("thesis.txt"), "years of work").unwrap();
-        let layout = Layout::new(&options(scratch.path())).unwrap();
+        let layout = DemoClusterLayout::new(&options(scratch.path())).unwrap();
         layout.create_files().unwrap();
         layout.clean_up();
         let left: Vec<_> = fs::read_dir(scratch.path()).unwrap().map(|entry| entry.unwrap().file_name()).collect();
@@ -416,7 +416,7 @@ mod tests {
         let refused = |change: fn(&mut Options), why: &str| {
             let mut options = options(scratch.path());
             change(&mut options);
-            let error = Layout::new(&options).err().unwrap().to_string();
+            let error = DemoClusterLayout::new(&options).err().unwrap().to_string();
             assert!(error.contains(why), "{error}");
         };
         refused(|it| it.nodes = 0, "between 1 and 9");
@@ -426,7 +426,7 @@ mod tests {
         let holder = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = holder.local_addr().unwrap().port();
         if port < 65_000 {
-            let layout = Layout::new(&Options { port, ..options(scratch.path()) }).unwrap();
+            let layout = DemoClusterLayout::new(&Options { port, ..options(scratch.path()) }).unwrap();
             let error = format!("{:#}", layout.check_ports().unwrap_err());
             assert!(error.contains(&port.to_string()) && error.contains("--port"), "{error}");
         }

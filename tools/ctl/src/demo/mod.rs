@@ -21,7 +21,7 @@ use dstore_import::{Login, Target};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
-use self::layout::Layout;
+use self::layout::DemoClusterLayout;
 pub use self::layout::Options;
 use self::node::NodeProcess;
 use crate::cluster::churn::RangeChurn;
@@ -51,7 +51,7 @@ enum Event {
 ///
 /// The cluster cannot be started: ports are in use, a node fails to start, or it does not become ready.
 pub fn run(options: &Options, churns: bool) -> anyhow::Result<()> {
-    let layout = Layout::new(options)?;
+    let layout = DemoClusterLayout::new(options)?;
     layout.check_ports()?;
     let (sender, events) = channel();
     watch_signals(sender.clone())?;
@@ -89,7 +89,7 @@ struct Demo {
 
 impl Demo {
     /// Starts all nodes and waits until each of them is ready for clients.
-    fn start(&mut self, layout: &Layout, sender: &Sender<Event>) -> anyhow::Result<()> {
+    fn start(&mut self, layout: &DemoClusterLayout, sender: &Sender<Event>) -> anyhow::Result<()> {
         for (place, node) in layout.nodes.iter().enumerate() {
             let sender = sender.clone();
             let ended = move || {
@@ -114,7 +114,7 @@ impl Demo {
     }
 
     /// Why the cluster is not ready: a node is not ready, or the nodes do not all know each other.
-    fn not_ready_reason(&self, layout: &Layout) -> Option<String> {
+    fn not_ready_reason(&self, layout: &DemoClusterLayout) -> Option<String> {
         for (place, node) in self.nodes.iter().enumerate() {
             if let Err(why) = node.check_ready() {
                 return Some(format!("node {}: {why}", place + 1));
@@ -128,14 +128,14 @@ impl Demo {
     }
 
     /// Prints the introduction, and then reports each node that exits, until the user stops the demo.
-    fn supervise_nodes(&mut self, layout: &Layout, churns: bool) -> anyhow::Result<()> {
+    fn supervise_nodes(&mut self, layout: &DemoClusterLayout, churns: bool) -> anyhow::Result<()> {
         if self.stopping {
             return Ok(());
         }
         if churns {
             self.start_churn(layout).context("cannot split ranges")?;
         }
-        say(&self.introduction(layout));
+        say(&self.format_welcome_message(layout));
         loop {
             match self.events.recv().context("all nodes' processes have ended")? {
                 Event::Stop => return Ok(()),
@@ -150,13 +150,13 @@ impl Demo {
 
     /// Enables sharding and creates the initial ranges. Then starts a thread that keeps splitting, merging and moving ranges until the
     /// process exits.
-    fn start_churn(&self, layout: &Layout) -> anyhow::Result<()> {
+    fn start_churn(&self, layout: &DemoClusterLayout) -> anyhow::Result<()> {
         // Connect to the last node: most users inspect the first node, whose client list and counters should show only
         // their own activity.
         let addresses = layout.client_addresses().into_iter().rev().collect();
         let target = Target { addresses, login: Login::default(), dial: dialer(self.credentials.tls.clone()) };
         let mut sharding = ShardingClient::connect(target)?;
-        sharding.enable()?;
+        sharding.enable_sharding()?;
         let churn = RangeChurn::start_with_initial_splits(sharding, |_| {})?;
         let operator = layout.admin_client()?;
         std::thread::Builder::new().name("churn".to_owned()).spawn(|| churn.run(operator, |_| {}))?;
@@ -166,7 +166,7 @@ impl Demo {
         Ok(())
     }
 
-    fn introduction(&self, layout: &Layout) -> String {
+    fn format_welcome_message(&self, layout: &DemoClusterLayout) -> String {
         let addresses = layout.client_addresses();
         let status = ClusterStatus::query_nodes(&addresses, &self.credentials).ok();
         let told = |listen: SocketAddr| {
@@ -185,7 +185,7 @@ impl Demo {
             rows.push([(place + 1).to_string(), id, node.listen.to_string(), process.pid().to_string(), role, page]);
         }
         let (first, last) = (layout.nodes[0].listen.port(), layout.nodes[layout.nodes.len() - 1].listen.port());
-        let stays = if layout.keeps_data() { "" } else { ", removed at the end unless --keep is given" };
+        let stays = if layout.keeps_data_on_exit() { "" } else { ", removed at the end unless --keep is given" };
         let upgrade = status.as_ref().and_then(ClusterStatus::unfinished_upgrade);
         format!(
             "{table}\ndata in {dir}{stays}\n\n{upgrade}try it, on any node:\n  redis-cli{cli_tls} -p {first} set greeting hello\n  \

@@ -16,13 +16,13 @@ use indicatif::{HumanBytes, HumanCount};
 use super::CheckResult;
 
 /// How long fsync latency is measured.
-const MEASUREMENT_DURATION: Duration = Duration::from_millis(2000);
+const FSYNC_MEASUREMENT_DURATION: Duration = Duration::from_millis(2000);
 /// The disk is reported as hung if the measurement has not finished within this time.
 const FSYNC_PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The measurement ends early after this many fsyncs, which are enough for the percentiles.
 const FSYNC_SAMPLES_MAX: u64 = 5000;
 /// The size of each test write, which resembles a small append to the Raft log.
-const BLOCK_BYTES: usize = 4096;
+const TEST_WRITE_BYTES: usize = 4096;
 /// The size of the test file, in blocks.
 const TEST_FILE_BLOCKS: u64 = 256;
 /// The lowest median fsync latency that a real disk can reach. A lower result means that fsync does not make writes durable.
@@ -78,13 +78,13 @@ fn measure_fsync_latency(dir: &Path) -> io::Result<Histogram> {
     let mut file: File = OpenOptions::new().read(true).write(true).create_new(true).open(&path)?;
     // Unlink the open file now, so that it disappears even if this process is killed.
     fs::remove_file(&path)?;
-    let block = [0x5a; BLOCK_BYTES];
+    let block = [0x5a; TEST_WRITE_BYTES];
     (0..TEST_FILE_BLOCKS).try_for_each(|_| file.write_all(&block))?;
     file.sync_all()?;
     let mut syncs = Histogram::default();
     let begun = Instant::now();
-    while begun.elapsed() < MEASUREMENT_DURATION && syncs.sample_count() < FSYNC_SAMPLES_MAX {
-        file.write_all_at(&block, syncs.sample_count() % TEST_FILE_BLOCKS * BLOCK_BYTES as u64)?;
+    while begun.elapsed() < FSYNC_MEASUREMENT_DURATION && syncs.sample_count() < FSYNC_SAMPLES_MAX {
+        file.write_all_at(&block, syncs.sample_count() % TEST_FILE_BLOCKS * TEST_WRITE_BYTES as u64)?;
         let before = Instant::now();
         file.sync_data()?;
         syncs.add(before.elapsed(), 1);

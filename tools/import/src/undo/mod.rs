@@ -10,15 +10,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::Context as _;
-pub use dstore_transfer::old_value::{BackupReader, ElementSink, OldKey};
+pub use dstore_transfer::old_value::{BackedUpKeyMetadata, BackupReader, ElementSink};
 
-pub use self::writer::Writer;
+pub use self::writer::KeyReverter;
 use crate::connection::{Connection, info_field};
 use crate::preflight::cluster_time_ms;
 use crate::target::Target;
 
 /// The names of all temporary keys begin with this.
-pub const TEMPORARY_PREFIX: &str = "dstore:undo:";
+pub const TEMPORARY_KEY_PREFIX: &str = "dstore:undo:";
 
 /// The options of an undo, which decide the keys that it may change.
 pub struct UndoOptions {
@@ -28,7 +28,7 @@ pub struct UndoOptions {
     pub is_dry: bool,
     /// The undo never changes a key whose current version is at least this value, so that newer writes are kept.
     pub protected_version: u64,
-    /// The undo's id, which follows [`TEMPORARY_PREFIX`] in temporary keys. It is the same in all runs of one undo.
+    /// The undo's id, which follows [`TEMPORARY_KEY_PREFIX`] in temporary keys. It is the same in all runs of one undo.
     pub id: String,
     /// A directory for anonymous temporary files.
     pub directory: PathBuf,

@@ -1,4 +1,4 @@
-//! [`Writer`]: reads keys in the cluster, and restores them with conditional writes, until the outcome (`KeyOutcome`) of each is known.
+//! [`KeyReverter`]: reads keys in the cluster, and restores them with conditional writes, until the outcome (`KeyOutcome`) of each is known.
 
 use std::time::Instant;
 
@@ -6,12 +6,12 @@ use anyhow::ensure;
 use bytes::Bytes;
 use dstore_resp::Reply;
 use dstore_transfer::command::{Command, Key, parse_number};
-use dstore_transfer::old_value::{OldValue, STRING_BYTES_MAX, VALUE_LIMIT_BYTES_MIN};
+use dstore_transfer::old_value::{ALWAYS_ACCEPTED_VALUE_BYTES, BackedUpValue, STRING_BYTES_MAX};
 use dstore_transfer::reply::{parse_array, parse_strings};
 
-use super::{BackupReader, KeyOutcome, OldKey, TEMPORARY_PREFIX, UndoOptions};
+use super::{BackedUpKeyMetadata, BackupReader, KeyOutcome, TEMPORARY_KEY_PREFIX, UndoOptions};
 use crate::compare::{KeyDigest, read_cluster_digests};
-use crate::conditional::{self, Attempt};
+use crate::conditional::{self, ConditionalWriteOutcome};
 use crate::connection::Connection;
 use crate::preflight::cluster_time_ms;
 use crate::staging::{Destination, StagedWrite, refuse_if_oversized};
@@ -21,7 +21,7 @@ use crate::target::{RETRY_INTERVAL, RETRY_TIMEOUT, Target, is_permanent_error_re
 const PAYLOAD_BYTES_MAX: usize = 4 << 20;
 
 /// Restores keys to their earlier state over one connection.
-pub struct Writer<'a> {
+pub struct KeyReverter<'a> {
     cluster: Connection,
     past: &'a dyn BackupReader,
     rules: &'a UndoOptions,
@@ -32,7 +32,7 @@ pub struct Writer<'a> {
 /// The state of one key in the loop of reads and conditional writes.
 struct KeyUndoTask {
     key: Key,
-    old: Option<OldKey>,
+    old: Option<BackedUpKeyMetadata>,
     /// The key's version at the last read; 0 if it was missing.
     version: u64,
     /// Whether the key has changed since the first read.
@@ -63,23 +63,23 @@ impl KeyUndoTask {
         }
     }
 
-    fn record_write_outcome(&mut self, written: Attempt) {
+    fn record_write_outcome(&mut self, written: ConditionalWriteOutcome) {
         let fate = match (self.old, self.version) {
             (None, _) => KeyOutcome::Removed,
             (Some(_), 0) => KeyOutcome::Added,
             (Some(_), _) => KeyOutcome::Replaced,
         };
         match written {
-            Attempt::Executed => self.fate = Some(fate),
-            Attempt::Refused(why) => self.fate = Some(KeyOutcome::Failed(why)),
-            Attempt::Unknown => self.unconfirmed = Some(fate),
-            Attempt::NotExecuted => {}
+            ConditionalWriteOutcome::Executed => self.fate = Some(fate),
+            ConditionalWriteOutcome::Refused(why) => self.fate = Some(KeyOutcome::Failed(why)),
+            ConditionalWriteOutcome::Unknown => self.unconfirmed = Some(fate),
+            ConditionalWriteOutcome::NotExecuted => {}
         }
     }
 }
 
-impl<'a> Writer<'a> {
-    /// The number of names in a full page of [`Writer::read_key_name_page`].
+impl<'a> KeyReverter<'a> {
+    /// The number of names in a full page of [`KeyReverter::read_key_name_page`].
     pub const PAGE_KEYS: usize = 512;
 
     /// Connects to the cluster, and reads its limit on the size of values.
@@ -87,10 +87,10 @@ impl<'a> Writer<'a> {
     /// # Errors
     ///
     /// The cluster cannot be reached for minutes.
-    pub fn new(target: &Target, past: &'a dyn BackupReader, rules: &'a UndoOptions) -> anyhow::Result<Writer<'a>> {
+    pub fn new(target: &Target, past: &'a dyn BackupReader, rules: &'a UndoOptions) -> anyhow::Result<KeyReverter<'a>> {
         let mut cluster = Connection::to_cluster(target);
         let value_bytes_max = cluster.config_get("proto-max-bulk-len")?.and_then(|limit| parse_number(&limit));
-        Ok(Writer { cluster, past, rules, value_bytes_max })
+        Ok(KeyReverter { cluster, past, rules, value_bytes_max })
     }
 
     /// Restores keys to their old state as far as the `UndoOptions` allow; a key without an old state is deleted. `report` gets each known
@@ -102,7 +102,7 @@ impl<'a> Writer<'a> {
     pub fn revert_keys(
         &mut self,
         database: u64,
-        keys: Vec<(Bytes, Option<OldKey>)>,
+        keys: Vec<(Bytes, Option<BackedUpKeyMetadata>)>,
         report: &mut dyn FnMut(&[u8], KeyOutcome),
     ) -> anyhow::Result<()> {
         let task = |(name, old)| KeyUndoTask {
@@ -132,7 +132,7 @@ impl<'a> Writer<'a> {
     }
 
     fn payload_bytes_max(&self) -> usize {
-        PAYLOAD_BYTES_MAX.min(self.value_bytes_max.unwrap_or(VALUE_LIMIT_BYTES_MIN) / 2)
+        PAYLOAD_BYTES_MAX.min(self.value_bytes_max.unwrap_or(ALWAYS_ACCEPTED_VALUE_BYTES) / 2)
     }
 
     /// Compares the keys in the cluster with their earlier state, and sets the outcome of each key that needs no write. Compares versions
@@ -140,7 +140,7 @@ impl<'a> Writer<'a> {
     fn compare_keys(&mut self, database: u64, tasks: &mut [KeyUndoTask], is_first: bool) -> anyhow::Result<()> {
         let names = Vec::from_iter(tasks.iter().map(|task| &task.key.name));
         let (versions, mut now_ms) = self.cluster.run_with_retries(database, |client| {
-            Ok((conditional::versions(client, &names)?, cluster_time_ms(client)?))
+            Ok((conditional::read_key_versions(client, &names)?, cluster_time_ms(client)?))
         })?;
         let (mut compared, mut asked) = (Vec::new(), Vec::new());
         for (task, version) in tasks.iter_mut().zip(versions) {
@@ -148,7 +148,7 @@ impl<'a> Writer<'a> {
             task.version = version;
             task.is_same = task.old.map_or(Some(0), |old| old.version) == Some(version);
             if let Some(old) = task.old.filter(|_| version != 0 && !task.is_same && !task.has_expired(now_ms)) {
-                let value = OldValue { past: self.past, key: &task.key, old };
+                let value = BackedUpValue { past: self.past, key: &task.key, old };
                 asked
                     .push((task.key.name.clone(), !value.supports_paged_reads() || !value.is_large(PAYLOAD_BYTES_MAX)));
                 compared.push((KeyDigest::new(value.digest(now_ms)?, old.deadline_ms), task));
@@ -176,14 +176,17 @@ impl<'a> Writer<'a> {
             }
         }
         let (tasks, commands): (Vec<_>, Vec<_>) = additions.into_iter().unzip();
-        for (task, written) in tasks.into_iter().zip(conditional::add(&mut self.cluster, &commands)?) {
+        for (task, written) in tasks.into_iter().zip(conditional::create_keys_if_absent(&mut self.cluster, &commands)?)
+        {
             // If not executed, a client created the key first. Leave the key alone, even if it is deleted again.
-            task.has_moved |= written == Attempt::NotExecuted;
+            task.has_moved |= written == ConditionalWriteOutcome::NotExecuted;
             task.record_write_outcome(written);
         }
         let (tasks, commands): (Vec<_>, Vec<_>) = changes.into_iter().unzip();
         let seen = Vec::from_iter(tasks.iter().map(|task| task.version));
-        for (task, written) in tasks.into_iter().zip(conditional::change(&mut self.cluster, &commands, &seen)?) {
+        for (task, written) in
+            tasks.into_iter().zip(conditional::write_if_versions_match(&mut self.cluster, &commands, &seen)?)
+        {
             task.record_write_outcome(written);
         }
         Ok(())
@@ -194,16 +197,19 @@ impl<'a> Writer<'a> {
     /// in pieces.
     fn prepare_key_revert(&mut self, task: &mut KeyUndoTask) -> anyhow::Result<Option<Command>> {
         let limit = self.value_bytes_max.unwrap_or(STRING_BYTES_MAX);
-        let written = match task.old.map(|old| OldValue { past: self.past, key: &task.key, old }) {
-            _ if self.rules.is_dry => Some(Attempt::Executed),
+        let written = match task.old.map(|old| BackedUpValue { past: self.past, key: &task.key, old }) {
+            _ if self.rules.is_dry => Some(ConditionalWriteOutcome::Executed),
             None => return Ok(Some(task.key.build_command("DEL", &[]))),
             Some(value) if value.is_large(self.payload_bytes_max()) => {
                 let rules = self.rules;
                 let to = Destination { key: &task.key, deadline_ms: value.old.deadline_ms, seen: task.version };
-                StagedWrite::new(&mut self.cluster, &format!("{TEMPORARY_PREFIX}{}:", rules.id), to, &|| {
+                StagedWrite::new(&mut self.cluster, &format!("{TEMPORARY_KEY_PREFIX}{}:", rules.id), to, &|| {
                     rules.check_interrupt()
                 })
-                .write(|temporary, sink| value.emit_create_commands(temporary, &rules.directory, sink), limit)?
+                .write_temp_key_and_rename(
+                    |temporary, sink| value.emit_create_commands(temporary, &rules.directory, sink),
+                    limit,
+                )?
             }
             Some(value) => match value.dump_payload()? {
                 Some(payload) => {
@@ -242,7 +248,7 @@ impl<'a> Writer<'a> {
     ///
     /// The cluster cannot be reached for minutes.
     pub fn remove_temporary_keys(&mut self, database: u64) -> anyhow::Result<()> {
-        let [start, end] = [':', ';'].map(|last| format!("{TEMPORARY_PREFIX}{}{last}", self.rules.id));
+        let [start, end] = [':', ';'].map(|last| format!("{TEMPORARY_KEY_PREFIX}{}{last}", self.rules.id));
         loop {
             let names = match self.read_key_name_page(database, start.as_bytes(), end.as_bytes()) {
                 // A user without access to this prefix cannot have created temporary keys.
@@ -289,7 +295,7 @@ impl<'a> Writer<'a> {
                 Ok(false) if self.rules.is_dry || !is_wanted => return Ok(is_wanted.then_some(KeyOutcome::Added)),
                 Ok(false) => {}
             }
-            match conditional::transaction(&mut self.cluster, (&[], &[]), &commands)? {
+            match conditional::run_watched_transaction(&mut self.cluster, (&[], &[]), &commands)? {
                 Ok(replies) => {
                     let error =
                         replies.iter().find_map(|reply| if let Reply::Error(text) = reply { Some(text) } else { None });
@@ -297,7 +303,7 @@ impl<'a> Writer<'a> {
                         KeyOutcome::Failed(String::from_utf8_lossy(text).into_owned())
                     })));
                 }
-                Err(Attempt::Refused(why)) => return Ok(Some(KeyOutcome::Failed(why))),
+                Err(ConditionalWriteOutcome::Refused(why)) => return Ok(Some(KeyOutcome::Failed(why))),
                 Err(_) => if_found = KeyOutcome::Added,
             }
             ensure!(began.elapsed() < RETRY_TIMEOUT, "the cluster does not take {}", commands[0]);

@@ -48,7 +48,7 @@ pub(super) fn print_backups(store: &Store) -> anyhow::Result<()> {
         // Backups whose log archives end at the same time share one note in the output.
         let is_last = archived.as_ref().is_ok_and(|until| until[at] == 0 || until.get(at + 1) != Some(&until[at]));
         let partial =
-            (is_last && manifest.uses_restore_points()).then(|| describe_uneven_archive_end(store, manifest)).flatten();
+            (is_last && manifest.uses_restore_points()).then(|| describe_unaligned_log_ends(store, manifest)).flatten();
         let times = match archived.as_ref().map(|until| until[at]) {
             Ok(until_ms) if until_ms >= from_ms => {
                 format!("restorable from {} to {} UTC", time(from_ms), time(until_ms))
@@ -73,7 +73,7 @@ pub(super) fn print_backups(store: &Store) -> anyhow::Result<()> {
 
 /// Describes when a backup's log archive ends, and which ranges' logs end earlier. Returns `None` if all logs end at a consistent snapshot,
 /// or if the end cannot be read.
-fn describe_uneven_archive_end(store: &Store, backup: &Manifest) -> Option<String> {
+fn describe_unaligned_log_ends(store: &Store, backup: &Manifest) -> Option<String> {
     let route = store.plan_replay_until_gap(backup, u64::MAX).ok()?;
     let RestorePoint { at_ms, behind, .. } = route.last_restore_point()?;
     Some(format!("the archive goes on until {} UTC, but {}", time(*at_ms), describe_lagging_ranges(behind.as_ref()?)))
@@ -90,12 +90,12 @@ pub(super) fn describe_lagging_ranges(behind: &BTreeMap<u64, u64>) -> String {
 }
 
 /// Checks all backup and log files for corruption. A gap in the log archive is printed, but is not an error.
-pub(super) fn verify(store: &Store) -> anyhow::Result<()> {
+pub(super) fn verify_backups_and_logs(store: &Store) -> anyhow::Result<()> {
     let manifests: Vec<Manifest> =
         store.backup_names()?.iter().map(|name| store.manifest(name)).collect::<Result<_, _>>()?;
     let mut line = ProgressLine::new();
-    let verified =
-        store.verify(&manifests, |done, all| line.show(|_| format!("{done} of {all} chunks are checked")))?;
+    let verified = store
+        .verify_chunks_and_logs(&manifests, |done, all| line.show(|_| format!("{done} of {all} chunks are checked")))?;
     drop(line);
     let gaps = find_archive_gaps(store, &manifests)?;
     for gap in &gaps {

@@ -14,8 +14,9 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use clap::{Args, Subcommand};
 use dstore_backup::{
-    AccessMode, ArchiveResumePosition, ArchiverOutcome, BackupStatusReporter, ClusterMembers, Gaps, Manifest,
-    NewBackup, Progress, SourceCluster, Spool, Store, StoreError, StoreLocation, run_log_archiver, take_backup,
+    AccessMode, ArchiveResumePosition, ArchiverOutcome, BackupProgress, BackupStatusReporter, ClusterMembers,
+    CompletedBackup, Gaps, Manifest, SourceCluster, Spool, Store, StoreError, StoreLocation, run_log_archiver,
+    take_backup,
 };
 use dstore_client::access::ConnectArgs;
 use dstore_client::info::{NodeInfo, VOTER};
@@ -27,7 +28,7 @@ use indicatif::{HumanBytes, HumanCount, HumanDuration};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::flag;
 
-use self::inspect::{describe_lagging_ranges, print_backups, verify};
+use self::inspect::{describe_lagging_ranges, print_backups, verify_backups_and_logs};
 use self::retention::Retention;
 use self::timeline::{ListEvents, ListKeyHistory};
 use crate::progress::ProgressLine;
@@ -110,7 +111,9 @@ impl Backup {
             Some(BackupSubcommand::List { place }) => print_backups(&Store::open(&place, AccessMode::Reads)?)?,
             Some(BackupSubcommand::Events(events)) => events.run()?,
             Some(BackupSubcommand::History(history)) => history.run()?,
-            Some(BackupSubcommand::Verify { place }) => verify(&Store::open(&place, AccessMode::Reads)?)?,
+            Some(BackupSubcommand::Verify { place }) => {
+                verify_backups_and_logs(&Store::open(&place, AccessMode::Reads)?)?
+            }
             Some(BackupSubcommand::Remove { place, name }) => {
                 let freed = Store::open(&place, AccessMode::Removes)?.remove_backups(std::slice::from_ref(&name))?;
                 say(&format!("{name} is removed, {} are free\n", HumanBytes(freed)));
@@ -152,7 +155,9 @@ impl TakeBackupArgs {
         loop {
             let (name, taken) = match complete_or_take_backup(&place, &cluster, self.follow, &mut unconfirmed) {
                 Err(error)
-                    if self.follow && !is_stopped.load(Ordering::Relaxed) && is_transient(&error, &place, is_first) =>
+                    if self.follow
+                        && !is_stopped.load(Ordering::Relaxed)
+                        && is_retryable_backup_error(&error, &place, is_first) =>
                 {
                     say(&format!("{error:#}: trying again\n"));
                     std::thread::sleep(RETRY_INTERVAL);
@@ -222,7 +227,7 @@ fn resume_log_archiving(
         line.print_message(&format!("continuing the archive of the backup {name}"));
         let mut has_resumed = false;
         followed = Some(resumption.resume_archiving(cluster, is_stopped, &mut |progress| {
-            has_resumed |= *progress == Progress::Resumed;
+            has_resumed |= *progress == BackupProgress::Resumed;
             show_backup_progress(&mut line, progress);
         })?);
         ends_at_once.store(true, Ordering::Relaxed);
@@ -247,7 +252,9 @@ fn read_with_retries<T>(
             Ok(done) => return Ok(Some(done)),
             Err(error) => error,
         };
-        if is_transient(&error, place, true) || matches!(error.downcast_ref(), Some(StoreError::InUse { .. })) {
+        if is_retryable_backup_error(&error, place, true)
+            || matches!(error.downcast_ref(), Some(StoreError::InUse { .. }))
+        {
             say(&format!("{error:#}: trying again\n"));
             std::thread::sleep(RETRY_INTERVAL);
         } else if is_open && error.is::<StoreError>() {
@@ -287,7 +294,7 @@ fn report_archiving_end(followed: ArchiverOutcome) -> anyhow::Result<ControlFlow
 
 /// Whether `--follow` retries after this error. Until the first backup is complete, a locked store or an I/O error suggests a
 /// misconfiguration, and is not retried.
-fn is_transient(error: &anyhow::Error, place: &StoreLocation, is_first: bool) -> bool {
+fn is_retryable_backup_error(error: &anyhow::Error, place: &StoreLocation, is_first: bool) -> bool {
     match error.downcast_ref() {
         Some(StoreError::Unavailable { .. } | StoreError::LeaseExpired { .. }) => true,
         Some(StoreError::InUse { .. }) => !is_first,
@@ -313,7 +320,7 @@ pub(crate) fn lower_priority_and_throttle(target: Target, rate: ByteSize) -> Sou
 /// # Errors
 ///
 /// The backup store cannot be written, or the cluster refuses or does not answer.
-pub(crate) fn back_up(place: &StoreLocation, cluster: &SourceCluster<'_>) -> anyhow::Result<(String, NewBackup)> {
+pub(crate) fn back_up(place: &StoreLocation, cluster: &SourceCluster<'_>) -> anyhow::Result<(String, CompletedBackup)> {
     complete_or_take_backup(place, cluster, false, &mut None)
 }
 
@@ -323,8 +330,8 @@ fn complete_or_take_backup(
     place: &StoreLocation,
     cluster: &SourceCluster<'_>,
     begins_archive: bool,
-    unconfirmed: &mut Option<(String, NewBackup)>,
-) -> anyhow::Result<(String, NewBackup)> {
+    unconfirmed: &mut Option<(String, CompletedBackup)>,
+) -> anyhow::Result<(String, CompletedBackup)> {
     let store = Arc::new(Store::open(place, AccessMode::Adds)?);
     if let Some((name, taken)) = unconfirmed
         && store.backup_names()?.contains(name)
@@ -361,9 +368,9 @@ fn parse_cluster_info(info: &str) -> anyhow::Result<ClusterMembers> {
     Ok(ClusterMembers { cluster: info.cluster, nodes })
 }
 
-fn show_backup_progress(line: &mut ProgressLine, progress: &Progress<'_>) {
+fn show_backup_progress(line: &mut ProgressLine, progress: &BackupProgress<'_>) {
     match *progress {
-        Progress::Reading { node, keys, keys_total, read_bytes, written_bytes } => line.show(|since| {
+        BackupProgress::Reading { node, keys, keys_total, read_bytes, written_bytes } => line.show(|since| {
             let share = (keys as f64 / keys_total.max(1) as f64).clamp(0.001, 1.0);
             let left = since.mul_f64(1.0 / share - 1.0);
             format!(
@@ -375,23 +382,23 @@ fn show_backup_progress(line: &mut ProgressLine, progress: &Progress<'_>) {
                 HumanDuration(left)
             )
         }),
-        Progress::Following(covered_ms) => {
+        BackupProgress::Following(covered_ms) => {
             line.show(|_| format!("everything until {} UTC is archived", time(covered_ms)))
         }
-        Progress::Behind(behind) => {
+        BackupProgress::Behind(behind) => {
             line.print_message(&format!("the archive goes on, but {}", describe_lagging_ranges(behind)))
         }
-        Progress::CaughtUp => line.print_message("all ranges have caught up"),
-        Progress::Resumed => line.print_message(ARCHIVING_STARTED_MESSAGE),
-        Progress::Failed(why) => line.print_message(&format!("{why}: trying again")),
-        Progress::NoSpool(why) => {
+        BackupProgress::CaughtUp => line.print_message("all ranges have caught up"),
+        BackupProgress::Resumed => line.print_message(ARCHIVING_STARTED_MESSAGE),
+        BackupProgress::Failed(why) => line.print_message(&format!("{why}: trying again")),
+        BackupProgress::NoSpool(why) => {
             line.print_message(&format!("cannot save the log in TMPDIR, so a gap may follow this backup: {why}"))
         }
     }
 }
 
-fn print_backup_summary(name: &str, taken: &NewBackup) {
-    let NewBackup { manifest, written_bytes } = taken;
+fn print_backup_summary(name: &str, taken: &CompletedBackup) {
+    let CompletedBackup { manifest, written_bytes } = taken;
     say(&format!(
         "{name}: {} keys, {}; the backups grew by {}\n",
         HumanCount(manifest.key_count()),

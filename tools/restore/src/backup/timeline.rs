@@ -19,7 +19,7 @@ use indicatif::HumanCount;
 
 use crate::debug::describe::quote_truncated;
 use crate::progress::ProgressLine;
-use crate::restore::Cutoff;
+use crate::restore::TimestampCutoff;
 
 /// Maximum bytes of a string or JSON document that a key's history shows.
 const VALUE_BYTES_SHOWN: usize = 40;
@@ -32,11 +32,11 @@ struct ArchiveSelection {
 
     /// Begin at this time, in UTC unless it has an offset [default: at the oldest backup]
     #[arg(long, value_name = "TIME")]
-    since: Option<Cutoff>,
+    since: Option<TimestampCutoff>,
 
     /// End at this time [default: at the end of the archive]
     #[arg(long, value_name = "TIME")]
-    until: Option<Cutoff>,
+    until: Option<TimestampCutoff>,
 
     /// The address to put into the commands that are printed; no node is contacted
     #[arg(long, value_name = "HOST:PORT", default_value = "ADDRESS", hide_default_value = true)]
@@ -77,8 +77,8 @@ pub(super) struct ListKeyHistory {
 impl ArchiveSelection {
     fn open(&self) -> anyhow::Result<(Store, Period)> {
         let period = Period {
-            from_ms: self.since.map_or(0, Cutoff::physical_ms),
-            to_ms: self.until.map_or(u64::MAX, Cutoff::physical_ms),
+            from_ms: self.since.map_or(0, TimestampCutoff::physical_ms),
+            to_ms: self.until.map_or(u64::MAX, TimestampCutoff::physical_ms),
         };
         ensure!(period.from_ms <= period.to_ms, "--since is later than --until");
         Ok((Store::open(&self.place, AccessMode::Reads)?, period))
@@ -89,7 +89,7 @@ impl ArchiveSelection {
         let [place, address] = [&self.place.to_string(), &self.connect].map(|word| shell_quote(word.as_bytes()));
         let db = db.map(|db| format!(" --db {db}")).unwrap_or_default();
         let pattern = pattern.map(|pattern| format!(" --match {}", shell_quote(pattern))).unwrap_or_default();
-        format!("dstore undo {place} --connect {address} --to '{}'{db}{pattern}", Cutoff::before(stamp))
+        format!("dstore undo {place} --connect {address} --to '{}'{db}{pattern}", TimestampCutoff::before(stamp))
     }
 }
 
@@ -137,7 +137,7 @@ impl ListKeyHistory {
                 ));
             }
             KeyHistoryItem::Change(change) => {
-                let (at, before) = (time(change.stamp.ms()), Cutoff::before(change.stamp));
+                let (at, before) = (time(change.stamp.ms()), TimestampCutoff::before(change.stamp));
                 line.print_message(&format!("{at}  {}  (before it: --to '{before}')", describe_change(&change)));
                 changes += 1;
                 last = Some(change);
@@ -198,7 +198,11 @@ fn describe_event(event: &Event, filter: &EventFilter, archive: &ArchiveSelectio
             (
                 stamp,
                 what,
-                archive.undo_command_line(*stamp, Some(*db), Some(&undo_pattern(prefix, filter.pattern.as_deref()))),
+                archive.undo_command_line(
+                    *stamp,
+                    Some(*db),
+                    Some(&undo_match_pattern(prefix, filter.pattern.as_deref())),
+                ),
             )
         }
     };
@@ -207,7 +211,7 @@ fn describe_event(event: &Event, filter: &EventFilter, archive: &ArchiveSelectio
 
 /// Builds the `--match` pattern for undoing a burst of deletions of keys that start with `prefix`. If the user has passed a pattern,
 /// `given`, the result matches only keys that `given` also matches.
-fn undo_pattern(prefix: &[u8], given: Option<&[u8]>) -> Vec<u8> {
+fn undo_match_pattern(prefix: &[u8], given: Option<&[u8]>) -> Vec<u8> {
     let literal = escape_glob(prefix);
     let is_wider = |given: &[u8]| given.strip_suffix(b"*").is_some_and(|start| literal.starts_with(start));
     given.filter(|given| !is_wider(given)).map_or_else(|| [&literal[..], b"*"].concat(), <[u8]>::to_vec)

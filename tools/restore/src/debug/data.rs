@@ -51,7 +51,7 @@ pub struct DataOptions {
 /// # Errors
 ///
 /// RocksDB cannot open the data.
-pub(crate) fn open(look: &Look) -> anyhow::Result<RocksView> {
+pub(crate) fn open_stopped_node_data(look: &Look) -> anyhow::Result<RocksView> {
     let options = RocksOptions { memory_bytes: ROCKSDB_MEMORY_BYTES, ..RocksOptions::default() };
     Ok(RocksView::open(&look.engine_dir(), &options)?)
 }
@@ -60,7 +60,7 @@ impl DataOptions {
     pub(super) fn print(&self, page: &mut BufferedStdout) -> anyhow::Result<ExitCode> {
         let look = self.directory.open_read_only()?;
         let is_whole = print_identity(page, &look)?;
-        let view = open(&look)?;
+        let view = open_stopped_node_data(&look)?;
         let (files, bytes) = view.files();
         writeln!(page, "data         {files} table files, {bytes} bytes")?;
         for range in local_range_ids(&view)? {

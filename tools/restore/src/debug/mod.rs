@@ -83,8 +83,8 @@ impl DebugCommand {
     /// The directory cannot be read.
     pub fn run(self) -> anyhow::Result<ExitCode> {
         match self {
-            DebugCommand::Log(options) => stdout::print(|page| options.print(page)),
-            DebugCommand::Data(options) => stdout::print(|page| options.print(page)),
+            DebugCommand::Log(options) => stdout::print_ignoring_broken_pipe(|page| options.print(page)),
+            DebugCommand::Data(options) => stdout::print_ignoring_broken_pipe(|page| options.print(page)),
             DebugCommand::Recover(options) => options.run(),
         }
     }

@@ -21,7 +21,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 pub(crate) fn running_nodes(addresses: &[PeerAddress]) -> anyhow::Result<Vec<PeerAddress>> {
     let non_member = &NonMember::new(secrets::draw()?)?;
     let responds: Vec<bool> = std::thread::scope(|scope| {
-        let ask = |address| scope.spawn(move || responds(non_member, address));
+        let ask = |address| scope.spawn(move || peer_responds(non_member, address));
         let asked: Vec<_> = addresses.iter().map(ask).collect();
         // If a thread has panicked, the result is unknown: treat the node as running.
         asked.into_iter().map(|thread| thread.join().unwrap_or(true)).collect()
@@ -29,7 +29,7 @@ pub(crate) fn running_nodes(addresses: &[PeerAddress]) -> anyhow::Result<Vec<Pee
     Ok(addresses.iter().zip(responds).filter(|(_, responds)| *responds).map(|(address, _)| address.clone()).collect())
 }
 
-fn responds(non_member: &NonMember, address: &PeerAddress) -> bool {
+fn peer_responds(non_member: &NonMember, address: &PeerAddress) -> bool {
     let found = address.look_up().unwrap_or_default();
     if !found.iter().any(|address| TcpStream::connect_timeout(address, CONNECT_TIMEOUT).is_ok()) {
         return false;

@@ -113,12 +113,18 @@ impl RecoverOptions {
     }
 
     fn recover_sole_survivor(&self, survivor: Survivor, founders: &[u64]) -> anyhow::Result<ExitCode> {
-        let recovery = Recovery::plan(&data::open(&survivor.look)?, &survivor.log, survivor.identity.node.0, founders)?;
+        let recovery = Recovery::plan(
+            &data::open_stopped_node_data(&survivor.look)?,
+            &survivor.log,
+            survivor.identity.node.0,
+            founders,
+        )?;
         say(&describe_recovery(&recovery, &survivor.identity));
         ensure!(!recovery.tears_transactions() || self.i_know_that_transactions_are_torn, TORN_TRANSACTION_ERROR);
-        if !self
-            .is_confirmed(&survivor, recovery.nodes.iter().map(|info| (info.node, &*info.peer_address)).collect())?
-        {
+        if !self.check_confirmation_flags(
+            &survivor,
+            recovery.nodes.iter().map(|info| (info.node, &*info.peer_address)).collect(),
+        )? {
             return Ok(ExitCode::FAILURE);
         }
         let (node, plan) = plan_alone(survivor.address())?;
@@ -144,7 +150,7 @@ impl RecoverOptions {
         ensure!(recovery.lost().is_empty() || self.i_know_that_ranges_are_lost, LOST_RANGES_ERROR);
         ensure!(!recovery.tears_transactions() || self.i_know_that_transactions_are_torn, JOINT_TORN_TRANSACTION_ERROR);
         let nodes = all.iter().flat_map(|inventory| &inventory.nodes);
-        if !self.is_confirmed(&survivor, nodes.map(|known| (known.node, &*known.peer_address)).collect())? {
+        if !self.check_confirmation_flags(&survivor, nodes.map(|known| (known.node, &*known.peer_address)).collect())? {
             return Ok(ExitCode::FAILURE);
         }
         let node = NodeId(own.successor);
@@ -165,7 +171,7 @@ impl RecoverOptions {
 
     /// Whether the operator has given the confirmation flags that this recovery needs. If not, prints the command line with them. `nodes` has the ids
     /// and addresses of the old cluster.
-    fn is_confirmed(&self, survivor: &Survivor, nodes: BTreeSet<(u64, &str)>) -> anyhow::Result<bool> {
+    fn check_confirmation_flags(&self, survivor: &Survivor, nodes: BTreeSet<(u64, &str)>) -> anyhow::Result<bool> {
         let living = self.report_running_nodes(nodes, &survivor.plan)?;
         if self.i_know_that_writes_may_be_lost && (!living || self.i_know_that_two_clusters_will_diverge) {
             return Ok(true);
@@ -261,7 +267,12 @@ impl Survivor {
     }
 
     fn replica_inventory(&self, successor: u64, founders: &[u64]) -> anyhow::Result<Inventory> {
-        Ok(Inventory::of(&data::open(&self.look)?, &self.log, (self.identity.node.0, successor), founders)?)
+        Ok(Inventory::of(
+            &data::open_stopped_node_data(&self.look)?,
+            &self.log,
+            (self.identity.node.0, successor),
+            founders,
+        )?)
     }
 
     /// Rewrites the data directory for a new node in a new cluster. The directory is marked as recovering meanwhile, so no node starts on a

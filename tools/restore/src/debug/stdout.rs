@@ -11,7 +11,9 @@ pub(crate) type BufferedStdout = BufWriter<StdoutLock<'static>>;
 /// # Errors
 ///
 /// The errors of `text`.
-pub(crate) fn print(text: impl FnOnce(&mut BufferedStdout) -> anyhow::Result<ExitCode>) -> anyhow::Result<ExitCode> {
+pub(crate) fn print_ignoring_broken_pipe(
+    text: impl FnOnce(&mut BufferedStdout) -> anyhow::Result<ExitCode>,
+) -> anyhow::Result<ExitCode> {
     let mut page = BufWriter::with_capacity(1 << 16, io::stdout().lock());
     let result = text(&mut page).and_then(|code| Ok(page.flush().map(|()| code)?));
     match result {

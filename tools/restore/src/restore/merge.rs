@@ -126,7 +126,7 @@ impl<'a> MultiRangeRestore<'a> {
         )?;
         for (stored, records) in wanted.into_iter().zip(records) {
             for (key, value) in records {
-                self.apply_range_local(RangeId(stored.range), &key, Some(value))?;
+                self.apply_range_local_write(RangeId(stored.range), &key, Some(value))?;
             }
         }
         Ok(())
@@ -181,8 +181,10 @@ impl<'a> MultiRangeRestore<'a> {
                     }
                 }
                 _ if local::range_of(key) != Some(range) => {}
-                WriteOp::Put { value, .. } => batch.extend(self.apply_range_local(range, key, Some(value.clone()))?),
-                WriteOp::Delete { .. } => batch.extend(self.apply_range_local(range, key, None)?),
+                WriteOp::Put { value, .. } => {
+                    batch.extend(self.apply_range_local_write(range, key, Some(value.clone()))?)
+                }
+                WriteOp::Delete { .. } => batch.extend(self.apply_range_local_write(range, key, None)?),
                 WriteOp::DeleteRange { .. } if *key == local::expiry_span(range).start => {
                     write_batch_with_retries(self.engine, &std::mem::take(&mut batch))?;
                     self.clear_expiry_index(range)?;
@@ -270,7 +272,7 @@ impl<'a> MultiRangeRestore<'a> {
 
     /// Applies a put or delete of a range-local record: a key count, the feature level or an expiry record. For an expiry record, returns the write
     /// to the target range's index.
-    fn apply_range_local(
+    fn apply_range_local_write(
         &mut self,
         range: RangeId,
         key: &[u8],

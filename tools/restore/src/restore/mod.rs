@@ -22,8 +22,8 @@ use anyhow::{Context, bail, ensure};
 use bytes::Bytes;
 use clap::Args;
 use dstore_backup::{
-    AccessMode, LogPrefixes, Manifest, RangeBackup, ReplayPlan, RestorePoint, Store, StoreError, StoreLocation,
-    TransactionResolution, try_map_in_parallel,
+    AccessMode, ConsistentLogPrefixes, Manifest, RangeBackup, ReplayPlan, RestorePoint, Store, StoreError,
+    StoreLocation, TransactionResolution, try_map_in_parallel,
 };
 use dstore_config::data_dir::DataDir;
 use dstore_config::identity::{Identity, Membership, Plan, node_text, plan_alone};
@@ -40,7 +40,7 @@ use indicatif::{HumanBytes, HumanCount};
 pub(crate) use self::data::OfflineView;
 pub(crate) use self::definitions::SearchDefinitions;
 use self::merge::{MultiRangeRestore, key_count};
-pub(crate) use self::moment::Cutoff;
+pub(crate) use self::moment::TimestampCutoff;
 use self::part::NodeRestorePart;
 use crate::debug::recover::write_batch_with_retries;
 use crate::progress::ProgressLine;
@@ -107,18 +107,18 @@ pub(crate) struct RestorePlan {
     pub name: String,
     /// The backup's manifest, which lists its ranges and their chunks.
     pub manifest: Manifest,
-    replay: ReplayExtent,
+    replay: LogReplayExtent,
 }
 
 /// How far the archived log is replayed after the backup.
-enum ReplayExtent {
+enum LogReplayExtent {
     Nothing,
     /// For a cluster with one range: replay the entries up to this time, in milliseconds since the Unix epoch.
     ToTime(u64),
     /// For a cluster with several ranges, the replay ends at a restore point: an archived set of log positions, one for each range. If
     /// these positions do not form a consistent snapshot, the second field says how to resolve the unfinished transactions.
     ToPoint(ReplayPlan, Option<TransactionResolution>),
-    BetweenPoints(Box<LogPrefixes>),
+    BetweenPoints(Box<ConsistentLogPrefixes>),
 }
 
 /// The time of the restored state, and the number of log entries that were replayed.
@@ -136,25 +136,25 @@ impl RestorePlan {
             Some(ms) if manifest.uses_restore_points() => {
                 let route = store.plan_replay(&manifest, ms)?;
                 if let Some(prefixes) = store.consistent_log_prefixes((&manifest, &route), ms)? {
-                    ReplayExtent::BetweenPoints(Box::new(prefixes))
+                    LogReplayExtent::BetweenPoints(Box::new(prefixes))
                 } else {
                     let settlement = store.resolve_transactions((&manifest, &route))?;
-                    ReplayExtent::ToPoint(route, settlement)
+                    LogReplayExtent::ToPoint(route, settlement)
                 }
             }
-            Some(ms) => ReplayExtent::ToTime(ms),
-            None => ReplayExtent::Nothing,
+            Some(ms) => LogReplayExtent::ToTime(ms),
+            None => LogReplayExtent::Nothing,
         };
         Ok(RestorePlan { name, manifest, replay })
     }
 
     /// The lagging ranges and unresolved transactions, if the state to restore is not a consistent snapshot.
-    fn inconsistency(&self) -> Option<&TransactionResolution> {
+    fn snapshot_inconsistency(&self) -> Option<&TransactionResolution> {
         match &self.replay {
-            ReplayExtent::ToPoint(_, settlement) => settlement.as_ref(),
-            ReplayExtent::BetweenPoints(prefixes) => Some(&prefixes.settlement)
+            LogReplayExtent::ToPoint(_, settlement) => settlement.as_ref(),
+            LogReplayExtent::BetweenPoints(prefixes) => Some(&prefixes.settlement)
                 .filter(|it| !it.behind.is_empty() || !it.undecided.is_empty() || !it.torn.is_empty()),
-            ReplayExtent::Nothing | ReplayExtent::ToTime(_) => None,
+            LogReplayExtent::Nothing | LogReplayExtent::ToTime(_) => None,
         }
     }
 
@@ -196,17 +196,17 @@ impl RestorePlan {
             merged.apply_log_entry(range, entry)
         };
         match &self.replay {
-            ReplayExtent::ToPoint(route, settlement) => {
+            LogReplayExtent::ToPoint(route, settlement) => {
                 store.replay((&self.manifest, route), apply)?;
                 settlement.iter().try_for_each(|settlement| partial::roll_forward_transactions(settlement, merged))?;
             }
-            ReplayExtent::BetweenPoints(prefixes) => {
+            LogReplayExtent::BetweenPoints(prefixes) => {
                 store.replay_log_prefixes((&self.manifest, prefixes), apply)?;
                 partial::roll_forward_transactions(&prefixes.settlement, merged)?;
             }
-            ReplayExtent::Nothing | ReplayExtent::ToTime(_) => {}
+            LogReplayExtent::Nothing | LogReplayExtent::ToTime(_) => {}
         }
-        if let Some(settlement) = self.inconsistency() {
+        if let Some(settlement) = self.snapshot_inconsistency() {
             line.print_message(&partial::describe_inconsistency(settlement, |range| merged.span_of(range)));
         }
         Ok(RestoreSummary { last: merged.checked_newest_timestamp()?, state_ms: self.restore_point_time_ms(), entries })
@@ -215,9 +215,9 @@ impl RestorePlan {
     /// The log positions at which the replay of a multi-range backup ends. None for a single range, or without replay.
     fn restore_point(&self) -> Option<&RestorePoint> {
         match &self.replay {
-            ReplayExtent::ToPoint(route, _) => route.last_restore_point(),
-            ReplayExtent::BetweenPoints(prefixes) => Some(&prefixes.end),
-            ReplayExtent::Nothing | ReplayExtent::ToTime(_) => None,
+            LogReplayExtent::ToPoint(route, _) => route.last_restore_point(),
+            LogReplayExtent::BetweenPoints(prefixes) => Some(&prefixes.end),
+            LogReplayExtent::Nothing | LogReplayExtent::ToTime(_) => None,
         }
     }
 
@@ -294,7 +294,7 @@ impl Restore {
         for part in parts {
             say(&format!("  dstore restore {} --part {part} --data-dir DIR\n", self.place));
         }
-        if let Some(settlement) = choice.inconsistency() {
+        if let Some(settlement) = choice.snapshot_inconsistency() {
             complain(&format!("note: {}", partial::describe_inconsistency(settlement, |_| None)));
         }
         complain("note: the placement policy is not restored: give the node of part 1 its flags, such as --replicas");
@@ -401,7 +401,7 @@ impl BackupSelection {
     pub(crate) fn open(&self, place: &StoreLocation) -> anyhow::Result<(Store, RestorePlan)> {
         let store = Store::open(place, AccessMode::Reads)?;
         let choice = self.choose_restore_plan(&store)?;
-        if let Some(settlement) = choice.inconsistency() {
+        if let Some(settlement) = choice.snapshot_inconsistency() {
             partial::check_torn_transactions(settlement, self.i_know_that_transactions_are_torn)?;
         }
         Ok((store, choice))
@@ -409,7 +409,7 @@ impl BackupSelection {
 
     fn choose_restore_plan(&self, store: &Store) -> anyhow::Result<RestorePlan> {
         let (name, manifest) = match self.to {
-            Some(until_ms) => backup_before(store, until_ms, |_| true)?,
+            Some(until_ms) => newest_backup_at_or_before(store, until_ms, |_| true)?,
             None => backup_by_name_prefix(store, self.at.as_deref().unwrap_or_default())?,
         };
         RestorePlan::new(store, name, manifest, self.at.is_none().then_some(self.to.unwrap_or(u64::MAX)))
@@ -421,7 +421,7 @@ impl BackupSelection {
 /// # Errors
 ///
 /// No backup matches, or its log archive does not reach the time.
-pub(crate) fn backup_before(
+pub(crate) fn newest_backup_at_or_before(
     store: &Store,
     until_ms: u64,
     fits: impl Fn(&Manifest) -> bool,
@@ -528,9 +528,9 @@ impl<'a> SingleRangeRestore<'a> {
     }
 
     /// Restores the backup, and replays the archived log. Returns the number of replayed entries.
-    fn run(&mut self, replay: &ReplayExtent, line: &mut ProgressLine) -> anyhow::Result<u64> {
+    fn run(&mut self, replay: &LogReplayExtent, line: &mut ProgressLine) -> anyhow::Result<u64> {
         self.write_records(&mut byte_progress_callback(line, self.backup.1.bytes))?;
-        let &ReplayExtent::ToTime(until_ms) = replay else { return Ok(0) };
+        let &LogReplayExtent::ToTime(until_ms) = replay else { return Ok(0) };
         let entries = self.replay(until_ms, &mut |at| show_replay_progress(line, at))?;
         // Check again: archive files may have been deleted meanwhile.
         ensure!(

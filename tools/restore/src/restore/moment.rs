@@ -12,15 +12,15 @@ const TIME_SYNTAX_ERROR: &str = "this is no time such as 2026-12-23 16:29:04, or
 /// A point in time that lies between two hybrid logical timestamps. In the text form, a plain `TIME` means the end of that millisecond.
 /// `TIME#N` means just before logical counter N within that millisecond.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Cutoff {
+pub(crate) struct TimestampCutoff {
     /// The first timestamp after the cutoff.
     pub end: Stamp,
 }
 
-impl Cutoff {
+impl TimestampCutoff {
     /// The cutoff just before the timestamp `end`.
-    pub(crate) fn before(end: Stamp) -> Cutoff {
-        Cutoff { end }
+    pub(crate) fn before(end: Stamp) -> TimestampCutoff {
+        TimestampCutoff { end }
     }
 
     /// The physical time of the last timestamp before the cutoff, in milliseconds since the Unix epoch.
@@ -29,7 +29,7 @@ impl Cutoff {
     }
 }
 
-impl fmt::Display for Cutoff {
+impl fmt::Display for TimestampCutoff {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.end.as_u64() % (1 << Stamp::LOGICAL_BITS) {
             0 => f.write_str(&time(self.physical_ms())),
@@ -38,16 +38,16 @@ impl fmt::Display for Cutoff {
     }
 }
 
-impl FromStr for Cutoff {
+impl FromStr for TimestampCutoff {
     type Err = String;
 
-    fn from_str(text: &str) -> Result<Cutoff, String> {
+    fn from_str(text: &str) -> Result<TimestampCutoff, String> {
         let whole = 1 << Stamp::LOGICAL_BITS;
         let (text, counter) = split_logical_counter(text).unwrap_or((text, whole));
         let ms = Some(parse_datetime_ms(text)?)
             .filter(|ms| *ms < Stamp::MS_MAX && counter <= whole)
             .ok_or(TIME_SYNTAX_ERROR)?;
-        Ok(Cutoff::before(Stamp::from_u64(Stamp::from_ms(ms).as_u64() + counter)))
+        Ok(TimestampCutoff::before(Stamp::from_u64(Stamp::from_ms(ms).as_u64() + counter)))
     }
 }
 
@@ -57,10 +57,10 @@ fn split_logical_counter(text: &str) -> Option<(&str, u64)> {
     Some((time, counter.trim_end_matches("UTC").trim().parse().unwrap_or(u64::MAX)))
 }
 
-/// Parses a [`Cutoff`], and returns the last millisecond whose timestamps all precede the cutoff.
+/// Parses a [`TimestampCutoff`], and returns the last millisecond whose timestamps all precede the cutoff.
 pub(super) fn parse_cutoff_floor_ms(text: &str) -> Result<u64, String> {
     match split_logical_counter(text) {
-        Some(_) => Ok(text.parse::<Cutoff>()?.end.ms().saturating_sub(1)),
+        Some(_) => Ok(text.parse::<TimestampCutoff>()?.end.ms().saturating_sub(1)),
         None => parse_datetime_ms(text),
     }
 }
@@ -125,14 +125,14 @@ mod tests {
     #[test]
     fn a_counter_names_a_place_within_a_millisecond() {
         for (counter, text) in [(0, "1970-01-01 00:00:01.999"), (7, "1970-01-01 00:00:02.000#7")] {
-            let moment = Cutoff::before(Stamp::from_u64(Stamp::from_ms(2000).as_u64() + counter));
+            let moment = TimestampCutoff::before(Stamp::from_u64(Stamp::from_ms(2000).as_u64() + counter));
             assert_eq!(
                 (moment.to_string(), text.parse(), parse_cutoff_floor_ms(text)),
                 (text.to_owned(), Ok(moment), Ok(1999))
             );
         }
         for text in ["2026-12-23 16:29#", "2026-12-23 16:29#x", "2026-12-23 16:29#9999999", "9999-01-01"] {
-            assert!(text.parse::<Cutoff>().is_err(), "{text}");
+            assert!(text.parse::<TimestampCutoff>().is_err(), "{text}");
         }
     }
 

@@ -1,4 +1,4 @@
-//! [`WritePhase`]: writes the old values of an undo to the running cluster, over several connections. Keys created after the undo's target
+//! [`UndoWritePhase`]: writes the old values of an undo to the running cluster, over several connections. Keys created after the undo's target
 //! time are deleted only afterwards, and only if no key has failed to restore.
 
 use std::panic::resume_unwind;
@@ -11,12 +11,12 @@ use anyhow::ensure;
 use bytes::Bytes;
 use dstore_config::terminal::say;
 use dstore_import::Target;
-use dstore_import::undo::{KeyOutcome, OldKey, UndoOptions, Writer};
+use dstore_import::undo::{BackedUpKeyMetadata, KeyOutcome, KeyReverter, UndoOptions};
 use dstore_storage::layout::library::catalog;
 use indicatif::HumanCount;
 
-use super::old_state::OldState;
-use super::scope::Scope;
+use super::old_state::KeyspaceAtCutoff;
+use super::scope::UndoKeyFilter;
 use super::tally::OutcomeCounts;
 use crate::debug::describe::quote_truncated;
 use crate::restore::SearchDefinitions;
@@ -31,14 +31,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 const SCAN_UPPER_BOUND_SUFFIX: [u8; 1024] = [u8::MAX; 1024];
 
 /// Keys of one database, each with its old state if it has one.
-type Batch = (u8, Vec<(Bytes, Option<OldKey>)>);
-type BatchSink<'a> = dyn FnMut(Batch) -> anyhow::Result<()> + 'a;
+type UndoKeyBatch = (u8, Vec<(Bytes, Option<BackedUpKeyMetadata>)>);
+type BatchSink<'a> = dyn FnMut(UndoKeyBatch) -> anyhow::Result<()> + 'a;
 
 /// The write phase of an undo: distributes batches of keys to worker threads, each with its own connection.
-pub(super) struct WritePhase<'a> {
+pub(super) struct UndoWritePhase<'a> {
     pub(super) target: &'a Target,
-    pub(super) state: &'a OldState,
-    pub(super) scope: &'a Scope,
+    pub(super) state: &'a KeyspaceAtCutoff,
+    pub(super) scope: &'a UndoKeyFilter,
     pub(super) rules: &'a UndoOptions,
     pub(super) connections: usize,
     pub(super) tally: &'a Mutex<OutcomeCounts>,
@@ -48,14 +48,14 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl WritePhase<'_> {
+impl UndoWritePhase<'_> {
     pub(super) fn run(&self, removes_newer: bool) -> anyhow::Result<()> {
-        let mut writer = Writer::new(self.target, self.state, self.rules)?;
+        let mut writer = KeyReverter::new(self.target, self.state, self.rules)?;
         self.remove_temporary_keys(&mut writer)?;
-        self.run_batches_in_parallel(|send| self.send_old_keys(send))?;
+        self.run_batches_in_parallel(|send| self.send_keys_to_restore(send))?;
         // Delete newer keys only if no old key failed to restore: after a RENAME, a newer key may hold a value's only copy.
         if removes_newer && lock(self.tally).failures() == 0 {
-            self.run_batches_in_parallel(|send| self.send_newer_keys(&mut writer, send))?;
+            self.run_batches_in_parallel(|send| self.send_keys_created_after_cutoff(&mut writer, send))?;
         }
         self.remove_temporary_keys(&mut writer)?;
         let (are_defined, failures) = (self.restore_search_definitions(&mut writer)?, lock(self.tally).failures());
@@ -64,7 +64,7 @@ impl WritePhase<'_> {
         Ok(())
     }
 
-    fn remove_temporary_keys(&self, writer: &mut Writer<'_>) -> anyhow::Result<()> {
+    fn remove_temporary_keys(&self, writer: &mut KeyReverter<'_>) -> anyhow::Result<()> {
         self.scope
             .databases
             .clone()
@@ -72,7 +72,7 @@ impl WritePhase<'_> {
             .try_for_each(|db| writer.remove_temporary_keys(db.into()))
     }
 
-    fn send_old_keys(&self, send: &mut BatchSink<'_>) -> anyhow::Result<()> {
+    fn send_keys_to_restore(&self, send: &mut BatchSink<'_>) -> anyhow::Result<()> {
         for db in self.scope.databases.clone() {
             let (mut keys, mut bytes) = (Vec::new(), 0);
             self.state.for_each_key(self.scope, db, |name, old| {
@@ -89,11 +89,15 @@ impl WritePhase<'_> {
         Ok(())
     }
 
-    fn send_newer_keys(&self, writer: &mut Writer<'_>, send: &mut BatchSink<'_>) -> anyhow::Result<()> {
+    fn send_keys_created_after_cutoff(
+        &self,
+        writer: &mut KeyReverter<'_>,
+        send: &mut BatchSink<'_>,
+    ) -> anyhow::Result<()> {
         // The scan's end key must keep the prefix, since the user's ACL may allow only keys with that prefix.
-        let end = [self.scope.prefix(), &SCAN_UPPER_BOUND_SUFFIX].concat();
+        let end = [self.scope.literal_key_prefix(), &SCAN_UPPER_BOUND_SUFFIX].concat();
         for db in self.scope.databases.clone() {
-            let mut start = self.scope.prefix().to_vec();
+            let mut start = self.scope.literal_key_prefix().to_vec();
             while let names @ [.., last] = &writer.read_key_name_page(db.into(), &start, &end)?[..] {
                 let mut keys = Vec::new();
                 for name in names {
@@ -103,7 +107,7 @@ impl WritePhase<'_> {
                 }
                 send((db, keys))?;
                 // Stop at a short page: an empty one may never come while clients add keys.
-                if names.len() < Writer::PAGE_KEYS {
+                if names.len() < KeyReverter::PAGE_KEYS {
                     break;
                 }
                 start = [&last[..], &[0]].concat();
@@ -148,10 +152,10 @@ impl WritePhase<'_> {
         lock(&failure).take().map_or(Ok(()), Err)
     }
 
-    fn run_worker(&self, number: usize, batches: &Mutex<Receiver<Batch>>) -> anyhow::Result<()> {
+    fn run_worker(&self, number: usize, batches: &Mutex<Receiver<UndoKeyBatch>>) -> anyhow::Result<()> {
         let mut target = self.target.clone();
         target.addresses.rotate_left(number % self.target.addresses.len());
-        let mut writer = Writer::new(&target, self.state, self.rules)?;
+        let mut writer = KeyReverter::new(&target, self.state, self.rules)?;
         loop {
             let Ok((db, keys)) = lock(batches).recv() else { return Ok(()) };
             writer.revert_keys(db.into(), keys, &mut |name, fate| lock(self.tally).add(db, name, &fate))?;
@@ -160,7 +164,7 @@ impl WritePhase<'_> {
 
     /// Recreates the search indexes, aliases and dictionaries that the cluster lacks. With `--match`, it only reports them as missing.
     /// Returns false if the cluster refuses to create any of them.
-    fn restore_search_definitions(&self, writer: &mut Writer<'_>) -> anyhow::Result<bool> {
+    fn restore_search_definitions(&self, writer: &mut KeyReverter<'_>) -> anyhow::Result<bool> {
         let (SearchDefinitions { indexes, dictionaries }, mut all) =
             (SearchDefinitions::read(&self.state.engine)?, Vec::new());
         for (index, aliases) in indexes {

@@ -10,16 +10,16 @@ use dstore_backup::{ChangeReader, Store};
 use dstore_config::terminal::say;
 use dstore_storage::date::time;
 
-use super::old_state::OldState;
+use super::old_state::KeyspaceAtCutoff;
 
-/// Minimum pause between two polls of the log archive. After a slow poll, the pause is `POLL_PAUSE_FACTOR` times its duration.
+/// Minimum pause between two polls of the log archive. After a slow poll, the pause is `PAUSE_TO_POLL_TIME_RATIO` times its duration.
 const POLL_PAUSE_MIN: Duration = Duration::from_millis(250);
-const POLL_PAUSE_FACTOR: u32 = 4;
+const PAUSE_TO_POLL_TIME_RATIO: u32 = 4;
 
 /// Polls the log archive for newer deletions and stream updates, and marks their keys so that the undo leaves them alone.
 pub(super) struct ArchiveWatcher<'a> {
     pub(super) store: &'a Store,
-    pub(super) state: &'a OldState,
+    pub(super) state: &'a KeyspaceAtCutoff,
     /// A reader of the running cluster's log archive, and a second reader if the backup is of another cluster.
     pub(super) tails: Vec<ChangeReader>,
 }
@@ -32,7 +32,7 @@ impl ArchiveWatcher<'_> {
     }
 
     /// Polls the log archive once before `work`, and in the background while `work` runs. A failed poll sets `is_stopped`.
-    pub(super) fn watch_during(
+    pub(super) fn poll_archive_while_running(
         mut self,
         is_stopped: &AtomicBool,
         work: impl FnOnce() -> anyhow::Result<()>,
@@ -45,7 +45,7 @@ impl ArchiveWatcher<'_> {
                 while ended.recv_timeout(pause) == Err(RecvTimeoutError::Timeout) {
                     let began = Instant::now();
                     later.poll_archive().inspect_err(|_| is_stopped.store(true, Ordering::Relaxed))?;
-                    pause = POLL_PAUSE_MIN.max(began.elapsed() * POLL_PAUSE_FACTOR);
+                    pause = POLL_PAUSE_MIN.max(began.elapsed() * PAUSE_TO_POLL_TIME_RATIO);
                 }
                 Ok(())
             });

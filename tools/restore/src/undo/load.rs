@@ -1,4 +1,4 @@
-//! [`OldStateLoader`]: rebuilds the keys that an undo selects, as of its target time, in a temporary RocksDB. It reads only a backup and
+//! [`CutoffKeyspaceLoader`]: rebuilds the keys that an undo selects, as of its target time, in a temporary RocksDB. It reads only a backup and
 //! the log archive, never the cluster.
 
 use std::ops::Range;
@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::ensure;
 use bytes::Bytes;
-use dstore_backup::{Manifest, ReplayEnd, Store, WritesAroundCutoff};
+use dstore_backup::{Manifest, ReplayEndPosition, Store, WritesAroundCutoff};
 use dstore_node::{LEVEL_MAX, decode_level};
 use dstore_storage::date::time;
 use dstore_storage::layout::head::Head;
@@ -16,16 +16,16 @@ use dstore_storage::{RangeId, Reader, WriteOp};
 use dstore_storage_rocksdb::RocksEngine;
 use indicatif::HumanBytes;
 
-use super::scope::Scope;
+use super::scope::UndoKeyFilter;
 use crate::debug::recover::write_batch_with_retries;
 use crate::progress::ProgressLine;
-use crate::restore::{Cutoff, RestoreError, show_replay_progress};
+use crate::restore::{RestoreError, TimestampCutoff, show_replay_progress};
 
 /// The size of the write batches in which a backup's records are loaded.
 const BATCH_BYTES: usize = 1 << 20;
 
 /// Loads the selected keys from a backup, and replays their archived writes up to the undo's target time.
-pub(super) struct OldStateLoader<'a> {
+pub(super) struct CutoffKeyspaceLoader<'a> {
     store: &'a Store,
     /// The storage key spans to load: the selected user keys, and the search definitions.
     spans: Vec<Range<Bytes>>,
@@ -52,16 +52,16 @@ fn may_write_staged_member(engine: &RocksEngine, op: &WriteOp) -> anyhow::Result
     Ok(head.and_then(|head| head.sub_records()).is_none_or(|current| !record.starts_with(&current.prefix(name))))
 }
 
-impl<'a> OldStateLoader<'a> {
-    pub(super) fn new(store: &'a Store, scope: &Scope, is_stopped: &'a AtomicBool) -> OldStateLoader<'a> {
-        let mut spans = Vec::from_iter(scope.databases.clone().map(|db| scope.span(db)));
+impl<'a> CutoffKeyspaceLoader<'a> {
+    pub(super) fn new(store: &'a Store, scope: &UndoKeyFilter, is_stopped: &'a AtomicBool) -> CutoffKeyspaceLoader<'a> {
+        let mut spans = Vec::from_iter(scope.databases.clone().map(|db| scope.storage_key_span(db)));
         if scope.databases.contains(&0) {
             spans.extend(
                 [SPAN, DICTIONARY_SPAN]
                     .map(|span| Bytes::copy_from_slice(&span.start)..Bytes::copy_from_slice(&span.end)),
             );
         }
-        OldStateLoader { store, spans, is_stopped, line: ProgressLine::new(), entries: 0 }
+        CutoffKeyspaceLoader { store, spans, is_stopped, line: ProgressLine::new(), entries: 0 }
     }
 
     /// Copies the selected keys from a backup into `engine`. Returns the number of backup bytes read.
@@ -112,9 +112,9 @@ impl<'a> OldStateLoader<'a> {
     pub(super) fn replay(
         &mut self,
         backup: &Manifest,
-        moment: Cutoff,
+        moment: TimestampCutoff,
         engine: &RocksEngine,
-    ) -> anyhow::Result<ReplayEnd> {
+    ) -> anyhow::Result<ReplayEndPosition> {
         let replayed = self.store.replay_split_at_timestamp(backup, moment.end, |effects| {
             let WritesAroundCutoff { earlier, later, .. } = self.filter_to_scope(effects)?;
             if !earlier.is_empty() {

@@ -36,14 +36,14 @@ use dstore_storage_rocksdb::{RocksEngine, RocksOptions};
 use indicatif::{HumanBytes, HumanCount};
 use signal_hook::consts::{SIGINT, SIGTERM};
 
-use self::apply::WritePhase;
+use self::apply::UndoWritePhase;
 use self::later::ArchiveWatcher;
-use self::load::OldStateLoader;
-use self::old_state::OldState;
-use self::scope::Scope;
+use self::load::CutoffKeyspaceLoader;
+use self::old_state::KeyspaceAtCutoff;
+use self::scope::UndoKeyFilter;
 use self::tally::OutcomeCounts;
 use self::work_dir::WorkDir;
-use crate::restore::{Cutoff, backup_before, backup_by_name_prefix, partial};
+use crate::restore::{TimestampCutoff, backup_by_name_prefix, newest_backup_at_or_before, partial};
 
 /// The arguments of `dstore undo`.
 #[derive(Args)]
@@ -54,7 +54,7 @@ pub struct Undo {
 
     /// Bring keys back as they were at this time, in UTC unless it has an offset. `dstore backup events` prints exact values
     #[arg(long, value_name = "YYYY-MM-DD HH:MM:SS", required_unless_present = "at")]
-    to: Option<Cutoff>,
+    to: Option<TimestampCutoff>,
 
     /// Or as they are in this backup: its name, or the beginning of it, for the newest of these
     #[arg(long, value_name = "BACKUP", conflicts_with = "to")]
@@ -78,7 +78,7 @@ pub struct Undo {
 
     /// Leave every key alone that was written or deleted after this time [default: when the undo began]
     #[arg(long, value_name = "YYYY-MM-DD HH:MM:SS")]
-    keep_after: Option<Cutoff>,
+    keep_after: Option<TimestampCutoff>,
 
     /// Change nothing, and list what would happen
     #[arg(long)]
@@ -113,15 +113,15 @@ pub struct Undo {
 }
 
 /// The backup and the target time from which an undo takes the old values.
-struct UndoSource {
+struct UndoBackupAndCutoff {
     store: Store,
     name: String,
     backup: Manifest,
-    moment: Cutoff,
+    moment: TimestampCutoff,
 }
 
-fn end_of_millisecond(ms: u64) -> Cutoff {
-    Cutoff::before(Stamp::from_ms(ms.saturating_add(1).min(Stamp::MS_MAX)))
+fn end_of_millisecond(ms: u64) -> TimestampCutoff {
+    TimestampCutoff::before(Stamp::from_ms(ms.saturating_add(1).min(Stamp::MS_MAX)))
 }
 
 /// Returns a flag that the first SIGINT or SIGTERM sets. A second signal ends the process at once.
@@ -146,7 +146,7 @@ impl Undo {
         ClusterConnection::connect(target.clone())?.call_with_retries(&[b"PING"], false)?;
         let (cluster, now_ms) = read_cluster_id_and_time(&target)?;
         let origin = self.choose_undo_source(&cluster)?;
-        let scope = Scope::new(self.db, self.pattern.clone().map(OsString::into_vec));
+        let scope = UndoKeyFilter::new(self.db, self.pattern.clone().map(OsString::into_vec));
         let sum = sha256(format!("{cluster} {} {scope:?}", origin.moment).as_bytes());
         let id = format!("{:016x}", u64::from_be_bytes(sum.as_chunks().0[0]));
         let (parent, is_stopped) = (self.work_dir.clone().unwrap_or_else(std::env::temp_dir), register_stop_signals()?);
@@ -165,8 +165,12 @@ impl Undo {
         };
         let is_same_cluster = origin.backup.cluster_id() == cluster;
         let engine = RocksEngine::open(&work.path.join("data"), &RocksOptions::default())?;
-        let state = OldState::new(engine, origin.moment, Stamp::from_ms(now.physical_ms()), is_same_cluster);
-        self.load_old_state(&origin, OldStateLoader::new(&origin.store, &scope, &rules.is_stopped), &state)?;
+        let state = KeyspaceAtCutoff::new(engine, origin.moment, Stamp::from_ms(now.physical_ms()), is_same_cluster);
+        self.load_keyspace_at_cutoff(
+            &origin,
+            CutoffKeyspaceLoader::new(&origin.store, &scope, &rules.is_stopped),
+            &state,
+        )?;
         let clusters = BTreeSet::from([&cluster[..], origin.backup.cluster_id()]);
         let tails = clusters.into_iter().map(|cluster| ChangeReader::new(cluster, keep_after.end)).collect();
         self.revert_cluster_keys(
@@ -186,7 +190,7 @@ impl Undo {
 
     /// Saves the time at which this undo was first started, so that a rerun after an interruption uses the same time. Returns the cutoff
     /// for client writes: the undo must not revert any write made after it.
-    fn record_first_run_start(&self, work: &WorkDir, now: Cutoff) -> anyhow::Result<Cutoff> {
+    fn record_first_run_start(&self, work: &WorkDir, now: TimestampCutoff) -> anyhow::Result<TimestampCutoff> {
         let began = work.read_start_time().unwrap_or(now);
         if !self.dry_run {
             work.save_start_time(began)?;
@@ -198,17 +202,17 @@ impl Undo {
         Ok(keep_after)
     }
 
-    fn choose_undo_source(&self, cluster: &str) -> anyhow::Result<UndoSource> {
+    fn choose_undo_source(&self, cluster: &str) -> anyhow::Result<UndoBackupAndCutoff> {
         let store = Store::open(&self.place, AccessMode::Reads)?;
         let (name, backup) = match self.to {
             Some(moment) => {
                 let is_earlier =
                     |backup: &Manifest| backup.ranges.iter().all(|range| range.stamp < moment.end.as_u64());
                 // Several clusters may share the backup store, so prefer a backup of this cluster.
-                backup_before(&store, moment.physical_ms(), |backup| {
+                newest_backup_at_or_before(&store, moment.physical_ms(), |backup| {
                     is_earlier(backup) && backup.cluster_id() == cluster
                 })
-                .or_else(|_| backup_before(&store, moment.physical_ms(), is_earlier))?
+                .or_else(|_| newest_backup_at_or_before(&store, moment.physical_ms(), is_earlier))?
             }
             None => backup_by_name_prefix(&store, self.at.as_deref().unwrap_or_default())?,
         };
@@ -221,17 +225,17 @@ impl Undo {
         if self.keep_after.is_some_and(|after| after <= moment) {
             bail!("--keep-after must be later than {moment} UTC, and later than the mistake");
         }
-        Ok(UndoSource { store, name, backup, moment })
+        Ok(UndoBackupAndCutoff { store, name, backup, moment })
     }
 
     /// Loads the old keys into `state` from the backup and the log archive, and prints how much was read.
-    fn load_old_state(
+    fn load_keyspace_at_cutoff(
         &self,
-        origin: &UndoSource,
-        mut loader: OldStateLoader<'_>,
-        state: &OldState,
+        origin: &UndoBackupAndCutoff,
+        mut loader: CutoffKeyspaceLoader<'_>,
+        state: &KeyspaceAtCutoff,
     ) -> anyhow::Result<()> {
-        let UndoSource { name, backup, moment, .. } = origin;
+        let UndoBackupAndCutoff { name, backup, moment, .. } = origin;
         let (read_bytes, mut notes) = (loader.add_backup(backup, &state.engine)?, String::new());
         if self.to.is_some()
             && let Some(settlement) = loader.replay(backup, *moment, &state.engine)?.settlement
@@ -254,7 +258,7 @@ impl Undo {
     fn revert_cluster_keys(
         &self,
         target: &Target,
-        scope: &Scope,
+        scope: &UndoKeyFilter,
         later: ArchiveWatcher<'_>,
         rules: &UndoOptions,
     ) -> anyhow::Result<()> {
@@ -280,8 +284,8 @@ impl Undo {
             _ => format!("Keys at {} UTC: {}\n", state.moment, HumanCount(old_keys)),
         });
         let tally = Mutex::new(OutcomeCounts::new(old_keys, self.list || self.dry_run));
-        let apply = WritePhase { target, state, scope, rules, connections: self.connections.into(), tally: &tally };
-        let result = later.watch_during(&rules.is_stopped, || apply.run(self.remove_newer));
+        let apply = UndoWritePhase { target, state, scope, rules, connections: self.connections.into(), tally: &tally };
+        let result = later.poll_archive_while_running(&rules.is_stopped, || apply.run(self.remove_newer));
         tally.into_inner().unwrap_or_else(PoisonError::into_inner).print(match result {
             Err(_) if self.dry_run => {
                 "Nothing was changed, and the dry run is NOT complete. So far, these keys would be:"

@@ -1,4 +1,4 @@
-//! [`OldState`]: the keys as of an undo's target time, in a temporary RocksDB, since they may not fit into memory. Once loaded, the values never
+//! [`KeyspaceAtCutoff`]: the keys as of an undo's target time, in a temporary RocksDB, since they may not fit into memory. Once loaded, the values never
 //! change; only markers for newer changes are added.
 
 use std::collections::BTreeSet;
@@ -8,7 +8,7 @@ use std::sync::{Mutex, PoisonError};
 use anyhow::{Context as _, bail};
 use bytes::Bytes;
 use dstore_backup::ClientChange;
-use dstore_import::undo::{BackupReader, ElementSink, OldKey};
+use dstore_import::undo::{BackedUpKeyMetadata, BackupReader, ElementSink};
 use dstore_kv::Traversal;
 use dstore_rdb::StreamExtras;
 use dstore_resp::{CommandSpec, Reply};
@@ -17,17 +17,17 @@ use dstore_storage::layout::{Stamp, key};
 use dstore_storage::{Direction, Reader, WriteOp};
 use dstore_storage_rocksdb::RocksEngine;
 
-use super::scope::Scope;
+use super::scope::UndoKeyFilter;
 use crate::debug::recover::write_batch_with_retries;
-use crate::restore::{Cutoff, OfflineView};
+use crate::restore::{OfflineView, TimestampCutoff};
 
 /// The prefix of the marker records for keys with a newer change that the undo must keep. No storage key of a node begins with this byte.
 const NEWER_CHANGE_MARKER_PREFIX: &[u8] = &[0xfe];
 
 /// The old values that an undo restores, and markers for the keys that it must leave alone.
-pub(super) struct OldState {
+pub(super) struct KeyspaceAtCutoff {
     pub(super) engine: RocksEngine,
-    pub(super) moment: Cutoff,
+    pub(super) moment: TimestampCutoff,
     /// The time at which the undo started. Reads of old values use it as the current time, and so omit the hash fields that have expired
     /// since the undo's target time.
     now: Stamp,
@@ -38,9 +38,14 @@ pub(super) struct OldState {
     flushed: Mutex<BTreeSet<[Vec<u8>; 2]>>,
 }
 
-impl OldState {
-    pub(super) fn new(engine: RocksEngine, moment: Cutoff, now: Stamp, is_same_cluster: bool) -> OldState {
-        OldState { engine, moment, now, is_same_cluster, flushed: Mutex::default() }
+impl KeyspaceAtCutoff {
+    pub(super) fn new(
+        engine: RocksEngine,
+        moment: TimestampCutoff,
+        now: Stamp,
+        is_same_cluster: bool,
+    ) -> KeyspaceAtCutoff {
+        KeyspaceAtCutoff { engine, moment, now, is_same_cluster, flushed: Mutex::default() }
     }
 
     /// Records a client's deletion, database flush or stream write that is too recent for the undo to revert. Other writes need no record,
@@ -72,29 +77,29 @@ impl OldState {
             || self.engine.get(&[NEWER_CHANGE_MARKER_PREFIX, data_key].concat())?.is_some())
     }
 
-    fn was_unexpired(&self, head: &Head) -> bool {
+    fn was_unexpired_at_cutoff(&self, head: &Head) -> bool {
         head.expires_at_ms.is_none_or(|ms| ms > self.moment.physical_ms())
     }
 
     /// Whether a key existed, unexpired, at the undo's target time.
     pub(super) fn key_existed(&self, db: u8, name: &[u8]) -> anyhow::Result<bool> {
         let head = self.engine.get(&key::encode(db, name))?.map(|record| Head::decode(&record)).transpose()?;
-        Ok(head.is_some_and(|head| self.was_unexpired(&head)))
+        Ok(head.is_some_and(|head| self.was_unexpired_at_cutoff(&head)))
     }
 
     /// Visits the selected keys of database `db` that existed at the undo's target time, in key order.
     pub(super) fn for_each_key(
         &self,
-        scope: &Scope,
+        scope: &UndoKeyFilter,
         db: u8,
-        mut visit: impl FnMut(Bytes, OldKey) -> anyhow::Result<()>,
+        mut visit: impl FnMut(Bytes, BackedUpKeyMetadata) -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
-        let span = scope.span(db);
+        let span = scope.storage_key_span(db);
         let mut cursor = self.engine.scan(&span.start..&span.end, Direction::Forward)?;
         while let Some((data_key, record)) = cursor.entry() {
             if key::is_head(data_key)? {
                 let (name, head) = (key::decode(data_key)?.key, Head::decode(record)?);
-                if scope.selects_key(&name) && self.was_unexpired(&head) {
+                if scope.selects_key(&name) && self.was_unexpired_at_cutoff(&head) {
                     let mut old = self.read_key_metadata(data_key, &head)?;
                     old.bytes += record.len() as u64;
                     if head.members_expire_from_ms.is_some_and(|ms| ms <= self.now.ms())
@@ -122,7 +127,7 @@ impl OldState {
         Ok(is_empty)
     }
 
-    fn read_key_metadata(&self, data_key: &[u8], head: &Head) -> anyhow::Result<OldKey> {
+    fn read_key_metadata(&self, data_key: &[u8], head: &Head) -> anyhow::Result<BackedUpKeyMetadata> {
         let mut bytes = data_key.len() as u64;
         if let Some(chunked) = head.chunked {
             bytes += chunked.len;
@@ -133,7 +138,7 @@ impl OldState {
                 cursor.advance()?;
             }
         }
-        Ok(OldKey {
+        Ok(BackedUpKeyMetadata {
             kind: head.kind,
             // A stream's version misses changes to its consumer groups.
             version: (self.is_same_cluster && head.kind != Kind::Stream).then_some(head.version),
@@ -144,7 +149,7 @@ impl OldState {
     }
 }
 
-impl BackupReader for OldState {
+impl BackupReader for KeyspaceAtCutoff {
     fn call(&self, database: u64, args: &[Bytes]) -> anyhow::Result<Reply> {
         let spec = CommandSpec::find(args).context("there is no such command")?;
         let outcome =

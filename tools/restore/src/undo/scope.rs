@@ -1,9 +1,9 @@
-//! [`Scope`]: the keys that `--db` and `--match` select for an undo. It never includes the internal keys of import and undo.
+//! [`UndoKeyFilter`]: the keys that `--db` and `--match` select for an undo. It never includes the internal keys of import and undo.
 
 use std::ops::Range;
 
 use bytes::Bytes;
-use dstore_import::undo::TEMPORARY_PREFIX;
+use dstore_import::undo::TEMPORARY_KEY_PREFIX;
 use dstore_import::{CHECKPOINT_KEY, STAGING_PREFIX};
 use dstore_kv::literal_prefix;
 use dstore_node::DATABASES;
@@ -11,35 +11,35 @@ use dstore_resp::glob_matches;
 use dstore_storage::layout::key;
 
 #[derive(Debug)]
-pub(super) struct Scope {
+pub(super) struct UndoKeyFilter {
     pub(super) databases: Range<u8>,
     /// The glob pattern of `--match`; none selects all keys.
     pub(super) pattern: Option<Vec<u8>>,
 }
 
-impl Scope {
-    pub(super) fn new(db: Option<u8>, pattern: Option<Vec<u8>>) -> Scope {
-        Scope {
+impl UndoKeyFilter {
+    pub(super) fn new(db: Option<u8>, pattern: Option<Vec<u8>>) -> UndoKeyFilter {
+        UndoKeyFilter {
             databases: db.map_or(0..DATABASES, |db| db..db + 1),
             pattern: pattern.filter(|pattern| pattern != b"*"),
         }
     }
 
     /// The pattern's literal prefix, with which every selected key begins.
-    pub(super) fn prefix(&self) -> &[u8] {
+    pub(super) fn literal_key_prefix(&self) -> &[u8] {
         self.pattern.as_deref().map_or(&[], literal_prefix)
     }
 
     /// The storage key span of the keys in `db` that have the pattern's prefix. It includes the member records of collections.
-    pub(super) fn span(&self, db: u8) -> Range<Bytes> {
-        let start = key::encode_prefix(db, self.prefix());
+    pub(super) fn storage_key_span(&self, db: u8) -> Range<Bytes> {
+        let start = key::encode_prefix(db, self.literal_key_prefix());
         let end = key::prefix_successor(&start).expect("the tag of user data is not the last byte");
         start.into()..end.into()
     }
 
     /// Whether the undo selects this key: it matches the pattern, and is not an internal key of import or undo.
     pub(super) fn selects_key(&self, name: &[u8]) -> bool {
-        let is_own = [TEMPORARY_PREFIX, STAGING_PREFIX].iter().any(|prefix| name.starts_with(prefix.as_bytes()))
+        let is_own = [TEMPORARY_KEY_PREFIX, STAGING_PREFIX].iter().any(|prefix| name.starts_with(prefix.as_bytes()))
             || name == CHECKPOINT_KEY.as_bytes();
         !is_own && self.pattern.as_ref().is_none_or(|pattern| glob_matches(pattern, name))
     }

@@ -26,7 +26,7 @@ const OUTCOME_LABELS: [(&str, &str); 8] = [
     ("failed", "FAILED"),
 ];
 /// From this index in `OUTCOME_LABELS` on, the summary also lists key names.
-const FIRST_OUTCOME_LISTING_KEYS: usize = 5;
+const FIRST_OUTCOME_WITH_KEY_NAMES: usize = 5;
 
 fn outcome_index(fate: &KeyOutcome) -> usize {
     match fate {
@@ -65,7 +65,7 @@ impl OutcomeCounts {
         if self.lists_all && *fate != KeyOutcome::Same {
             self.line.print_message(&format!("{} {}", OUTCOME_LABELS[outcome_index(fate)].0, shown(usize::MAX)));
         }
-        if outcome_index(fate) >= FIRST_OUTCOME_LISTING_KEYS && listing.lines.len() < LISTED_KEYS_MAX {
+        if outcome_index(fate) >= FIRST_OUTCOME_WITH_KEY_NAMES && listing.lines.len() < LISTED_KEYS_MAX {
             listing.lines.push(shown(SHOWN_KEY_BYTES_MAX));
         }
         self.show_progress();

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::ensure;
 
-use crate::restore::Cutoff;
+use crate::restore::TimestampCutoff;
 
 /// The temporary directory of one undo. It is locked while in use, and deleted on drop.
 pub(super) struct WorkDir {
@@ -50,11 +50,11 @@ impl WorkDir {
     }
 
     /// The start time of an earlier, unfinished run of the same undo, if there is one.
-    pub(super) fn read_start_time(&self) -> Option<Cutoff> {
+    pub(super) fn read_start_time(&self) -> Option<TimestampCutoff> {
         fs::read_to_string(self.start_time_path()).ok()?.parse().ok()
     }
 
-    pub(super) fn save_start_time(&self, moment: Cutoff) -> std::io::Result<()> {
+    pub(super) fn save_start_time(&self, moment: TimestampCutoff) -> std::io::Result<()> {
         let new = self.path.join("began");
         fs::write(&new, moment.to_string())?;
         fs::rename(new, self.start_time_path())

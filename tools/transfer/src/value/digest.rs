@@ -9,8 +9,8 @@ use crate::types::vector_set::VectorSetDecoder;
 
 /// A digest tracks hash fields separately if they expire within this time of a comparison. Such a field may already have expired in only
 /// one of the two compared copies.
-const EXPIRES_SOON_MS: i64 = 600_000;
-/// The width of the time buckets for hash fields that expire within `EXPIRES_SOON_MS`. A digest keeps only one sum of hashes per bucket,
+const FIELD_NEAR_EXPIRY_WINDOW_MS: i64 = 600_000;
+/// The width of the time buckets for hash fields that expire within `FIELD_NEAR_EXPIRY_WINDOW_MS`. A digest keeps only one sum of hashes per bucket,
 /// which bounds its size.
 const EXPIRY_BUCKET_MS: i64 = 100;
 
@@ -25,7 +25,7 @@ pub struct Digest {
     sum: u64,
     /// The fields that expire soon, grouped into buckets by expiry time. Maps each bucket's start time to the sum of its fields' hashes.
     expiring: BTreeMap<i64, u64>,
-    /// The reference time for `EXPIRES_SOON_MS`. It must be equal in digests that are compared.
+    /// The reference time for `FIELD_NEAR_EXPIRY_WINDOW_MS`. It must be equal in digests that are compared.
     now_ms: i64,
     /// Converts a hash field's stored expiry time to the expiry time that goes into the digest.
     deadline: fn(i64) -> i64,
@@ -55,7 +55,7 @@ impl Digest {
     }
 
     /// The type of the value. Returns `None` if there is no value, or if the value is a hash whose fields have all expired by `time_ms`.
-    pub fn kind_at(&self, time_ms: i64) -> Option<Kind> {
+    pub fn kind_if_unexpired_at(&self, time_ms: i64) -> Option<Kind> {
         self.kind.filter(|kind| *kind != Kind::Hash || self.content_hashes_at(time_ms) != (0, 0))
     }
 
@@ -82,10 +82,10 @@ impl Digest {
             }
             Element::Field { name, value, deadline_ms } => {
                 let deadline_ms = deadline_ms.map(|ms| (self.deadline)(ms.cast_signed()));
-                let sum = match deadline_ms.filter(|ms| *ms < self.now_ms + EXPIRES_SOON_MS) {
+                let sum = match deadline_ms.filter(|ms| *ms < self.now_ms + FIELD_NEAR_EXPIRY_WINDOW_MS) {
                     Some(ms) => self
                         .expiring
-                        .entry(ms.max(self.now_ms - EXPIRES_SOON_MS) / EXPIRY_BUCKET_MS * EXPIRY_BUCKET_MS)
+                        .entry(ms.max(self.now_ms - FIELD_NEAR_EXPIRY_WINDOW_MS) / EXPIRY_BUCKET_MS * EXPIRY_BUCKET_MS)
                         .or_default(),
                     None => &mut self.sum,
                 };
@@ -128,7 +128,7 @@ impl Digest {
 
     /// Returns the name of the first element, if the value is a vector set in which no element has attributes. Import queries the server
     /// with this name, to detect attributes that DUMP has omitted.
-    pub fn element_without_attributes(&self) -> Option<&[u8]> {
+    pub fn sample_vector_if_no_attributes(&self) -> Option<&[u8]> {
         self.element_without_attributes.as_deref()
     }
 
@@ -191,7 +191,7 @@ mod tests {
     fn at(time_ms: i64, elements: &[Element<'_>]) -> (Option<Kind>, (u64, u64)) {
         let mut digest = Digest::new(0, |ms| ms);
         elements.iter().for_each(|element| digest.add(*element));
-        (digest.kind_at(time_ms), digest.content_hashes_at(time_ms))
+        (digest.kind_if_unexpired_at(time_ms), digest.content_hashes_at(time_ms))
     }
 
     #[test]

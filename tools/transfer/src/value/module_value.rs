@@ -32,7 +32,7 @@ pub(crate) struct ModuleDecoder {
     pub(crate) read: fn(&[u8], usize) -> ModuleDecodeResult,
 }
 
-fn decoder_for(start: &[u8]) -> Option<&'static ModuleDecoder> {
+fn decoder_for_value_prefix(start: &[u8]) -> Option<&'static ModuleDecoder> {
     head::Kind::ALL
         .iter()
         .filter_map(|kind| types::transfer_ops_for(*kind).module.as_ref())
@@ -41,11 +41,11 @@ fn decoder_for(start: &[u8]) -> Option<&'static ModuleDecoder> {
 
 /// Whether `start` begins a supported module value, and is still within the size limit. If so, the caller must buffer the whole value for
 /// [`decode`].
-pub fn matches_prefix(start: &[u8], string_bytes_max: usize) -> bool {
-    start.len() <= string_bytes_max + JSON_OVERHEAD_BYTES_MAX && decoder_for(start).is_some()
+pub fn is_decodable_value_prefix(start: &[u8], string_bytes_max: usize) -> bool {
+    start.len() <= string_bytes_max + JSON_OVERHEAD_BYTES_MAX && decoder_for_value_prefix(start).is_some()
 }
 
 /// Decodes a whole value of a module.
 pub fn decode(value: &[u8], string_bytes_max: usize) -> ModuleDecodeResult {
-    decoder_for(value).map_or(Ok(None), |decoder| (decoder.read)(value, string_bytes_max))
+    decoder_for_value_prefix(value).map_or(Ok(None), |decoder| (decoder.read)(value, string_bytes_max))
 }

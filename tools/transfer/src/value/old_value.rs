@@ -1,4 +1,4 @@
-//! [`OldValue`]: reads a backed-up value that `dstore undo` restores: as a digest to compare it, and as a payload or commands to write it.
+//! [`BackedUpValue`]: reads a backed-up value that `dstore undo` restores: as a digest to compare it, and as a payload or commands to write it.
 
 use std::path::Path;
 
@@ -16,7 +16,7 @@ use crate::reply::parse_string;
 use crate::{module_value, types};
 
 /// The lowest possible limit on the size of a command argument. Every node accepts arguments up to this size, whatever its configuration.
-pub const VALUE_LIMIT_BYTES_MIN: usize = 1 << 20;
+pub const ALWAYS_ACCEPTED_VALUE_BYTES: usize = 1 << 20;
 /// An upper bound on the length of any string that a node stores.
 pub const STRING_BYTES_MAX: usize = 1 << 30;
 
@@ -48,7 +48,7 @@ pub trait BackupReader {
 
 /// The metadata of a key as of an undo's target time.
 #[derive(Clone, Copy, Debug)]
-pub struct OldKey {
+pub struct BackedUpKeyMetadata {
     /// The type of the old value.
     pub kind: head::Kind,
     /// The key's version at the target time. If the live key has the same version, its value is unchanged. `None` if versions cannot prove
@@ -63,16 +63,16 @@ pub struct OldKey {
 }
 
 /// Reads one backed-up key as a DUMP payload, as commands, or as a digest.
-pub struct OldValue<'a> {
+pub struct BackedUpValue<'a> {
     /// The backed-up data that holds the key.
     pub past: &'a dyn BackupReader,
     /// The key to read.
     pub key: &'a Key,
     /// The key's metadata in `past`.
-    pub old: OldKey,
+    pub old: BackedUpKeyMetadata,
 }
 
-impl OldValue<'_> {
+impl BackedUpValue<'_> {
     pub(crate) fn run_read_command(&self, name: &str, args: &[&[u8]]) -> anyhow::Result<Option<Bytes>> {
         match self.past.call(self.key.database, &self.key.build_command(name, args).args)? {
             Reply::Null => Ok(None),

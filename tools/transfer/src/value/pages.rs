@@ -81,7 +81,7 @@ impl<'a> PageReader<'a> {
     }
 
     /// Adds the whole value to a digest.
-    pub fn digest(mut self, digest: &mut Digest) -> anyhow::Result<()> {
+    pub fn add_value_to_digest(mut self, digest: &mut Digest) -> anyhow::Result<()> {
         let key = self.key;
         let name = parse_string(&self.call(&key.build_command("TYPE", &[]))?)?;
         match head::Kind::ALL.iter().find(|kind| name == kind.name()) {

@@ -22,7 +22,7 @@ use crate::evaluation::{BatchRequests, Evaluation, EvaluationRequest, MemberResu
 /// A batch counts as slow after one retry interval, plus one more interval for each group of this many commands. Large batches get more
 /// time because, on a saturated node, they take long even when nothing has failed.
 const COMMANDS_PER_RETRY_INTERVAL: usize = 64;
-const SLOW_BATCH_INTERVALS_MAX: usize = 4;
+const SLOW_BATCH_RETRY_INTERVALS_MAX: usize = 4;
 
 /// One request in a batched transaction, with its retry state at the coordinator.
 #[derive(Debug)]
@@ -210,7 +210,7 @@ impl BatchClient {
     pub(in crate::commit) fn is_slow(&self, now: Time, interval: Duration) -> bool {
         let commands: usize = self.members.iter().map(|member| member.inner.request.batch.commands().count()).sum();
         now.since(self.began)
-            >= interval * (1 + commands / COMMANDS_PER_RETRY_INTERVAL).min(SLOW_BATCH_INTERVALS_MAX) as u32
+            >= interval * (1 + commands / COMMANDS_PER_RETRY_INTERVAL).min(SLOW_BATCH_RETRY_INTERVALS_MAX) as u32
     }
 
     fn members(&self, commits: &Commits) -> BatchRequests {

@@ -21,13 +21,13 @@ use crate::evaluate::source::local_replica_state;
 use crate::search::shard_executor::ShardExecutor;
 
 /// The limit on unanswered fetches plus pinned snapshots. Further fetches are refused.
-const FETCHES_MAX: usize = 16_384;
+const OPEN_FETCHES_AND_PINS_MAX: usize = 16_384;
 
 /// The most fetches that run on other threads at a time.
 const FETCH_JOBS_MAX: usize = 8;
 
 /// The most concurrent jobs with a search's shard request, which can take long.
-const SHARD_REQUESTS_MAX: usize = 3;
+const CONCURRENT_SHARD_SEARCHES_MAX: usize = 3;
 
 /// The maximum number of engine snapshots kept for remote readers. Each may keep a copy of the write buffer.
 const PINNED_SNAPSHOTS_MAX: usize = 32;
@@ -128,7 +128,7 @@ impl FetchServer {
             // Stay silent: the requester takes "pending" as progress, but the range may lack a quorum.
             Some(FetchWait::Entries) => None,
             Some(FetchWait::Turn | FetchWait::Thread) => Some(Page { is_pending: true, ..refusal_response(&fetch) }),
-            None if self.open.len() + self.pins.len() >= FETCHES_MAX => Some(refusal_response(&fetch)),
+            None if self.open.len() + self.pins.len() >= OPEN_FETCHES_AND_PINS_MAX => Some(refusal_response(&fetch)),
             None => {
                 self.open.insert(name, FetchWait::Turn);
                 self.queue.push_back((fetch, now));
@@ -274,7 +274,7 @@ impl FetchServer {
 
     fn has_thread_for(&self, fetch: &Fetch) -> bool {
         self.jobs < FETCH_JOBS_MAX
-            && (Arc::strong_count(&self.shard_requests) <= SHARD_REQUESTS_MAX || !fetch.has_shard_request())
+            && (Arc::strong_count(&self.shard_requests) <= CONCURRENT_SHARD_SEARCHES_MAX || !fetch.has_shard_request())
     }
 
     /// An engine snapshot with the fetch's range at applied index `index`. `None` if too many snapshots are pinned: waiting could deadlock,

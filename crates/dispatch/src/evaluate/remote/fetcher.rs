@@ -19,10 +19,10 @@ use crate::evaluate::source::Location;
 
 /// After this many fetches, the fetcher asks the range's leader to pin a snapshot for all further fetches. Pinning is put off because it
 /// costs the leader a copy of its write buffer.
-const UNPINNED_FETCHES_MAX: u64 = 6;
+const PIN_SNAPSHOT_AFTER_FETCHES: u64 = 6;
 
 /// A fetch fails if the leader is silent for more than this many ticks.
-pub(super) const SILENT_TICKS_MAX: u32 = 4;
+pub(super) const LEADER_SILENCE_TICKS_MAX: u32 = 4;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
@@ -96,7 +96,7 @@ impl Fetcher {
         if planted!(self, MixFetchedStates) {
             (self.keys, self.scans) = Default::default();
         } else if !self.fetch.pins {
-            (self.excerpt, self.fetch.pins) = (None, self.fetch.number >= UNPINNED_FETCHES_MAX);
+            (self.excerpt, self.fetch.pins) = (None, self.fetch.number >= PIN_SNAPSHOT_AFTER_FETCHES);
         }
         // Always pin a snapshot for a remote search. Otherwise each later fetch would repeat the costly search.
         self.fetch.pins |= wanted.keys.keys().next_back().is_some_and(|key| key.starts_with(&SHARD_REQUEST_PREFIX));
@@ -166,7 +166,7 @@ impl Fetcher {
     pub(super) fn tick(&mut self, leader: Option<NodeId>, page_bytes: u64) -> Option<Fetch> {
         let Phase::Sent { silent_ticks } = self.phase else { return None };
         // A leader change fails the fetch only if nothing was fetched yet: an old leader still serves its pinned snapshot.
-        if silent_ticks >= SILENT_TICKS_MAX || (self.excerpt.is_none() && leader != Some(self.node)) {
+        if silent_ticks >= LEADER_SILENCE_TICKS_MAX || (self.excerpt.is_none() && leader != Some(self.node)) {
             self.phase = Phase::Failed;
             return None;
         }

@@ -15,7 +15,7 @@ use dstore_transaction::messages::{Id, Subject, TransactionName};
 use dstore_wire::{Batch, Charge, Command, Item, NodeLimits, ReplyBudget, Work};
 
 use super::fetch_response_bytes_max;
-use super::fetcher::{Fetcher, SILENT_TICKS_MAX};
+use super::fetcher::{Fetcher, LEADER_SILENCE_TICKS_MAX};
 use super::spill::{SpillFileHandle, SpilledLayer};
 use crate::cache::RangeCache;
 use crate::evaluate::job::{JobDone, JobResult, new_dispatcher_job};
@@ -306,7 +306,7 @@ impl Fetches {
         if self.all.is_empty() || now < self.ticks_at {
             return;
         }
-        self.ticks_at = now + self.limits.election_timeout / SILENT_TICKS_MAX;
+        self.ticks_at = now + self.limits.election_timeout / LEADER_SILENCE_TICKS_MAX;
         for (range, fetcher) in self.all.values_mut().flat_map(|fetching| &mut fetching.ranges) {
             let again = fetcher.tick(cache.leader(*range), fetch_response_bytes_max(&self.limits));
             self.outputs.extend(again.map(|fetch| EvaluationOutput::Fetch(fetcher.node(), fetch.into())));

@@ -18,7 +18,7 @@ use dstore_range::eval::ReadBarrier;
 const TINY_VALUE_BYTES_MAX: usize = 32;
 
 /// A string up to this size is sent if a script may read it next, which would otherwise cost a round trip.
-const SCRIPT_STRING_BYTES_MAX: usize = 256;
+const PREFETCHED_STRING_BYTES_MAX: usize = 256;
 
 /// A search's top-k documents are prefetched only up to their first field above this size, since the search may not need it.
 const PREFETCHED_FIELD_BYTES_MAX: usize = 64 << 10;
@@ -149,7 +149,7 @@ impl PageReader<'_> {
         let decoded = Head::decode(record).ok().filter(|_| key::is_head(key) == Ok(true))?;
         let (head, value) = record.split_at(decoded.encoded_len());
         let is_long = match is_for_script {
-            true => decoded.kind == Kind::String && value.len() > SCRIPT_STRING_BYTES_MAX,
+            true => decoded.kind == Kind::String && value.len() > PREFETCHED_STRING_BYTES_MAX,
             false => value.len() > TINY_VALUE_BYTES_MAX,
         };
         (is_long && value.len() <= Stub::VALUE_BYTES_MAX).then(|| {

@@ -1,4 +1,4 @@
-//! [`Late`]: elements that were added or removed, but are not counted in the nodes of [`Counts`](super::counts::Counts) yet.
+//! [`Late`]: elements that were added or removed, but are not counted in the nodes of [`Counts`](super::counts::ImportCounters) yet.
 //!
 //! Each change of an element changes a node on every level. So changes wait in the head of the collection, which is written
 //! anyway, and enter the nodes together. That writes far fewer records.

@@ -158,7 +158,7 @@ fn a_filter_that_is_too_costly_for_one_document_keeps_only_that_out() {
 
 #[test]
 fn a_document_that_is_too_large_for_a_segment_is_counted_and_named() {
-    let large = format!("HSET large g {}", "x".repeat(dstore_search::INDEXED_BYTES_MAX));
+    let large = format!("HSET large g {}", "x".repeat(dstore_search::INDEXED_BYTES_PER_DOCUMENT_MAX));
     let world = &mut world_with(&["FT.CREATE i SCHEMA g TAG", &large]);
     world.set_reply_bytes_max(256 << 20);
     world.in_each_state(|world| world.assert_info(&["num_docs 1 ", "oversized_docs 1 last_oversized_key large"]));

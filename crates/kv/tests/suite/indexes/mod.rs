@@ -272,7 +272,7 @@ fn the_check_finds_a_write_that_no_journal_has_and_the_section_can_be_built_agai
 fn terms_beyond_a_page_and_documents_beyond_a_segment_are_found() {
     let mut world = World::new(1, 100_000);
     world.write(&format!("HSET d1 g ab{} n 1", "c".repeat(300_000)));
-    world.write(&format!("HSET d2 g ab{} n 2", "d".repeat(dstore_search::INDEXED_BYTES_MAX)));
+    world.write(&format!("HSET d2 g ab{} n 2", "d".repeat(dstore_search::INDEXED_BYTES_PER_DOCUMENT_MAX)));
     world.load(3..9);
     let found = world.write("FT.SEARCH i @g:{ab*} NOCONTENT SORTBY n");
     assert_eq!(found, Reply::Array(vec![Reply::Integer(2), Reply::bulk_static("d1"), Reply::bulk_static("d2")]));

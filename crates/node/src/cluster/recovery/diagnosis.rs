@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use dstore_raft::{Configuration, EntryId, NodeId};
-use dstore_range::{LocalDescriptor, METADATA_RANGE, RECOVERY_TERM_LEAP, SYSTEM_RANGE, SplitMergePhase};
+use dstore_range::{LocalDescriptor, METADATA_RANGE, SYSTEM_RANGE, SplitMergePhase, TERMS_SKIPPED_ON_RECOVERY};
 use dstore_storage::layout::tag;
 use dstore_storage::{LogIndex, RangeId, Term};
 use dstore_wire::operations::{Inspected, RangeShape, ReplicaReport, Revival};
@@ -175,7 +175,7 @@ impl<'a> Diagnosis<'a> {
         }
         let order = |node: NodeId| {
             let end = facts.replicas.get(&node).map(|replica| last(replica)).unwrap_or_default();
-            let term = facts.term.0.saturating_add(RECOVERY_TERM_LEAP);
+            let term = facts.term.0.saturating_add(TERMS_SKIPPED_ON_RECOVERY);
             Revival {
                 range: id.0,
                 node: node.0,

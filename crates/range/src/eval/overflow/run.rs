@@ -13,7 +13,7 @@ use super::file::{BlockFile, BlockLocation};
 /// The number of bytes by which a block's separator key, a prefix of its first key, exceeds the shortest prefix that sorts after the
 /// previous block. A longer separator is closer to the first key, so a merge can put off loading the block until shortly before it needs
 /// the records.
-const SEPARATOR_EXTRA_BYTES: usize = 8;
+const INDEX_SEPARATOR_EXTRA_BYTES: usize = 8;
 
 /// A number of records and their bytes, as a size or as a limit.
 #[derive(Clone, Copy, Default)]
@@ -71,7 +71,7 @@ impl SortedRun {
         while let Some(first) = records.peek() {
             let prefix_bytes = super::element_prefix_and_generation(&first.key).map_or(0, |(prefix, _)| prefix.len());
             let common = first.key.iter().zip(&self.last_key).take_while(|(one, other)| one == other).count();
-            let separator_bytes = first.key.len().min(common.max(prefix_bytes) + 1 + SEPARATOR_EXTRA_BYTES);
+            let separator_bytes = first.key.len().min(common.max(prefix_bytes) + 1 + INDEX_SEPARATOR_EXTRA_BYTES);
             let (separator, mut size) = (Bytes::copy_from_slice(&first.key[..separator_bytes]), ChunkSize::default());
             let mut fits = |next: &WireChange| {
                 let bytes = next.key.len() + next.record.as_ref().map_or(0, Bytes::len);

@@ -21,44 +21,44 @@ use crate::leader::sweep::SWEEP_INTERVAL;
 use crate::shares::{EvictionAllowance, divide_eviction_bytes};
 
 /// The memory limit for the eviction candidates of all leaders on a node. Each quota of each range gets a share of at least
-/// `CANDIDATES_BYTES_MIN`. A small cache lowers these limits.
-const CANDIDATES_BYTES_MAX: usize = 8 << 20;
-const CANDIDATES_BYTES_MIN: usize = 64 << 10;
+/// `CANDIDATE_POOL_BYTES_MIN`. A small cache lowers these limits.
+const CANDIDATE_POOL_BYTES_MAX: usize = 8 << 20;
+const CANDIDATE_POOL_BYTES_MIN: usize = 64 << 10;
 
 /// The estimated memory of a candidate with a key of typical length.
 const CANDIDATE_BYTES: usize = 128;
 
 /// The minimum number of candidates that a scan collects, so that a small range is not rescanned for each evicted key.
-const CANDIDATES_MIN: u64 = 16;
+const CANDIDATES_PER_SCAN_MIN: u64 = 16;
 
 /// The factor that lengthens the time between candidate scans under `volatile-ttl`. A new key with a short TTL ranks first under that
 /// policy, so it survives only until the next scan. Scanning less often gives clients time to read such a key.
-const TTL_SAMPLING_FACTOR: u64 = 2;
+const VOLATILE_TTL_RESCAN_SLOWDOWN: u64 = 2;
 
 /// The next scan begins when only 1/N of the candidates are left.
-const CANDIDATE_REFILL_DIVISOR: usize = 4;
+const RESCAN_LOW_WATERMARK_DIVISOR: usize = 4;
 
 /// The sample is outdated when the range has gained or lost more than 1/N of its keys, not counting evictions.
-const STALE_SAMPLE_DIVISOR: u64 = 4;
+const RESAMPLE_AT_KEY_CHURN_ONE_IN: u64 = 4;
 
-/// The minimum age at which a single write makes the key sample stale. The sample must also be older than `SAMPLE_AGE_IN_SCANS` times the
+/// The minimum age at which a single write makes the key sample stale. The sample must also be older than `SAMPLE_LIFETIME_IN_SCAN_TIMES` times the
 /// duration of the scan that took it.
-const SAMPLE_AGE_MIN: Duration = Duration::from_secs(2);
-const SAMPLE_AGE_IN_SCANS: u32 = 50;
+const SAMPLE_LIFETIME_MIN: Duration = Duration::from_secs(2);
+const SAMPLE_LIFETIME_IN_SCAN_TIMES: u32 = 50;
 
 /// The minimum pause before the next scan, if no candidate of the last scan was evicted.
 const RESCAN_DELAY_MIN: Duration = Duration::from_millis(10);
 
 /// A scan walks the expiry index instead of all keys if fewer than 1/N of the keys have an expiry.
-const EXPIRY_SCAN_DIVISOR: u64 = 8;
+const SPARSE_TTL_KEYS_ONE_IN: u64 = 8;
 
 /// The ranks in the sorted sample at which the buckets of the eviction score histogram begin. Buckets are finest at the
 /// lowest scores, which are evicted first.
-const BUCKET_START_RANKS: [usize; 18] = [0, 1, 2, 3, 4, 5, 6, 8, 11, 16, 22, 30, 40, 52, 72, 104, 152, 208];
+const SCORE_BUCKET_START_RANKS: [usize; 18] = [0, 1, 2, 3, 4, 5, 6, 8, 11, 16, 22, 30, 40, 52, 72, 104, 152, 208];
 
 /// The maximum length of `orphans`, the list of evicted collections that await garbage collection. The evictor counts their bytes as
 /// already freed, so an unbounded list would let the data grow far beyond the quota.
-const PENDING_CLEANUPS_MAX: usize = 100;
+const EVICTIONS_AWAITING_GC_MAX: usize = 100;
 
 /// The range's size and key counts in the quota's databases, including unapplied writes.
 #[derive(Clone, Copy, Debug, Default)]
@@ -215,7 +215,7 @@ impl Evictor {
         }
         if done.orphan_bytes > 0 {
             self.orphans.push_back((done.orphan_bytes, now + SWEEP_INTERVAL));
-            self.orphans.drain(..self.orphans.len().saturating_sub(PENDING_CLEANUPS_MAX));
+            self.orphans.drain(..self.orphans.len().saturating_sub(EVICTIONS_AWAITING_GC_MAX));
         }
     }
 
@@ -231,8 +231,8 @@ impl Evictor {
         let mut all = sample.scores(uses, now_ms);
         all.retain(|score| Some(*score) >= *passed_score);
         let bytes_each = sample.weight() * self.usage.bytes as f64 / self.usage.keys.max(1) as f64;
-        let ends = BUCKET_START_RANKS.into_iter().skip(1).chain([all.len()]);
-        for (start, end) in BUCKET_START_RANKS.into_iter().zip(ends).take_while(|(start, _)| *start < all.len()) {
+        let ends = SCORE_BUCKET_START_RANKS.into_iter().skip(1).chain([all.len()]);
+        for (start, end) in SCORE_BUCKET_START_RANKS.into_iter().zip(ends).take_while(|(start, _)| *start < all.len()) {
             let step = &all[start..end.min(all.len())];
             let bytes = (bytes_each * step.len() as f64) as u64;
             scores.steps.push(ScoreStep { score: step[(step.len() - 1) / 2], bytes });
@@ -262,20 +262,20 @@ impl Evictor {
     }
 
     fn sampling_factor(&self) -> u64 {
-        if self.quota.policy == Policy::VolatileTtl { TTL_SAMPLING_FACTOR } else { 1 }
+        if self.quota.policy == Policy::VolatileTtl { VOLATILE_TTL_RESCAN_SLOWDOWN } else { 1 }
     }
 
     fn candidates_wanted(&self, context: &Context<'_, impl Engine>) -> u64 {
         let seen = self.evictable_key_count().min(self.usage.applied_keys);
         (self.sampling_factor() * seen / context.executor.settings().limits.commands.maxmemory_samples as u64)
-            .max(CANDIDATES_MIN)
+            .max(CANDIDATES_PER_SCAN_MIN)
     }
 
     /// Whether the sample of the last full pass no longer represents the range.
     fn is_sample_stale(&self, context: &Context<'_, impl Engine>) -> bool {
         let Some(CompletedSample { sample, began, fresh_until, evicted, .. }) = &self.sampled else { return true };
         let is_written = context.replica.state().applied().position.index > began.index;
-        let changes_max = self.sampling_factor() * began.keys / STALE_SAMPLE_DIVISOR;
+        let changes_max = self.sampling_factor() * began.keys / RESAMPLE_AT_KEY_CHURN_ONE_IN;
         let has_changed = (self.evictable_key_count() + evicted).abs_diff(began.keys) > changes_max;
         let is_old = context.now.mono >= *fresh_until && !self.exceeds_candidate_budget(context);
         is_written && (sample.is_empty() || is_old || (has_changed && self.lap.is_none()))
@@ -290,7 +290,7 @@ impl Evictor {
         is_near: bool,
         context: &mut Context<'_, impl Engine>,
     ) {
-        let is_low = self.candidates.len() - self.passed <= self.candidates.len() / CANDIDATE_REFILL_DIVISOR;
+        let is_low = self.candidates.len() - self.passed <= self.candidates.len() / RESCAN_LOW_WATERMARK_DIVISOR;
         let is_idle = self.running.is_none() && (self.has_evicted || context.now.mono >= self.pauses_until);
         let is_due = is_idle
             && !(self.lacks_floor && is_near)
@@ -298,7 +298,8 @@ impl Evictor {
             && ((is_low && has_work) || self.is_sample_stale(context));
         // Until a burst of writes is applied, a scan would see only the older keys, and make even the hottest of them candidates.
         let keys = self.awaited_keys.map_or(self.usage.keys, |awaited| awaited.min(self.usage.keys));
-        self.awaited_keys = (is_due && self.usage.applied_keys < keys - keys / STALE_SAMPLE_DIVISOR).then_some(keys);
+        self.awaited_keys =
+            (is_due && self.usage.applied_keys < keys - keys / RESAMPLE_AT_KEY_CHURN_ONE_IN).then_some(keys);
         if is_due && self.awaited_keys.is_none() {
             self.start_candidate_scan(is_low, context);
         }
@@ -321,7 +322,11 @@ impl Evictor {
                 seed: context.now.mono.as_nanos() ^ context.replica.id().0.rotate_right(16),
                 floor,
             };
-            Lap::new(self.quota.databases, ranking, self.evictable_key_count() < self.usage.keys / EXPIRY_SCAN_DIVISOR)
+            Lap::new(
+                self.quota.databases,
+                ranking,
+                self.evictable_key_count() < self.usage.keys / SPARSE_TTL_KEYS_ONE_IN,
+            )
         });
         let bytes_max = candidates_bytes_max(context);
         let limits = SamplingLimits { keys_max: self.candidates_wanted(context) as usize, bytes_max, ceiling };
@@ -358,7 +363,7 @@ impl Evictor {
         (self.candidates, self.passed, self.ranking) = (found, 0, Some(lap.sample.ranking));
         self.pauses_until = now + RESCAN_DELAY_MIN.max(now.since(began.at));
         if lap.is_complete() {
-            let fresh_until = now + SAMPLE_AGE_MIN.max(SAMPLE_AGE_IN_SCANS * now.since(began.at));
+            let fresh_until = now + SAMPLE_LIFETIME_MIN.max(SAMPLE_LIFETIME_IN_SCAN_TIMES * now.since(began.at));
             let (sample, passed_score) = (lap.sample, is_whole.then_some(0));
             self.sampled = Some(CompletedSample { sample, began, fresh_until, evicted: 0, passed_score });
         } else {
@@ -372,8 +377,8 @@ fn candidates_bytes_max(context: &Context<'_, impl Engine>) -> usize {
     let settings = context.executor.settings();
     let quotas = settings.state.shared.quotas().filter(Quota::evicts).count().max(1);
     // Scale the budget with the cache size, so that small nodes spend less.
-    let all = CANDIDATES_BYTES_MAX.min(settings.limits.cache_bytes_max / 4);
+    let all = CANDIDATE_POOL_BYTES_MAX.min(settings.limits.cache_bytes_max / 4);
     (all / context.executor.pool().log_cache.share_count() / quotas)
-        .max(CANDIDATES_BYTES_MIN.min(all))
+        .max(CANDIDATE_POOL_BYTES_MIN.min(all))
         .max(CANDIDATE_BYTES)
 }

@@ -39,15 +39,15 @@ pub const THROTTLE_WAIT_MAX: Duration = Duration::from_millis(500);
 /// A range starts to rank its keys for eviction when less than `limit / NEAR_LIMIT_DIVISOR` bytes of the quota are free. The leader creates
 /// the evictor earlier, when less than `limit / EARLY_RANKING_DIVISOR` bytes are free. Large ranges start to rank at that earlier
 /// threshold.
-pub const NEAR_LIMIT_DIVISOR: u64 = 64;
-const EARLY_RANKING_DIVISOR: u64 = 8;
+pub const QUOTA_HEADROOM_DIVISOR: u64 = 64;
+const EARLY_RANKING_HEADROOM_DIVISOR: u64 = 8;
 
 /// The maximum number of candidates in one eviction step. Bounds how long it blocks the event loop.
-const STEP_KEYS_MAX: usize = 1_000;
+const EVICTED_KEYS_PER_STEP_MAX: usize = 1_000;
 
 /// The names of the keys evicted in one step may total `entry_bytes_max` divided by this number. The share is small because the log entry
 /// repeats each name in the expiry index, and in the keys of up to 64 chunks.
-const ENTRY_BYTES_DIVISOR: usize = 256;
+const LOG_ENTRY_BYTES_PER_KEY_BYTE: usize = 256;
 
 /// A leader's eviction state for all quotas.
 #[derive(Debug, Default)]
@@ -109,7 +109,8 @@ impl Eviction {
     fn sync_evictors_with_quotas(&mut self, quotas: impl Iterator<Item = Quota>, size: &DataSize, is_split: bool) {
         let mut before = std::mem::take(&mut self.evictors);
         let is_late = !std::mem::replace(&mut self.has_checked_quotas, true);
-        for quota in quotas.filter(|it| it.evicts() && it.excess(&size.bytes, it.bytes_max / EARLY_RANKING_DIVISOR) > 0)
+        for quota in
+            quotas.filter(|it| it.evicts() && it.excess(&size.bytes, it.bytes_max / EARLY_RANKING_HEADROOM_DIVISOR) > 0)
         {
             let is_alike = |it: &Evictor| (it.quota.databases, it.quota.policy) == (quota.databases, quota.policy);
             let kept = before.iter().position(is_alike).map(|at| before.swap_remove(at));
@@ -149,7 +150,7 @@ impl Eviction {
             }
             let (usage, evictor) = (quota_usage(&quota, proposals, context.replica)?, &mut self.evictors[place]);
             evictor.set_usage(usage);
-            let is_near = quota.excess(&size.bytes, quota.bytes_max / NEAR_LIMIT_DIVISOR) > 0;
+            let is_near = quota.excess(&size.bytes, quota.bytes_max / QUOTA_HEADROOM_DIVISOR) > 0;
             if is_near || evictor.exceeds_candidate_budget(context) {
                 evictor.maybe_scan_candidates(bytes > 0, is_near, context);
             }
@@ -177,7 +178,8 @@ impl Eviction {
         let Some((left, ranking, spares_used)) = self.evictors[place].remaining_candidates() else { return Ok(()) };
         let (settings, now_ms) =
             (context.executor.settings().clone(), context.replica.corrected_wall_clock_ms(context.now));
-        let candidates = candidates_for_step(left, settings.limits.entry_bytes_max / ENTRY_BYTES_DIVISOR, bytes);
+        let candidates =
+            candidates_for_step(left, settings.limits.entry_bytes_max / LOG_ENTRY_BYTES_PER_KEY_BYTE, bytes);
         let is_locked = |data_key: &[u8]| concurrency.is_locked(data_key) && !planted!(context.replica, EvictLocked);
         let wanted = Wanted { candidates, ranking, spares_used, is_locked: &is_locked, bytes };
         let (mode, io) = (proposals.next_evaluation_mode(context.now, context.replica), self.prefetches.next_io_mode());
@@ -211,8 +213,10 @@ impl Eviction {
 
     fn prefetch_candidates(&mut self, place: usize, context: &mut Context<'_, impl Engine>) {
         let Some((left, ranking, _)) = self.evictors[place].remaining_candidates() else { return };
-        let (candidates, owner) =
-            (left[..left.len().min(STEP_KEYS_MAX)].to_vec(), context.replica.state().range_and_spans().clone());
+        let (candidates, owner) = (
+            left[..left.len().min(EVICTED_KEYS_PER_STEP_MAX)].to_vec(),
+            context.replica.state().range_and_spans().clone(),
+        );
         let (settings, now_ms, mut cursors) = (
             context.executor.settings().clone(),
             context.replica.corrected_wall_clock_ms(context.now),
@@ -265,7 +269,7 @@ impl Leader {
 /// The candidates for one step: at least one, and no more than fit into an entry.
 fn candidates_for_step(candidates: &[Candidate], names_bytes_max: usize, bytes_wanted: u64) -> &[Candidate] {
     // Most steps evict only a few keys, and should not sum the lengths of a thousand candidates.
-    let keys_max = STEP_KEYS_MAX.min(64 + (bytes_wanted / 32) as usize);
+    let keys_max = EVICTED_KEYS_PER_STEP_MAX.min(64 + (bytes_wanted / 32) as usize);
     let mut bytes = 0;
     let fitting = candidates.iter().take(keys_max).take_while(|candidate| {
         bytes += candidate.data_key.len();

@@ -12,7 +12,7 @@ use dstore_storage::{RangeId, WriteOp};
 use dstore_wire::DATABASES;
 
 use crate::format::feeds::{LocalFeeds, prefix_overlaps_span};
-use crate::format::spans::UNSPLIT_FEEDS_RANGE;
+use crate::format::spans::GLOBAL_CHANGE_FEEDS_RANGE;
 use crate::tally::KeyStats;
 
 /// Returns the writes for a cluster's first split. They store the size of the range that held all keys so far, and copy the definitions of
@@ -22,7 +22,7 @@ pub(super) fn first_split_ops(range: RangeId, all: &KeyStats, view: &dyn View) -
     for (db, bytes) in (0..).zip(all.bytes()) {
         ops.extend(add_to_counter(local::size_key(range, db), bytes, view)?);
     }
-    let feeds = LocalFeeds { view, range: UNSPLIT_FEEDS_RANGE }.all()?;
+    let feeds = LocalFeeds { view, range: GLOBAL_CHANGE_FEEDS_RANGE }.all()?;
     ops.extend(feeds.into_iter().map(|(prefix, feed)| put_feed(range, &prefix, feed)));
     Ok(ops)
 }

@@ -14,7 +14,7 @@ use dstore_storage::{Direction, RangeId, WriteOp};
 
 use crate::format::feeds::{LocalFeeds, stored_key};
 use crate::format::request_record::DedupRecord;
-use crate::format::spans::UNSPLIT_FEEDS_RANGE;
+use crate::format::spans::GLOBAL_CHANGE_FEEDS_RANGE;
 
 /// The size limit for the records that one step reads.
 const CHUNK_BYTES_MAX: usize = 256 << 10;
@@ -27,7 +27,7 @@ enum MoveMode {
     /// After a split: deletes the expiry index records for the keys from `end` on.
     Trim { end: Bytes },
     /// Moves the records stored under the range id `annex` to this range. After a merge, `annex` is the absorbed range. After the cluster's
-    /// first split, it is `UNSPLIT_FEEDS_RANGE`, which stands for the change feeds from before the split.
+    /// first split, it is `GLOBAL_CHANGE_FEEDS_RANGE`, which stands for the change feeds from before the split.
     Inherit { annex: RangeId },
 }
 
@@ -58,7 +58,7 @@ impl RecordMover {
     /// because it needs them to map the feed id of each recorded change to a key prefix.
     pub(super) fn for_inherited_records(range: RangeId, annex: RangeId) -> RecordMover {
         let stored = |span: Range<[u8; 2]>| stored_key(annex, &span.start).into()..stored_key(annex, &span.end).into();
-        let own = (annex != UNSPLIT_FEEDS_RANGE).then(|| [local::request_span(annex), local::expiry_span(annex)]);
+        let own = (annex != GLOBAL_CHANGE_FEEDS_RANGE).then(|| [local::request_span(annex), local::expiry_span(annex)]);
         let left = own.into_iter().flatten().chain([feed::changes(), feed::feeds()].map(stored)).collect();
         RecordMover { range, purpose: MoveMode::Inherit { annex }, left }
     }

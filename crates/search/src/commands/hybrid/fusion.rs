@@ -13,7 +13,7 @@ use crate::commands::aggregate::HybridHit;
 use crate::error::{Error, refuse};
 
 // Redis's defaults.
-const WINDOW_DEFAULT: usize = 20;
+const FUSION_WINDOW_DEFAULT: usize = 20;
 const RRF_CONSTANT_DEFAULT: f64 = 60.0;
 const LINEAR_WEIGHTS_DEFAULT: [f64; 2] = [0.3, 0.7];
 
@@ -41,7 +41,7 @@ impl<'a> Fusion<'a> {
         if !args.accept("COMBINE") {
             return Ok(Fusion {
                 method: Method::ReciprocalRank { constant: RRF_CONSTANT_DEFAULT },
-                window: WINDOW_DEFAULT,
+                window: FUSION_WINDOW_DEFAULT,
                 score_name: None,
             });
         }
@@ -69,7 +69,7 @@ impl<'a> Fusion<'a> {
         settings.accept(args, &[YIELD_SCORE_AS])?;
         Ok(Fusion {
             method,
-            window: settings.get_result_count("WINDOW")?.unwrap_or(WINDOW_DEFAULT),
+            window: settings.get_result_count("WINDOW")?.unwrap_or(FUSION_WINDOW_DEFAULT),
             score_name: settings.get(YIELD_SCORE_AS),
         })
     }

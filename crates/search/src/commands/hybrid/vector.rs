@@ -15,7 +15,7 @@ use crate::query::{Condition, Proximity, Query, QueryOptions};
 use crate::schema::FieldKind;
 
 /// Redis's default for K.
-const K_DEFAULT: usize = 10;
+const KNN_K_DEFAULT: usize = 10;
 const FILTER_SETTINGS: [&str; 2] = ["POLICY", "BATCH_SIZE"];
 
 pub(super) struct VectorSubquery<'a> {
@@ -110,7 +110,7 @@ impl<'a> VectorSubquery<'a> {
         }
         // The parser allows HYBRID_POLICY only with a filter, so a placeholder stands in until `build_query` substitutes the real filter.
         let stand_in = if self.filter.is_some() { "'filter'" } else { "*" };
-        let count = self.settings.get_result_count("K")?.unwrap_or(K_DEFAULT).min(window);
+        let count = self.settings.get_result_count("K")?.unwrap_or(KNN_K_DEFAULT).min(window);
         Ok([format!("{stand_in}=>[KNN {count} ").into(), field, format!(" $vector]=>{{{attributes}}}").into()].concat())
     }
 

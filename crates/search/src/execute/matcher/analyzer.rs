@@ -11,7 +11,7 @@ use crate::index::IndexDefinition;
 use crate::index::field_values::FieldValues;
 use crate::schema::{FieldKind, FieldMask, TextOptions};
 use crate::tokenizer::{
-    Language, PHONETIC_MARK, STEM_TERM_PREFIX, SYNONYM_TERM_PREFIX, normalize, phonetic_code, prefixed_term,
+    Language, PHONETIC_TERM_PREFIX, STEM_TERM_PREFIX, SYNONYM_TERM_PREFIX, normalize, phonetic_code, prefixed_term,
     word_ranges,
 };
 
@@ -19,9 +19,9 @@ use crate::tokenizer::{
 const WORD_CACHE_BYTES_MAX: usize = 4 << 20;
 const CACHE_ENTRY_BYTES: usize = 72;
 /// Shorter words are not stemmed. This is Redis's MINSTEMLEN.
-const STEMMED_BYTES_MIN: usize = 4;
+const STEMMED_WORD_BYTES_MIN: usize = 4;
 /// Shorter words get no phonetic code. This is Redis's MIN_PHONETIC_TERM_LEN.
-const PHONETIC_BYTES_MIN: usize = 3;
+const PHONETIC_WORD_BYTES_MIN: usize = 3;
 /// The position gap between the strings of a JSON array, so that no phrase spans two. This is Redis's MULTI_TEXT_SLOP.
 const POSITION_GAP: u32 = 100;
 /// The fraction of its field's weight that a stem gets. The resulting weight is at least 1.
@@ -143,17 +143,17 @@ impl<'a> Analyzer<'a> {
         };
         add(word, false)?;
         if options.stems
-            && word_len >= STEMMED_BYTES_MIN
+            && word_len >= STEMMED_WORD_BYTES_MIN
             && let stem = language.stem(word)
             && stem != word
         {
             add(&prefixed_term(STEM_TERM_PREFIX, &stem), true)?;
         }
         if options.phonetic
-            && word_len >= PHONETIC_BYTES_MIN
+            && word_len >= PHONETIC_WORD_BYTES_MIN
             && let Some(phonetic_code) = phonetic_code(word)
         {
-            add(&prefixed_term(PHONETIC_MARK, &phonetic_code), false)?;
+            add(&prefixed_term(PHONETIC_TERM_PREFIX, &phonetic_code), false)?;
         }
         for group in
             self.index.synonym_groups_of(word).filter(|group| !self.index.skips.skips_synonym(word, group, self.epoch))

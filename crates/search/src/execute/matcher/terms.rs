@@ -11,7 +11,7 @@ use crate::error::Error;
 use crate::query::TermSetQuery;
 use crate::schema::FieldMask;
 use crate::segment::format::PostingPayload;
-use crate::tokenizer::{PHONETIC_MARK, Pattern, PatternKind, STEM_TERM_PREFIX, SYNONYM_TERM_PREFIX};
+use crate::tokenizer::{PHONETIC_TERM_PREFIX, Pattern, PatternKind, STEM_TERM_PREFIX, SYNONYM_TERM_PREFIX};
 
 /// A hash map with a random seed, since clients choose the keys. No result depends on its iteration order, so the crate stays deterministic.
 pub(super) type BytesMap<V> = hashbrown::HashMap<Vec<u8>, V, foldhash::fast::RandomState>;
@@ -145,7 +145,7 @@ impl<'a> TermTable<'a> {
             return Ok(Some(id));
         }
         let mut probes = Vec::new();
-        let is_code = tag_field.is_none() && matches!(text, [PHONETIC_MARK | SYNONYM_TERM_PREFIX, ..]);
+        let is_code = tag_field.is_none() && matches!(text, [PHONETIC_TERM_PREFIX | SYNONYM_TERM_PREFIX, ..]);
         for (probe, pattern) in if is_code { &[][..] } else { &dictionary.patterns } {
             if pattern.matches(text, self.budget)? {
                 probes.push(*probe);

@@ -14,7 +14,7 @@ use crate::files::AccessMode;
 use crate::follow_ranges::MultiRangeArchiver;
 use crate::hash::sha256;
 use crate::location::StoreLocation;
-use crate::log_source::{CommitPosition, LogEnd, LogSource};
+use crate::log_source::{ArchivedLogEnd, CommitPosition, LogSource};
 use crate::manifest::{FORMAT_MULTI_RANGE, RangeBackup};
 
 const KEYS: u8 = 16;
@@ -129,14 +129,14 @@ impl Model {
 struct Node<'a>(&'a Model, usize);
 
 impl LogSource for Node<'_> {
-    fn entries(&mut self, _: &ArchiveWriter, end: LogEnd) -> anyhow::Result<(u64, Bytes)> {
+    fn entries(&mut self, _: &ArchiveWriter, end: ArchivedLogEnd) -> anyhow::Result<(u64, Bytes)> {
         self.1 = self.1.checked_sub(1).ok_or_else(|| anyhow::anyhow!("the node has failed"))?;
         let (mut records, entries) = (Vec::new(), (2_u64..).zip(&self.0.logs[&end.range]).skip(end.index as usize - 1));
         entries.take(3).for_each(|(index, payload)| Records::push(&mut records, &index.to_be_bytes(), payload));
         Ok((0, records.into()))
     }
 
-    fn commit_position(&mut self, end: LogEnd) -> anyhow::Result<CommitPosition> {
+    fn commit_position(&mut self, end: ArchivedLogEnd) -> anyhow::Result<CommitPosition> {
         Ok(CommitPosition { index: self.0.logs[&end.range].len() as u64 + 1, has_leader: true })
     }
 }

@@ -176,8 +176,9 @@ impl<'a> PrefixBurstSearch<'a> {
         }
         all.retain(|deletion| !deletion.is_taken.get());
         let peaks = find_rate_peaks(&Vec::from_iter(all.iter().map(|it| it.stamp.ms())), self.keys_min, self.start_ms);
-        let mut spans =
-            Vec::from_iter(peaks.into_iter().map(|peak| time_span(trim_baseline_start(&all[peak], &all, prefix))));
+        let mut spans = Vec::from_iter(
+            peaks.into_iter().map(|peak| time_span(trim_leading_baseline_deletions(&all[peak], &all, prefix))),
+        );
         for series in inner {
             let (first_ms, last_ms) = time_span(&series);
             let at = spans.partition_point(|span| span.1 < first_ms);
@@ -255,7 +256,11 @@ fn is_independent_burst(inner: &[DeletionSeries<'_>], at: usize, all: &[&Deletio
 
 /// Trims the application's routine deletions from the start of a peak. A leading deletion counts as routine if an unusually long pause
 /// follows it, and keys with the same prefix were also being deleted before the peak.
-fn trim_baseline_start<'s, 'a>(mut peak: &'s [&'a Deletion], all: &[&Deletion], prefix: &[u8]) -> &'s [&'a Deletion] {
+fn trim_leading_baseline_deletions<'s, 'a>(
+    mut peak: &'s [&'a Deletion],
+    all: &[&Deletion],
+    prefix: &[u8],
+) -> &'s [&'a Deletion] {
     const BASELINE_SAMPLES_MAX: usize = 100;
     let (first_ms, last_ms) = time_span(peak);
     let before = deletions_during(all, (first_ms.saturating_sub(BASELINE_PERIOD_MS), first_ms.saturating_sub(1)));

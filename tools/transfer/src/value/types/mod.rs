@@ -19,11 +19,11 @@ use dstore_storage::layout::head;
 use crate::command::Key;
 use crate::digest::Digest;
 use crate::module_value::ModuleDecoder;
-use crate::old_value::OldValue;
+use crate::old_value::BackedUpValue;
 use crate::pages::PageReader;
 use crate::pieces::CommandSink;
 
-type EmitCreateCommands = fn(&OldValue<'_>, &Key, &Path, &mut CommandSink<'_>) -> anyhow::Result<()>;
+type EmitCreateCommands = fn(&BackedUpValue<'_>, &Key, &Path, &mut CommandSink<'_>) -> anyhow::Result<()>;
 
 /// The functions with which import and undo read, write and digest values of one type. A value must get the same digest whichever function
 /// reads it.
@@ -36,11 +36,11 @@ pub(crate) struct TransferOps {
     /// Digests a value in the running cluster without DUMP, by paginated reads such as HSCAN.
     pub(crate) digest_pages: fn(&mut PageReader<'_>, &Key, &mut Digest) -> anyhow::Result<()>,
     /// Digests a backed-up value, for undo.
-    pub(crate) digest_old: fn(&OldValue<'_>, &mut Digest) -> anyhow::Result<()>,
+    pub(crate) digest_old: fn(&BackedUpValue<'_>, &mut Digest) -> anyhow::Result<()>,
     /// The stored size above which a value is written by several commands. None to use the caller's limit for one RESTORE payload.
     pub(crate) small_bytes_max: Option<u64>,
     /// Reads a small backed-up value as a RESTORE payload.
-    pub(crate) payload: fn(&OldValue<'_>) -> anyhow::Result<Option<Bytes>>,
+    pub(crate) payload: fn(&BackedUpValue<'_>) -> anyhow::Result<Option<Bytes>>,
     /// Generates the commands that create a large backed-up value under a new key. The path is a directory for temporary files.
     pub(crate) pieces: EmitCreateCommands,
 }

@@ -7,7 +7,7 @@ use dstore_rdb::Element;
 use super::TransferOps;
 use crate::command::Key;
 use crate::digest::Digest;
-use crate::old_value::OldValue;
+use crate::old_value::BackedUpValue;
 use crate::pages::{PAGE_BYTES, PageReader, index_range_command};
 use crate::pieces::CommandSink;
 use crate::reply::parse_string;
@@ -36,14 +36,19 @@ fn digest_pages(pages: &mut PageReader<'_>, key: &Key, digest: &mut Digest) -> a
     Ok(())
 }
 
-fn digest_old_value(value: &OldValue<'_>, digest: &mut Digest) -> anyhow::Result<()> {
+fn digest_old_value(value: &BackedUpValue<'_>, digest: &mut Digest) -> anyhow::Result<()> {
     if let Some(text) = value.run_read_command("GET", &[])? {
         digest.add(Element::String(text[..].into()));
     }
     Ok(())
 }
 
-fn emit_create_commands(value: &OldValue<'_>, to: &Key, _: &Path, sink: &mut CommandSink<'_>) -> anyhow::Result<()> {
+fn emit_create_commands(
+    value: &BackedUpValue<'_>,
+    to: &Key,
+    _: &Path,
+    sink: &mut CommandSink<'_>,
+) -> anyhow::Result<()> {
     let text = value.run_read_command("GET", &[])?.unwrap_or_default();
     sink(to.build_command("APPEND", &[b""]))?;
     text.chunks(CHUNK_BYTES).try_for_each(|piece| sink(to.build_command("APPEND", &[piece])))

@@ -111,7 +111,9 @@ mod tests {
     #[test]
     fn a_dictionary_that_is_not_dumped_does_not_pass_for_a_missing_key() {
         let mut digest = Digest::new(0, |ms| ms);
-        PageReader::new(&mut Dictionaries, &Key { database: 0, name: "k".into() }).digest(&mut digest).unwrap();
-        assert_eq!(digest.kind_at(0), Some(dstore_rdb::Kind::Module));
+        PageReader::new(&mut Dictionaries, &Key { database: 0, name: "k".into() })
+            .add_value_to_digest(&mut digest)
+            .unwrap();
+        assert_eq!(digest.kind_if_unexpired_at(0), Some(dstore_rdb::Kind::Module));
     }
 }

@@ -1,4 +1,4 @@
-//! Transfers vector sets of any size. [`VectorSetDecoder`] decodes a set incrementally, and [`Batch`] packs its elements into small
+//! Transfers vector sets of any size. [`VectorSetDecoder`] decodes a set incrementally, and [`VectorElementBatch`] packs its elements into small
 //! payloads for RESTORE or KV.VRESTORE.
 
 use std::path::Path;
@@ -10,7 +10,7 @@ use dstore_resp::Reply;
 use super::TransferOps;
 use crate::command::Key;
 use crate::digest::Digest;
-use crate::old_value::{OldValue, STRING_BYTES_MAX, VALUE_LIMIT_BYTES_MIN};
+use crate::old_value::{ALWAYS_ACCEPTED_VALUE_BYTES, BackedUpValue, STRING_BYTES_MAX};
 use crate::pages::PageReader;
 use crate::pieces::CommandSink;
 
@@ -44,14 +44,14 @@ fn digest_pages(pages: &mut PageReader<'_>, key: &Key, digest: &mut Digest) -> a
     Ok(())
 }
 
-fn digest_old_value(value: &OldValue<'_>, digest: &mut Digest) -> anyhow::Result<()> {
+fn digest_old_value(value: &BackedUpValue<'_>, digest: &mut Digest) -> anyhow::Result<()> {
     while let Some(mut elements) = dump_vectors_from(value, digest.vector_count())? {
         digest.add_vectors(&mut elements)?;
     }
     Ok(())
 }
 
-fn dump_vectors_from(value: &OldValue<'_>, first: u64) -> anyhow::Result<Option<VectorSetDecoder>> {
+fn dump_vectors_from(value: &BackedUpValue<'_>, first: u64) -> anyhow::Result<Option<VectorSetDecoder>> {
     Ok(value.run_read_command("KV.VDUMP", &[first.to_string().as_bytes()])?.map(|payload| {
         let mut elements = VectorSetDecoder::new(STRING_BYTES_MAX);
         elements.feed(&mut payload.into());
@@ -59,7 +59,12 @@ fn dump_vectors_from(value: &OldValue<'_>, first: u64) -> anyhow::Result<Option<
     }))
 }
 
-fn emit_create_commands(value: &OldValue<'_>, to: &Key, _: &Path, sink: &mut CommandSink<'_>) -> anyhow::Result<()> {
+fn emit_create_commands(
+    value: &BackedUpValue<'_>,
+    to: &Key,
+    _: &Path,
+    sink: &mut CommandSink<'_>,
+) -> anyhow::Result<()> {
     let (mut batch, mut count, mut is_created) = (None, 0, false);
     let mut send = |payload: Vec<u8>| {
         let is_first = !std::mem::replace(&mut is_created, true);
@@ -70,7 +75,7 @@ fn emit_create_commands(value: &OldValue<'_>, to: &Key, _: &Path, sink: &mut Com
         })
     };
     let mut add = |header: &VectorSetHeader, element: VectorSetElement| {
-        batch.get_or_insert_with(|| Batch::new(header, VALUE_LIMIT_BYTES_MIN)).add(element)
+        batch.get_or_insert_with(|| VectorElementBatch::new(header, ALWAYS_ACCEPTED_VALUE_BYTES)).add(element)
     };
     while let Some(mut elements) = dump_vectors_from(value, count)? {
         while let Some((header, element)) = elements.next_element()? {
@@ -123,7 +128,7 @@ fn none_if_truncated<T>(result: Result<T, RdbError>) -> Result<Option<T>, RdbErr
 }
 
 /// Vector set elements that are collected for one RESTORE or KV.VRESTORE payload.
-pub struct Batch {
+pub struct VectorElementBatch {
     /// The vector set's header. Only the first payload carries the projection matrix, so the batch then removes the matrix from this
     /// header.
     header: VectorSetHeader,
@@ -132,11 +137,11 @@ pub struct Batch {
     bytes_max: usize,
 }
 
-impl Batch {
+impl VectorElementBatch {
     /// An empty batch for a cluster that accepts arguments of up to `value_bytes_max`.
-    pub fn new(header: &VectorSetHeader, value_bytes_max: usize) -> Batch {
+    pub fn new(header: &VectorSetHeader, value_bytes_max: usize) -> VectorElementBatch {
         let bytes = header.projection.as_ref().map_or(0, |(_, matrix)| matrix.len());
-        Batch {
+        VectorElementBatch {
             header: header.clone(),
             elements: Vec::new(),
             bytes,

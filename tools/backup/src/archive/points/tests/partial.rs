@@ -5,7 +5,7 @@ use dstore_transaction::messages::{Part, Participant, Record, WireChange};
 use prost::Message as _;
 
 use super::*;
-use crate::connection::has_code;
+use crate::connection::has_error_code;
 use crate::log_source::LOG_DIVERGED_ERROR_CODE;
 use crate::transactions::OpenTransaction;
 
@@ -98,7 +98,7 @@ impl Cluster {
         logs.add_complete_restore_point(self.now_ms).map(|()| self.now_ms)
     }
 
-    fn log_with(&self, end: LogEnd) -> anyhow::Result<&[(u64, Bytes)]> {
+    fn log_with(&self, end: ArchivedLogEnd) -> anyhow::Result<&[(u64, Bytes)]> {
         let log = &self.logs[&end.range];
         anyhow::ensure!(
             log.get(end.index as usize - 1).is_some_and(|(term, _)| *term == end.term),
@@ -109,13 +109,13 @@ impl Cluster {
 }
 
 impl LogSource for Cluster {
-    fn entries(&mut self, _: &ArchiveWriter, end: LogEnd) -> anyhow::Result<(u64, Bytes)> {
+    fn entries(&mut self, _: &ArchiveWriter, end: ArchivedLogEnd) -> anyhow::Result<(u64, Bytes)> {
         let ((term, payload), mut records) = (&self.log_with(end)?[end.index as usize], Vec::new());
         Records::push(&mut records, &(end.index + 1).to_be_bytes(), payload);
         Ok((*term, records.into()))
     }
 
-    fn commit_position(&mut self, end: LogEnd) -> anyhow::Result<CommitPosition> {
+    fn commit_position(&mut self, end: ArchivedLogEnd) -> anyhow::Result<CommitPosition> {
         if self.down == Some(end.range) {
             return Ok(CommitPosition::default());
         }
@@ -215,7 +215,7 @@ fn a_shortened_log_is_noticed_whatever_its_new_length_and_is_never_mixed_with_th
         cluster.recover();
         (0..new_writes).for_each(|_| cluster.write(3, 7));
         let new = cluster.backup();
-        assert!(has_code(&cluster.complete(&mut logs).unwrap_err(), LOG_DIVERGED_ERROR_CODE));
+        assert!(has_error_code(&cluster.complete(&mut logs).unwrap_err(), LOG_DIVERGED_ERROR_CODE));
         cluster.write(1, 4);
         let partial_ms = cluster.partial(&mut logs);
         assert_eq!(Vec::from_iter(logs.lagging_range_times_ms().unwrap().keys()), [&3]);
@@ -235,7 +235,7 @@ fn a_range_that_is_given_up_at_its_first_entry_is_noticed_too() {
     let kept = TestStore::new();
     let (mut cluster, _, mut logs) = Cluster::start(&kept);
     cluster.recover();
-    assert!(has_code(&cluster.complete(&mut logs).unwrap_err(), LOG_DIVERGED_ERROR_CODE));
+    assert!(has_error_code(&cluster.complete(&mut logs).unwrap_err(), LOG_DIVERGED_ERROR_CODE));
 }
 
 #[test]
