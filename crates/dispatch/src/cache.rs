@@ -23,11 +23,11 @@ use crate::search::indexes::IndexCache;
 pub struct Route {
     /// The leader and its term, if known.
     pub leader: Option<(NodeId, Term)>,
-    /// Whether this node leads the range and executes commands.
+    /// Whether this node leads the range and is ready to execute commands for it.
     pub is_served_here: bool,
-    /// Whether this node lacks a replica that it could read from.
+    /// Whether the range must be read from another node, because this node has no readable replica of it.
     pub is_remote: bool,
-    /// Whether the range has been without a leader for so long that requests for it fail at once.
+    /// Whether the range has had no leader for so long that its requests fail immediately instead of waiting.
     pub is_down: bool,
 }
 
@@ -40,8 +40,8 @@ pub(crate) struct RangeReadState {
     pub(crate) applied: Option<Stamp>,
     /// The highest timestamp that a leader has reported as applied.
     pub(crate) heard: u64,
-    /// The timestamp that the local replica had yet to apply when a transaction last gave up waiting. Until the replica applies this
-    /// timestamp, transactions that need the replica take no locks.
+    /// The timestamp that a transaction last waited in vain for the local replica to apply. Until the replica has applied it, transactions
+    /// that need the replica take no locks, which they would only hold while waiting.
     pub(crate) missed: u64,
 }
 
@@ -52,7 +52,8 @@ struct Entry {
     /// The range's span in its highest known generation; `None` unless the range is in `RangeCache::owners`.
     span: Option<Range<Bytes>>,
     route: Route,
-    /// The span and timestamps that transactions read. None while the range can take part in no transaction.
+    /// What transactions need to know to read the range: its span and how far it has applied its log. `None` as long as transactions cannot
+    /// use the range.
     state: Option<RangeReadState>,
 }
 
@@ -113,7 +114,7 @@ impl RangeCache {
         let entry = self.entries.get_or_default(range);
         entry.generation = generation;
         entry.span = Some(start..end.clone());
-        // The local replica may not have applied this split or merge yet.
+        // Stop serving the range locally for now: the local replica may not have applied this split or merge yet.
         entry.route.is_served_here = false;
     }
 
@@ -138,7 +139,7 @@ impl RangeCache {
         if let Some(state) = &mut entry.state
             && entry.route.leader != route.leader
         {
-            // Stop waiting for the `missed` timestamp: the leader change may have lost its log entry.
+            // Stop waiting for the replica to reach `missed`: the new leader may not have the log entry with that timestamp.
             state.missed = 0;
         }
         std::mem::replace(&mut entry.route, route)
@@ -179,7 +180,8 @@ impl RangeCache {
         self.entries.get(range).map_or(0, |entry| entry.generation)
     }
 
-    /// The keys that a range is known to own; none before the first split.
+    /// Returns the span of keys that a range is known to own. Returns `None` if the span is unknown, or if the key space has never been
+    /// split.
     pub fn span(&self, range: RangeId) -> Option<Range<Bytes>> {
         let Range { start, end } = self.entries.get(range)?.span.as_ref().filter(|span| !span.end.is_empty())?;
         let end = self.starts.get(self.position_for_key(start) + 1).map_or(end, |next| end.min(next)).clone();
@@ -243,7 +245,7 @@ impl RangeCache {
         self.entries.get_mut(range)?.state.as_mut()
     }
 
-    /// The ranges that transactions can read, in the order of their ids.
+    /// Returns the read state of each range that transactions can read, in range id order.
     pub(crate) fn read_states(&self) -> impl Iterator<Item = (RangeId, &RangeReadState)> + Clone {
         self.entries.iter().filter_map(|(range, entry)| Some((range, entry.state.as_ref()?)))
     }

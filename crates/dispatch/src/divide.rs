@@ -12,16 +12,16 @@ use dstore_transaction::messages::read::Read;
 pub(crate) enum ReplyMerge {
     /// All keys are in one range, whose reply is used unchanged.
     Whole,
-    /// Each reply has an element for each key: MGET.
+    /// Each range replies with one element per key, as for MGET. The merged reply lists the elements in argument order.
     ByKey,
-    /// Each reply is a number: EXISTS.
+    /// Each range replies with a number, as for EXISTS. The merged reply is their sum.
     Sum,
 }
 
 /// A read command reduced to its keys in one range.
 #[derive(Debug)]
 pub(crate) struct RangeRead {
-    /// The range's position, as returned by `locate`.
+    /// The index that the `locate` callback of `split_read_by_range` returned for this range.
     pub(crate) range: usize,
     pub(crate) read: Read,
 }

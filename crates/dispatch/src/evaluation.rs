@@ -26,16 +26,18 @@ pub(crate) struct EvaluationRequest {
     pub(crate) forwarded: Option<(RangeId, Member)>,
     /// Whether the request is already known to be too expensive for the event loop.
     pub(crate) is_long: bool,
-    /// The leaders' wall-clock time, if they have granted locks. Otherwise this node's clock is used.
+    /// The wall-clock time that the range leaders reported when they granted the transaction's locks. If it is `None`, the transaction
+    /// holds no locks and uses this node's clock.
     pub(crate) date_ms: Option<u64>,
     /// The quota state that leaders have reported when they refused earlier attempts for lack of space.
     pub(crate) quota_state: QuotaState,
-    /// The evaluation reads these ranges at these timestamps or later.
+    /// The minimum timestamp at which the transaction must read each of these ranges.
     pub(crate) at_least: BTreeMap<RangeId, u64>,
     pub(crate) snapshot: Option<SnapshotUse>,
 }
 
-/// One consistent state of some keys in all their ranges, shared by several searches. Its data is kept until this value is dropped.
+/// A handle to a consistent cross-range snapshot of `keys`, which several searches share. The node keeps the snapshot's data until this
+/// handle is dropped.
 #[derive(Debug)]
 pub(crate) struct SharedSnapshot {
     pub(crate) number: u64,
@@ -45,9 +47,9 @@ pub(crate) struct SharedSnapshot {
 /// Whether an evaluation takes or reads a cross-range snapshot that searches share.
 #[derive(Clone, Debug)]
 pub(crate) enum SnapshotUse {
-    /// The evaluation runs no commands. It takes the snapshot, and counts as a read of the snapshot's keys.
+    /// The transaction creates this snapshot and runs no commands. Range leaders validate it as if it had read every key in the snapshot.
     Freezes(Arc<SharedSnapshot>),
-    /// The evaluation runs its commands over the snapshot.
+    /// The transaction's commands read from this existing snapshot.
     Reads(Arc<SharedSnapshot>),
 }
 
@@ -56,14 +58,14 @@ pub(crate) enum SnapshotUse {
 pub(crate) struct BatchRequests {
     /// The requests, in the order of their arrival.
     pub(crate) all: Vec<Member>,
-    /// The range in whose contention queue the requests have waited, if any.
+    /// The range at which the requests were queued because their keys are contended, if any.
     pub(crate) home: Option<RangeId>,
     /// The outcome (true for commit) of each transaction of this node that is decided, but may not be finished everywhere.
     pub(crate) outcomes: BTreeMap<Id, bool>,
 }
 
 impl EvaluationRequest {
-    /// The work of each client that this evaluation serves.
+    /// Returns the commands of each client request that this transaction executes.
     pub(crate) fn batches(&self) -> impl Iterator<Item = &Batch> {
         let others = self.members.iter().flat_map(|members| &members.all[1..]);
         std::iter::once(&*self.batch).chain(others.map(|member| &*member.request.batch))
@@ -75,7 +77,7 @@ pub(crate) fn is_restore_point_request(batch: &Batch) -> bool {
     matches!(&batch.items[0].work, Work::One(command) if command.spec.id == CommandId::KvBackup)
 }
 
-/// The FROM version, if the work is a standalone `KV.WATCH ... FROM`.
+/// Returns the version after `FROM` if `work` is a `KV.WATCH ... FROM` command outside MULTI.
 pub(crate) fn feed_cursor(work: &Work) -> Option<u64> {
     match work {
         Work::One(command) if command.spec.id == CommandId::KvWatch => dstore_kv::feed_cursor(&command.args),
@@ -86,14 +88,14 @@ pub(crate) fn feed_cursor(work: &Work) -> Option<u64> {
 /// The result or the progress of an [`EvaluationRequest`].
 #[derive(Debug)]
 pub(crate) enum EvaluationStatus {
-    /// A progress report: the long-running commands have started on a snapshot that includes the ranges in [`EvaluationRequest::at_least`].
-    /// A later status carries the result.
+    /// A long-running transaction has taken its snapshot, which includes the ranges in [`EvaluationRequest::at_least`], and has started
+    /// executing. Its result follows in a later status.
     Frozen(Assumptions),
     /// The evaluation is complete.
     Done(Box<Evaluation>),
     /// The request exceeds a limit. The value is the error reply for the client.
     Refused(Done),
-    /// This node lacks the data of a range at the moment.
+    /// The commands cannot run yet, because this node has no data for a range that they need.
     Unavailable,
     /// The leader of this range has not answered a fetch, or has refused it.
     Unreachable(RangeId),
@@ -104,20 +106,21 @@ pub(crate) enum EvaluationStatus {
 /// Why the requests of a batch cannot be evaluated together, which tells the coordinator how to regroup them.
 #[derive(Debug)]
 pub(crate) enum Regroup {
-    /// The requests read or write too much together.
+    /// The requests' combined reads or writes exceed the limits of one transaction.
     TooMany,
-    /// The requests at these positions cannot run in a batch. The others need a new evaluation.
+    /// The requests at these indexes must run on their own. The rest of the batch must execute again without them.
     Excluded(Vec<usize>),
-    /// The ranges of the batch or its blocked clients have changed. All requests need a new evaluation.
+    /// The ranges or the blocked clients that the requests relied on have changed, so all the requests must execute again.
     Outdated,
-    /// Only the first N requests can share this batch. They need a new evaluation.
+    /// Only this many requests from the front of the batch can run in one transaction. They must execute again without the rest.
     Fewer(usize),
 }
 
 /// The replies, reads and writes of an optimistically executed transaction, before the leaders validate them.
 #[derive(Debug, Default)]
 pub(crate) struct Evaluation {
-    /// The result of an unbatched request. For a WATCH, it is filled in after validation.
+    /// The command results, if the transaction serves a single request. The result of a WATCH is added only after the range leaders have
+    /// validated the transaction.
     pub(crate) done: Vec<Done>,
     /// The results of a batch. The requests that fitted into the batch (at least one) come first, followed by the blocked clients in
     /// `woken`.
@@ -126,7 +129,8 @@ pub(crate) struct Evaluation {
     pub(crate) woken: Vec<Waiter>,
     /// The locks and changes for each range that the evaluation has read or changed; at least one.
     pub(crate) parts: BTreeMap<RangeId, (Locks, Part)>,
-    /// The lowest and the highest user key that the evaluation has read. In a batch, only the first request counts.
+    /// The lowest and the highest user key that the transaction read. If the transaction serves several requests, this covers only the
+    /// first request's reads.
     pub(crate) ends: Option<(Bytes, Bytes)>,
     /// The ranges in which the evaluation has read a key that a prepared transaction writes.
     pub(crate) locked_ranges: Vec<RangeId>,
@@ -134,8 +138,8 @@ pub(crate) struct Evaluation {
     pub(crate) locked_keys: Vec<Bytes>,
     /// The scripts, functions and indexes that the evaluation has read.
     pub(crate) used_code: KeySet,
-    /// Whether the request is [`KV.BACKUP POINT`](is_restore_point_request). If so, the node's data remains in the state that the
-    /// evaluation read until the node handles its next input.
+    /// Whether the request creates a restore point with [`KV.BACKUP POINT`](is_restore_point_request). If so, this node's data matches the
+    /// restore point until the node handles its next input.
     pub(crate) is_point: bool,
     /// The messages to publish once the evaluation is committed.
     pub(crate) messages: Vec<Outgoing>,
@@ -143,21 +147,23 @@ pub(crate) struct Evaluation {
     pub(crate) script_calls: Option<Box<ScriptCalls>>,
     /// Charges a large result to the node's reply memory budget.
     pub(crate) charge: Option<Charge>,
-    /// The range states that a standalone `KV.WATCH ... FROM` has read. The leaders do not validate such a read, so `parts` is empty when
-    /// this field is set.
+    /// If the request is a single `KV.WATCH ... FROM` command, this holds the state of each range that it read. Range leaders do not
+    /// validate such a read, so `parts` is then empty.
     pub(crate) feed: Option<FeedRead>,
     /// Whether the transaction flushes only empty databases. No range then sends cache invalidations to tracking clients.
     pub(crate) flushes_nothing: bool,
-    /// New values that are too large for a Prepare, and must be logged before it.
+    /// The new values that are too large for the transaction's Prepare message. Their ranges must replicate them in separate Raft log
+    /// entries first.
     pub(crate) staged: Option<StagedRecords>,
-    /// The spans that the evaluation has read through indexes. Empty below feature level 13.
+    /// The key spans that the transaction read through search indexes. It is empty until all nodes are upgraded to support cross-range
+    /// search (feature level 13).
     pub(crate) searched: KeySet,
 }
 
 /// The result of one request in a batch, to be sent once the batch is committed or validated.
 #[derive(Debug, Default)]
 pub(crate) struct MemberResult {
-    /// The result of each item.
+    /// The result of each command or MULTI block in the request.
     pub(crate) done: Vec<Done>,
     /// The commands that the request's scripts have called.
     pub(crate) script_calls: Option<Box<ScriptCalls>>,
@@ -165,26 +171,27 @@ pub(crate) struct MemberResult {
     pub(crate) blocks: bool,
 }
 
-/// The records of the large collections and strings that an evaluation creates.
+/// The records of a transaction's large new collections and strings, which their ranges replicate before the transaction prepares.
 #[derive(Debug, Default)]
 pub(crate) struct StagedRecords {
-    /// The records in chunks of one log entry each, range by range. Empty if the attempt held no locks.
+    /// The records, grouped by range and split into chunks that each fit in one Raft log entry. It is empty if the transaction ran without
+    /// locks, because it must then retry with locks.
     pub(crate) portions: PortionQueue,
     /// A semaphore permit that makes the evaluation count as long-running until these records are dropped. The node limits the number of
     /// such evaluations to bound their memory use.
     pub(crate) slot: Arc<()>,
 }
 
-/// The applied states of the ranges that a `KV.WATCH ... FROM` has read, and the version up to which those states contain all changes.
+/// Describes what a `KV.WATCH ... FROM` command read: the state of each range, and the version up to which no change is missing.
 #[derive(Debug)]
 pub(crate) struct FeedRead {
     /// The watched prefix, in key encoding.
     pub(crate) prefix: Bytes,
-    /// The FROM version.
+    /// The version that the client passed to `KV.WATCH ... FROM`.
     pub(crate) cursor: u64,
-    /// The ranges of the prefix, with their applied states.
+    /// The applied state of each range that overlaps the watched key prefix.
     pub(crate) ranges: BTreeMap<RangeId, State>,
-    /// The resolved version: `ranges` have all changes up to it, and the reply has no later ones.
+    /// The version up to which the command saw every change in every range. The reply contains no later change.
     pub(crate) complete_to: u64,
 }
 
@@ -198,8 +205,8 @@ impl Evaluation {
         }
     }
 
-    /// Whether the evaluation writes nothing and does not depend on a time later than `stamp`. The second check is needed because a remote
-    /// read may have raised the evaluation's timestamp.
+    /// Whether the transaction writes nothing and does not depend on a time later than `stamp`. It can depend on a later time if reading
+    /// from another node advanced its timestamp.
     pub(crate) fn is_read_only_at(&self, stamp: u64) -> bool {
         !self.has_writes()
             && self.parts.values().all(|(_, part)| !part.assumptions.needs_time || part.assumptions.stamp <= stamp)

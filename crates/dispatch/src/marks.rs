@@ -1,4 +1,5 @@
-//! The coverage points of this crate; see [`dstore_raft::marks`]. In their texts, a *draft* is an evaluation and a *hold* is an unreplicated lock.
+//! This crate's coverage points, which record that a test reached a code path; see [`dstore_raft::marks`]. In their descriptions, a *draft*
+//! is an uncommitted run of a transaction's commands, and a *hold* is a lock kept only in a leader's memory.
 
 dstore_raft::list_marks! {
     BatchToldUncertain => "a batch's time is up, and nobody knows whether it was executed",

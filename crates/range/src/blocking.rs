@@ -8,7 +8,7 @@ use dstore_storage::layout::head::{Head, Kind};
 use dstore_storage::layout::key::KeyBuf;
 use dstore_wire::{Batch, Command, Done, Work};
 
-/// Why a client keeps waiting after an evaluation.
+/// Why a client stays blocked after an attempt to run its blocking command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StillBlockedReason {
     /// The keys have no data, neither for this client nor for the clients queued behind it.
@@ -97,7 +97,7 @@ impl WakeCondition {
     }
 }
 
-/// Whether a key with this main record may have data for some blocked client.
+/// Whether `record`, a key's main record, describes a list, sorted set or stream. Blocking commands wait for these types.
 pub fn may_serve_blocked_client(record: Option<&[u8]>) -> bool {
     matches!(value_kind(record), Some(Kind::List | Kind::SortedSet | Kind::Stream))
 }

@@ -1,4 +1,5 @@
-//! [`SplitTracker`]: follows the applied entries while a leader prepares a split. It counts the child's keys, and collects the records to copy again.
+//! [`SplitTracker`] follows the applied log entries during the preparation of a split. It counts the keys of the new range, and notes which
+//! records have changed and must be copied to that range again.
 //!
 //! A background thread counts an engine snapshot once. The event loop adds the changes of each later entry.
 
@@ -13,15 +14,16 @@ use dstore_storage::{EngineError, RangeId, Reader, WriteOp};
 use crate::job::Token;
 use crate::tally::KeyStats;
 
-/// Tracks a split in preparation: the child's key counts and sizes, and the records that must be copied to it again.
+/// Tracks writes during the preparation of a split. It keeps the new range's key counts and sizes current, and notes the records that
+/// changed after they were copied to that range.
 #[derive(Debug)]
 pub(crate) struct SplitTracker {
     range: RangeId,
-    /// The keys that are counted.
+    /// The key span that the new range will own, whose keys are counted.
     span: Range<Bytes>,
-    /// The token of the job that counts the engine snapshot; none once the job is done.
+    /// Identifies the background job that counts the new range's keys in an engine snapshot. It is `None` once the job is done.
     counting: Option<Token>,
-    /// Dropping this handle cancels the counting job.
+    /// Dropping this handle cancels the background job that counts the new range's keys.
     _wanted: Arc<()>,
     tally: KeyStats,
     /// The changed keys among the range's expiry index, deduplication records and KV.WATCH change feeds. They must be copied again.
@@ -33,7 +35,8 @@ pub(crate) struct SplitTracker {
 pub(crate) struct SplitDelta(KeyStats, Vec<Bytes>);
 
 impl SplitTracker {
-    /// Starts tracking at the engine snapshot `data`. Also returns the counting job, which yields none if it is cancelled.
+    /// Starts tracking the writes made after the engine snapshot `data`. Also returns a job that counts the keys of `span` in that
+    /// snapshot, and that yields `None` if it is cancelled.
     pub(crate) fn begin(
         (range, token): (RangeId, Token),
         span: Range<Bytes>,
@@ -44,14 +47,15 @@ impl SplitTracker {
         (SplitTracker { range, span, counting, _wanted: wanted, tally, changed }, count)
     }
 
-    /// Adds the result of the counting job, unless the job belongs to an earlier split.
+    /// Adds the key counts and sizes that the background job found in the engine snapshot. Ignores a job that was started for an earlier
+    /// split.
     pub(crate) fn add_snapshot_counts(&mut self, token: Token, tally: &KeyStats) {
         if self.counting.take_if(|counting| *counting == token).is_some() {
             self.tally.add(tally);
         }
     }
 
-    /// The span's key counts and sizes in the applied state; none until the counting job is done.
+    /// Returns the new range's key counts and sizes as of the last applied log entry, or `None` until the background count has finished.
     pub(crate) fn child_key_stats(&self) -> Option<&KeyStats> {
         self.counting.is_none().then_some(&self.tally)
     }

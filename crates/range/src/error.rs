@@ -16,7 +16,7 @@ pub enum NodeError {
     /// A record in the engine is invalid.
     #[error(transparent)]
     View(#[from] dstore_kv::ViewError),
-    /// The applied state in the engine cannot be decoded.
+    /// The engine's record of how far the Raft log has been applied cannot be decoded.
     #[error("the applied state in the data is damaged, or of a version this binary does not know")]
     AppliedState,
     /// The members of a range cannot be decoded.
@@ -61,7 +61,7 @@ pub enum NodeError {
         range: RangeId,
         /// The position where the log begins.
         begin: Position,
-        /// The applied position.
+        /// The index and term of the last log entry that was applied to the data.
         applied: Position,
     },
     /// There is data but no log for the range.
@@ -71,7 +71,7 @@ pub enum NodeError {
     LogMissing {
         /// The affected range.
         range: RangeId,
-        /// The applied position.
+        /// The index and term of the last log entry that was applied to the data.
         applied: Position,
     },
     /// Raft cannot start the range, because the stored log does not match the applied state.
@@ -91,7 +91,7 @@ pub enum NodeError {
 }
 
 impl NodeError {
-    /// Whether the disk returned damaged data, so that the data must come from another replica.
+    /// Whether the error reports damaged data on this node's disk. Such data must be recovered from another replica.
     pub fn is_corruption(&self) -> bool {
         match self {
             NodeError::Engine(EngineError::Corrupt(_)) | NodeError::Log(LogError::Damaged { .. }) => true,

@@ -13,20 +13,20 @@ use crate::eval::read_set::ReadSet;
 use crate::eval::staged::StagedValues;
 use crate::tally::KeyStats;
 
-/// Identifies a background job or a waiting batch. A batch that waits for a job shares the job's token. Each range issues its tokens in
-/// increasing order.
+/// Identifies a background job or a suspended batch of client commands. A batch that waits for a job has the same token as the job. Each
+/// range issues its tokens in increasing order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Token(pub(crate) u64);
 
 /// A job's scheduling class, which decides which other jobs it may delay.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum JobPurpose {
-    /// A log read for Raft. It must run before the jobs for clients: the follower that waits for it may be needed for a quorum.
+    /// A job that reads Raft log entries for a follower. It runs before jobs for clients, because that follower may be needed for a quorum.
     Consensus,
     /// Work that clients may be waiting for. The default.
     Clients,
-    /// The first attempt of a search, which is mostly CPU-bound. Indexing and write jobs take priority over it, because their backlog would
-    /// give the next search more to read.
+    /// The first attempt of a search, which is mostly CPU-bound. Indexing and write jobs run first, because if they fall behind, later
+    /// searches have more to read.
     Search,
     /// A long scan: either KV.SIZES, or the retry of a search that exceeded the read limit of its first attempt.
     Scan,
@@ -37,14 +37,15 @@ pub enum JobPurpose {
     Check,
 }
 
-/// Work for a thread that may block on the disk. Ranges and the dispatcher both use it.
+/// A task that may block on the disk, and so runs on a background thread. Both ranges and the dispatcher, which routes client commands,
+/// create such tasks.
 pub struct Job<T> {
     purpose: JobPurpose,
     work: Box<dyn FnOnce() -> T + Send>,
 }
 
 impl<T: 'static> Job<T> {
-    /// Creates a job with the purpose `Clients`.
+    /// Creates a job in the default scheduling class, which is for tasks that clients may be waiting for.
     pub fn for_clients(work: impl FnOnce() -> T + Send + 'static) -> Job<T> {
         Job { purpose: JobPurpose::Clients, work: Box::new(work) }
     }
@@ -64,7 +65,7 @@ impl<T: 'static> Job<T> {
         self.purpose
     }
 
-    /// Does the work. May block on the disk.
+    /// Runs the job on the calling thread, which may block on the disk.
     pub fn run(self) -> T {
         (self.work)()
     }
@@ -90,7 +91,7 @@ pub(crate) enum JobOutput {
     Stopped,
     /// The background command needs keys of another range, or locked keys, and so must run as a transaction.
     Refused(Refused),
-    /// The reply that the prefetch of a single read has computed.
+    /// The reply to a single read command, computed by the job that loaded the command's records from disk.
     Prefetched(Box<PrefetchedReply>),
     /// The records that a prefetch has read from the engine.
     Records(dstore_cache::Misses),
@@ -100,7 +101,7 @@ pub(crate) enum JobOutput {
     EvictionSample(Box<(dstore_kv::Lap, Vec<dstore_kv::Candidate>)>),
     /// The access statistics of some keys, and the key at which the scan continues.
     Uses(dstore_kv::KnownUses, Option<Bytes>),
-    /// The key counts and sizes of a range, or of its future child.
+    /// The key counts and sizes of a range, or of the part that a split will move to a new range.
     KeyStats(Box<KeyStats>),
     /// The definitions of the indexes.
     Catalog(dstore_kv::Catalog),
@@ -135,7 +136,7 @@ pub(crate) struct BackgroundReadResult {
     pub(crate) events: Vec<Message>,
     /// The commands that the read's scripts have called, for statistics, MONITOR and client tracking.
     pub(crate) script_calls: Option<Box<ScriptCalls>>,
-    /// The cursors that the read has created.
+    /// The scan cursors that the read command has created, with which the client can fetch further results.
     pub(crate) cursors: Cursors,
 }
 
@@ -144,11 +145,11 @@ pub(crate) struct BackgroundReadResult {
 pub(crate) struct BackgroundWriteResult {
     /// The write's reply and changes. `None` if the write has exceeded its read limit, or must wait for memory for its reply.
     pub(crate) outcome: Option<Outcome>,
-    /// The records of large new values, which are logged before the changes in `outcome`.
+    /// The records of the write's large new values. The leader logs these records in chunks before it logs the changes in `outcome`.
     pub(crate) staged: StagedValues,
     /// The commands that the write's scripts have called, for statistics, MONITOR and client tracking.
     pub(crate) script_calls: Option<Box<ScriptCalls>>,
-    /// The timestamp of the evaluation, which is also the lowest version number given to a written key.
+    /// The timestamp at which the background thread ran the write command. The version numbers of the written keys start at this value.
     pub(crate) stamp: Stamp,
     /// The write's read set and write set.
     pub(crate) locks: Locks,
@@ -188,7 +189,7 @@ impl RangeJob {
 }
 
 impl FinishedJob {
-    /// Whether the job has evaluated a command that is too long for the event loop.
+    /// Whether this job has run a client command on a background thread, because the command was too slow for the event loop.
     pub fn is_background_command(&self) -> bool {
         matches!(self.result, Ok(JobOutput::Answer(_) | JobOutput::Stopped | JobOutput::Written(_)))
     }

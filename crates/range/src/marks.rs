@@ -1,4 +1,5 @@
-//! The coverage points (*marks*) of this crate; see [`dstore_raft::marks`].
+//! Names the code paths of this crate whose execution is recorded to measure test coverage. These coverage points are called *marks*; see
+//! [`dstore_raft::marks`].
 
 dstore_raft::list_marks! {
     BatchRemembered => "a batch comes again, and is answered from what is remembered",

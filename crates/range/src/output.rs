@@ -13,20 +13,20 @@ use crate::job::RangeJob;
 /// An action for the node. Outputs are carried out in order.
 #[derive(Debug)]
 pub enum Output {
-    /// Pass the result of a request to its gateway.
+    /// Return a request's result to the gateway, the component that holds the client's connection.
     Outcome(Outcome),
     /// Append to the log; when the write is durable, call [`Range::handle_log_durable`](crate::Range::handle_log_durable).
     Write {
         /// The write's sequence number, to pass back once the write is durable.
         ticket: u64,
-        /// The operations.
+        /// The changes to make to the Raft log.
         ops: Vec<LogOp>,
     },
     /// Send a one-way message to another replica. It may be lost.
     Send {
         /// The receiving node.
         to: NodeId,
-        /// The method number.
+        /// The number of the RPC method that handles the message on the receiving node.
         method: u32,
         /// The message.
         body: Bytes,
@@ -41,8 +41,8 @@ pub enum Output {
     Read(RangeJob),
     /// Send the answer to a transaction message to the coordinator on the given node, which may be this one.
     Answer(NodeId, Box<Answer>),
-    /// Pass a request to this node's transaction coordinator. The coordinator queues the request for the next cross-range batch that it
-    /// runs for this range, and sends the reply.
+    /// Pass a client's request to this node's transaction coordinator, which runs it together with other cross-range requests from this
+    /// range and sends the reply.
     ForwardedRequest(Box<Member>),
     /// Recover this transaction, because its coordinator has not ended it in time.
     Overdue(Overdue),

@@ -1,4 +1,5 @@
-//! [`Scheduler`]: the table of batches that cannot run yet, each with its [`WaitReason`], and the output queue for results and jobs.
+//! [`Scheduler`]: holds the batches of client commands that cannot run yet, each with its [`WaitReason`]. It also queues the range's
+//! outgoing results and background jobs.
 //!
 //! A waiting batch has had no effect yet, so it can always be returned to its gateway. Other modules refer to it only by its token.
 //! A batch that has run and waits for its entry is not here: plain writes never touch this table.
@@ -17,8 +18,8 @@ use crate::eval::view::IoMode;
 use crate::job::{JobOutput, RangeJob, Token};
 use crate::output::Output;
 
-/// Lets the leader detect stale requests from a gateway, the part of a node that serves client connections. `incarnation` identifies the
-/// gateway's process run, and `epoch` is the gateway's count of peer connections as of its newest request.
+/// Lets the leader detect stale requests from a node that forwards client commands. `incarnation` grows when that node restarts. `epoch`
+/// counts the connections to peers that the node had made when it sent its newest request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct GatewayEpoch {
     pub(crate) incarnation: Incarnation,
@@ -29,13 +30,13 @@ pub(crate) struct GatewayEpoch {
 #[derive(Clone, Debug)]
 pub(crate) struct Task {
     pub(crate) request: Request,
-    /// How many prefetches have run for the batch.
+    /// How many times these commands have waited for their data to be loaded from disk.
     pub(crate) prefetches: u8,
-    /// When the batch first had to wait for a lock; zero if it has not.
+    /// When these commands first had to wait for a transaction's lock; zero if they never had to.
     pub(crate) locked_at: Time,
-    /// The commands that the batch's scripts have called; set after the evaluation.
+    /// The commands that the client's scripts have called. This field is set once the task has run.
     pub(crate) script_calls: Option<Box<ScriptCalls>>,
-    /// Counts the batch's results against the reply memory budget while they wait for the batch's log entry to be applied.
+    /// Counts the commands' results against the memory limit for replies, until the log entry with their writes is applied.
     pub(crate) charge: Option<Arc<Charge>>,
 }
 
@@ -48,13 +49,13 @@ impl Task {
         &self.request.batch
     }
 
-    /// The connection that sent the batch. Each connection has one batch in progress at a time.
+    /// The client connection that sent these commands. A connection has only one batch of commands in progress at a time.
     pub(crate) fn origin(&self) -> Origin {
         self.request.origin
     }
 
-    /// The client connection in whose deduplication record the range stores the batch's result. `None` if the batch cannot be resent by
-    /// another route, and so needs no record.
+    /// The client connection under which the range stores these commands' results, so that a retry does not run them again. `None` if the
+    /// commands cannot be resent by another route, so that no results need to be stored.
     pub(crate) fn dedup_origin(&self) -> Option<Origin> {
         self.request.is_remembered.then_some(self.request.origin)
     }
@@ -64,49 +65,51 @@ impl Task {
         matches!(self.request.reply_to, ReplyTo::Session(_))
     }
 
-    /// Whether the batch's evaluation may block on disk reads. Blocking is allowed once several prefetches have run for the batch.
+    /// Whether these commands may block on disk reads when they run. They may only after several attempts to load their data in the
+    /// background.
     pub(crate) fn io_mode(&self) -> IoMode {
         IoMode::after_prefetches(self.prefetches)
     }
 }
 
-/// What a batch waits for.
+/// The reason why a batch of client commands cannot run yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum WaitReason {
-    /// The batch waits for a quorum to confirm that this replica's applied state is up to date.
+    /// The commands wait for a quorum to confirm that this replica's data is up to date.
     Quorum,
-    /// A prefetch is loading the batch's data into memory.
+    /// The commands wait for a background job to load their data from disk.
     Disk,
-    /// The batch waits for the next iteration of the event loop, because this iteration has used up its CPU budget.
+    /// The commands wait for the next iteration of the event loop, because the current iteration has used up its CPU budget.
     NextTurn,
-    /// The batch changes locked keys, or reads keys that a prepared transaction changes.
+    /// The commands wait for a transaction to finish: they write keys that it has locked, or read keys that it has prepared to change.
     Lock,
     /// Backpressure: eviction or indexing does not keep up with the writes.
     Backlog,
     /// A blocking command such as BLPOP waits for a write to one of its keys.
     Key,
-    /// The batch's first item is a read that takes too long to run on the event loop.
+    /// The client's commands begin with a read that takes too long to run on the event loop.
     LongRead,
-    /// The batch's first item is a write that takes too long to run on the event loop.
+    /// The client's commands begin with a write that takes too long to run on the event loop.
     LongWrite,
 }
 
 const WAIT_REASON_COUNT: usize = WaitReason::LongWrite as usize + 1;
 
-/// How a waiting batch is executed once its wait ends.
+/// How the range executes a batch of client commands once its wait ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ResumeAction {
-    /// The batch reads the applied state. Any later state is also valid for the read, so the batch can still run after the leader steps
+    /// The commands read the replica's applied data. Newer data is just as valid for them, so they can still run after the leader steps
     /// down.
     Read,
-    /// Read the applied state on another thread.
+    /// The commands read the replica's applied data on another thread, so that they do not block the event loop.
     LongRead,
-    /// The batch runs in log order, but only while the Raft term and the sender's `GatewayEpoch` (`None` for a local client) are unchanged.
-    /// After either changes, the batch could run twice: a retry may already have been executed, and its deduplication record deleted.
+    /// The commands run in log order, unless the Raft term or the sending node's `GatewayEpoch` (`None` for a local client) has changed
+    /// during the wait. After such a change they could run twice, because a retry may already have run and its deduplication record may be
+    /// gone.
     Write(Option<GatewayEpoch>),
 }
 
-/// A waiting batch, with how it resumes and when it began to wait.
+/// A batch of client commands that cannot run yet. It records when the wait began, and how to run the commands afterwards.
 #[derive(Debug)]
 pub(crate) struct ParkedTask {
     pub(crate) task: Task,
@@ -114,10 +117,10 @@ pub(crate) struct ParkedTask {
     pub(crate) since: Time,
 }
 
-/// A range's waiting batches, and its output queue for results and jobs.
+/// Holds a range's client commands that cannot run yet, and queues the range's outgoing results and background jobs.
 #[derive(Debug, Default)]
 pub(crate) struct Scheduler {
-    /// The waiting batches, by reason and then oldest first.
+    /// The waiting batches of client commands. Each `WaitReason` has its own map, ordered oldest first.
     waiting: [BTreeMap<Token, ParkedTask>; WAIT_REASON_COUNT],
     /// The waiting batches to cancel when their client connection closes. Short reads are not listed, because running them anyway does no
     /// harm.
@@ -127,7 +130,7 @@ pub(crate) struct Scheduler {
 }
 
 impl Scheduler {
-    /// Whether no batch waits.
+    /// Whether no client commands are waiting to run.
     pub(crate) fn is_idle(&self) -> bool {
         self.waiting.iter().all(BTreeMap::is_empty)
     }
@@ -137,7 +140,7 @@ impl Scheduler {
         self.last_token
     }
 
-    /// Adds a batch to the table.
+    /// Sets aside a batch of client commands that cannot run yet, and returns a token that identifies the batch.
     pub(crate) fn park(&mut self, now: Time, mut task: Task, reason: WaitReason, resume: ResumeAction) -> Token {
         if reason == WaitReason::Lock && task.locked_at == Time::default() {
             task.locked_at = now;
@@ -150,19 +153,20 @@ impl Scheduler {
         token
     }
 
-    /// The batches that wait for this reason, oldest first.
+    /// The batches of client commands that are waiting because of `reason`, oldest first.
     pub(crate) fn parked_tasks(&self, reason: WaitReason) -> &BTreeMap<Token, ParkedTask> {
         &self.waiting[reason as usize]
     }
 
-    /// Removes a batch, if it still waits.
+    /// Removes and returns the batch of client commands that `token` identifies, if the batch is still waiting.
     pub(crate) fn take_parked(&mut self, reason: WaitReason, token: Token) -> Option<ParkedTask> {
         let waiter = self.waiting[reason as usize].remove(&token)?;
         self.cancellable.remove(&(waiter.task.origin(), token));
         Some(waiter)
     }
 
-    /// Removes and returns the oldest batch that waits for `reason`, if the predicate `is_due` accepts that batch.
+    /// Looks at the oldest batch of client commands that is waiting because of `reason`, and removes and returns it if `is_due` returns
+    /// true.
     #[inline]
     pub(crate) fn pop_if(
         &mut self,
@@ -173,7 +177,7 @@ impl Scheduler {
         self.take_parked(reason, token)
     }
 
-    /// The batches to cancel when this connection closes.
+    /// Lists the waiting command batches that must be cancelled when the client connection `origin` closes.
     #[inline]
     pub(crate) fn parked_by_connection(&self, origin: Origin) -> Vec<(WaitReason, Token)> {
         if self.cancellable.is_empty() {
@@ -185,7 +189,8 @@ impl Scheduler {
             .collect()
     }
 
-    /// The batches that wait for `reason` and whose connection satisfies `is_selected`.
+    /// Returns the tokens of the command batches that are waiting because of `reason`, for the client connections that `is_selected`
+    /// accepts.
     pub(crate) fn find_parked_tokens(&self, reason: WaitReason, is_selected: impl Fn(Origin) -> bool) -> Vec<Token> {
         self.parked_tasks(reason)
             .iter()
@@ -229,7 +234,7 @@ impl Scheduler {
         }
     }
 
-    /// Refuses all waiting batches with `NotLeader`, because the replica is being removed.
+    /// Refuses all waiting client commands with `NotLeader`, because the replica is being removed.
     pub(crate) fn cancel_all(&mut self) {
         self.cancellable.clear();
         for waiter in std::mem::take(&mut self.waiting).into_iter().flat_map(BTreeMap::into_values) {
@@ -237,7 +242,7 @@ impl Scheduler {
         }
     }
 
-    /// Sends the results of a batch.
+    /// Sends the results of a client's commands to the node that the client is connected to.
     pub(crate) fn send_results(&mut self, mut task: Task, done: Vec<Done>) {
         if let Some(calls) = task.script_calls.take() {
             self.outputs.push_back(Output::Tell(Told::ScriptCalls(task.request.reply_to, calls)));
@@ -245,12 +250,13 @@ impl Scheduler {
         self.send_outcome(task, Ok(done));
     }
 
-    /// Answers a batch with the refusal `why` instead of results. Either this node did not execute the batch, or the outcome is unknown.
+    /// Answers a client's commands with the refusal `why` instead of results. Either this node did not execute the commands, or their
+    /// outcome is unknown.
     pub(crate) fn refuse(&mut self, task: Task, why: Refused) {
         self.send_outcome(task, Err(why));
     }
 
-    /// Sends `hint` to the gateway that serves the batch's client connection, and then refuses the batch.
+    /// Refuses a client's commands, after sending `hint` to the node that the client is connected to.
     pub(crate) fn refuse_with_hint(&mut self, task: Task, why: Refused, hint: Hint) {
         self.notify_gateway(Told::Hint(task.request.reply_to, hint.into()));
         self.refuse(task, why);
@@ -267,7 +273,8 @@ impl Scheduler {
         messages.into_iter().for_each(|message| self.notify_gateway(Told::Message(Box::new(message))));
     }
 
-    /// Publishes the keyspace events of item `at` of a read-only batch.
+    /// Publishes the keyspace notifications that a read has caused. `at` is the read's position in the client's batch of read-only
+    /// commands.
     #[inline]
     pub(crate) fn publish_events(&mut self, task: &Task, at: usize, events: Vec<Message>) {
         if !events.is_empty() {
@@ -282,7 +289,7 @@ impl Scheduler {
         self.outputs.push_back(Output::Tell(told));
     }
 
-    /// Queues an output for the node.
+    /// Queues an action, such as sending a message, for the local node to carry out on behalf of this range.
     pub(crate) fn push_output(&mut self, output: Output) {
         self.outputs.push_back(output);
     }

@@ -5,11 +5,11 @@
 
 use dstore_wire::eviction::ScoreStep;
 
-/// Sets how many spare eviction candidates the ranges collect. The candidates cover the bytes to evict now, plus the total bytes in the
-/// score histograms divided by this number.
+/// The ranges collect more eviction candidates than they need right now. The size of this reserve is the total bytes in the ranges'
+/// eviction score histograms, divided by this number.
 const SPARE_EVICTION_BYTES_DIVISOR: u64 = 5;
 
-/// How much one range may evict. The allowance holds until the node next divides the cluster's excess bytes among the ranges.
+/// One range's share of the data that the cluster must evict to get below `maxmemory`. It is valid until the shares are next computed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct EvictionAllowance {
     /// The range's share of the bytes to evict.

@@ -11,7 +11,8 @@ use dstore_storage::layout::key;
 use dstore_storage::{Direction, EngineError, Reader, WriteOp};
 use dstore_wire::DATABASES;
 
-/// The key counts and the size of one database; or their change, modulo 2^64.
+/// The key counts and the size of one Redis database. The type can also hold a change to these figures, in which a decrease wraps around
+/// modulo 2^64.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct DatabaseKeyStats {
     pub(crate) keys: u64,
@@ -22,14 +23,14 @@ pub(crate) struct DatabaseKeyStats {
 }
 
 impl DatabaseKeyStats {
-    /// The counts of one record that [has a size](has_size).
+    /// What one stored record adds to its database's key counts and size. The record must be one that [counts towards the size](has_size).
     fn of_record(data_key: &[u8], stored: &[u8]) -> DatabaseKeyStats {
         let is_head = key::is_head(data_key) == Ok(true);
         let expires = is_head && Head::decode(stored).is_ok_and(|head| head.expires_at_ms.is_some());
         DatabaseKeyStats { keys: is_head.into(), expiring: expires.into(), bytes: size_of_record(data_key, stored) }
     }
 
-    /// The change of the counts when a record is replaced, created or deleted.
+    /// How a database's key counts and size change when a record is replaced, created or deleted.
     fn of_change(data_key: &[u8], old: Option<&Bytes>, new: Option<&Bytes>) -> DatabaseKeyStats {
         let [old, new] =
             [old, new].map(|stored| stored.map(|it| DatabaseKeyStats::of_record(data_key, it)).unwrap_or_default());
@@ -56,7 +57,8 @@ fn database_of(data_key: &[u8]) -> Option<u8> {
 pub(crate) struct KeyStats([DatabaseKeyStats; DATABASES as usize]);
 
 impl KeyStats {
-    /// Returns a handle, and a job that counts `span` in the engine snapshot `data`. Dropping the handle ends the job without a result.
+    /// Returns a handle, and a job that counts the keys and bytes within `span` in the engine snapshot `data`. Dropping the handle cancels
+    /// the job.
     pub(crate) fn span_count_job(
         data: Box<dyn Reader + Send + Sync>,
         span: Range<Bytes>,
@@ -124,7 +126,7 @@ impl KeyStats {
 #[derive(Debug, Default)]
 pub(crate) struct KeyStatsDelta {
     pub(crate) emptied: DatabaseSet,
-    /// The change of each affected database, including the emptied ones.
+    /// The change in key counts and size for each database that the command affects, including the databases that it empties.
     pub(crate) changes: Vec<(u8, DatabaseKeyStats)>,
 }
 
@@ -138,7 +140,7 @@ impl KeyStatsDelta {
                 WriteOp::Put { key, value } if key::is_users(key) => _ = newest.insert(key, Some(value)),
                 WriteOp::Delete { key } if key::is_users(key) => _ = newest.insert(key, None),
                 WriteOp::Put { .. } | WriteOp::Delete { .. } => {}
-                // A range deletion covers either all of this range's keys in a database, or none.
+                // A `DeleteRange` removes all the keys that this replica has in a database, or none.
                 WriteOp::DeleteRange { start, end } => {
                     newest.retain(|key, _| !(start..end).contains(key));
                     let is_met = |span: Range<Vec<u8>>| span.start[..] < end[..] && start[..] < span.end[..];

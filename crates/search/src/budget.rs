@@ -1,4 +1,4 @@
-//! [`Budget`]: the limits of a command's work and memory.
+//! [`Budget`]: limits the CPU time and the memory that a search command may use.
 
 use std::cell::Cell;
 

@@ -21,7 +21,8 @@ use crate::segment::{IvfField, IvfGroupWriter, Page, Segment, SegmentWriter};
 pub const INDEXED_BYTES_PER_DOCUMENT_MAX: usize = 2 << 20;
 /// The overhead that each number, point, tag or string counts towards `INDEXED_BYTES_PER_DOCUMENT_MAX`, besides its length.
 const VALUE_OVERHEAD_BYTES: usize = 16;
-/// The longest text stored in a sort column, for a plain and for a SORTABLE field. SORTBY loads longer texts from their documents.
+/// The maximum length of a text that a segment stores for sorting: first for an ordinary field, then for a SORTABLE field. SORTBY reads
+/// longer texts from the documents themselves.
 const SORT_VALUE_BYTES_MAX: [usize; 2] = [64, 512];
 
 /// Makes one segment, in memory.
@@ -32,11 +33,13 @@ pub struct SegmentBuilder<'a> {
     terms: TermTable<'a>,
     /// The postings of each full-text term, by its id in `terms`.
     words: Vec<PostingBlock>,
-    /// The postings of all other terms (tags, numbers, points, markers), as `(term, row)`.
+    /// The postings of the terms that are not full-text words, as `(term, row)`. These terms are tags, numbers, geo points, and markers
+    /// such as "failed to index".
     other_postings: Vec<(Term, u32)>,
-    /// The column values of the row being built, by table number.
+    /// The values that the current document adds to the segment's columnar tables, indexed by table number.
     row_values: Vec<Vec<u8>>,
-    /// One writer of IVF lists for each HNSW or SVS-VAMANA field.
+    /// Builds the IVF (inverted file) vector indexes. Each field declared as HNSW or SVS-VAMANA gets such an index, and has one writer
+    /// here.
     groups: Vec<IvfGroupWriter>,
     writer: SegmentWriter,
     rows: u32,
@@ -66,8 +69,8 @@ impl<'a> SegmentBuilder<'a> {
         })
     }
 
-    /// The indexed size of a document in bytes. A builder's memory is at most a small multiple of the sum over its documents. Many fields may index
-    /// one value, so the result can far exceed the document's size.
+    /// Returns the total size of a document's indexed values; indexing the document takes at most a small multiple of this in memory. The
+    /// result can far exceed the document's size, because many fields may index the same value.
     pub fn document_indexed_bytes(index: &IndexDefinition, document: Document<'_>, budget: &dyn Budget) -> usize {
         let scope = ScopedBudget::new(budget);
         if let Ok(IndexingOutcome::Indexed(field_values)) = FieldValues::extract_within_limits(index, document, &scope)
@@ -88,7 +91,7 @@ impl<'a> SegmentBuilder<'a> {
     pub fn add(&mut self, document: Document<'_>, deadline_ms: Option<u64>) -> Result<(), Error> {
         let scope = ScopedBudget::new(self.budget);
         match FieldValues::extract_within_limits(self.index, document, &scope)? {
-            // A document that FILTER rejects still needs a row if it has an expiry time: FILTER may accept it once a hash field expires.
+            // Skip a document that FILTER rejects, unless it has an expiry time: FILTER may accept it after one of its hash fields expires.
             IndexingOutcome::Filtered if deadline_ms.is_none() => return Ok(()),
             IndexingOutcome::Filtered => self.add_marker_term(TermKind::Excluded, 0),
             IndexingOutcome::Failed { field, .. } => {
@@ -198,8 +201,8 @@ impl<'a> SegmentBuilder<'a> {
         })
     }
 
-    /// Completes the segment, and appends its pages to `written`. Returns `None` if no document was added. `step_bytes`
-    /// is the size of one indexing batch; a field whose quantized vectors are far smaller than that gets no IVF lists.
+    /// Completes the segment and appends its pages to `written`, or returns `None` if no document was added. `step_bytes` is how many bytes
+    /// of documents are indexed at a time. A vector field gets no IVF index if its quantized vectors total far less than `step_bytes`.
     pub fn finish(mut self, step_bytes: usize, written: &mut Vec<Page>) -> Option<Segment> {
         self.other_postings.sort_unstable_by(|a, b| (&a.0[..], a.1).cmp(&(&b.0[..], b.1)));
         self.other_postings.dedup();

@@ -49,8 +49,8 @@ impl MemoryDocuments {
         self.values.remove(key);
     }
 
-    /// Returns a copy of this collection with one more segment, which indexes each unindexed document for whose key `takes` returns true.
-    /// The caller must not change these documents afterwards, or use the copy with another index.
+    /// Returns a copy of this collection with one more index segment. `takes` selects, by key, which of the unindexed documents go into
+    /// that segment. The caller must not change those documents afterwards, or use the copy with another index.
     #[must_use]
     pub fn with_segment(&self, index: &IndexDefinition, mut takes: impl FnMut(&[u8]) -> bool) -> MemoryDocuments {
         let (documents, mut result) =

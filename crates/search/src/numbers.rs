@@ -1,4 +1,4 @@
-//! Numbers as Redis's search reads and prints them.
+//! Parses and formats numbers in the same way as Redis's search commands.
 
 /// The maximum length of a number's text, which bounds parsing time. No double needs more digits.
 const NUMBER_TEXT_BYTES_MAX: usize = 1100;

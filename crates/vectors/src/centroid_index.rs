@@ -1,5 +1,5 @@
-//! The coarse quantizer: a 1-bit index of the centroids, stored as one IVF list around their mean. With it, a scan need
-//! not compare its query with the 8-bit code of every centroid.
+//! The coarse quantizer finds the centroids near a query without comparing the query with every 8-bit centroid. It stores the centroids at
+//! 1 bit per element, as a single IVF list centred on their mean.
 //!
 //! ```text
 //!  index = 8-bit code of the mean | IVF list      one entry per centroid, in order, to estimate the probe order
@@ -15,14 +15,15 @@ use crate::list::{BLOCK_ENTRIES, ListWriter, add_distance_bias, block_bytes};
 use crate::metric::Metric;
 use crate::scan::{IvfScan, ListId, PREFETCH_BLOCKS, radius_penalty};
 
-/// The minimum number of unread IVF lists from which a scan chooses its next list. The minimum grows by one for every three lists that the
-/// scan has read.
+/// A vector search picks its next IVF list from at least this many unread candidates. The number grows by one for every three lists that
+/// the search has read.
 const LOOKAHEAD_CENTROIDS_MIN: usize = 32;
-/// The approximate minimum number of centroids that the coarse quantizer passes to a scan in one batch. The batch size rises to a quarter
-/// of all centroids passed so far, once that is larger.
+/// The coarse quantizer hands a vector search about this many more centroids at a time, or a quarter of the number handed over so far if
+/// that is larger.
 const BATCH_CENTROIDS_MIN: usize = 80;
 
-/// Builds the 1-bit index over `centroids`, which holds their concatenated 8-bit codes.
+/// Builds an index that quickly finds the centroids near a query, using 1 bit per element. `centroids` holds the 8-bit quantized centroids,
+/// concatenated.
 pub fn build_centroid_index(centroids: &[u8], dimensions: usize, metric: Metric) -> Vec<u8> {
     let centroids = Vec::from_iter(centroids.chunks_exact(code_bytes(dimensions)));
     let Some(all) = build_cluster(&centroids, Vec::from_iter(0..centroids.len() as u32)) else { return Vec::new() };
@@ -34,28 +35,30 @@ pub fn build_centroid_index(centroids: &[u8], dimensions: usize, metric: Metric)
     [all.centroid, list].concat()
 }
 
-/// Feeds centroids to an [`IvfScan`] on demand, roughly in the order of their 1-bit distance estimates.
+/// Supplies an [`IvfScan`] with centroids as it needs them, roughly nearest first. It estimates their distances from copies quantized to 1
+/// bit per element.
 ///
 /// Sorting all estimates would take longer than computing them. So each batch is the centroids below a threshold taken from a sample.
 #[derive(Debug, Default)]
 pub struct CoarseQuantizer<'a> {
-    /// The concatenated centroid codes of each IVF index, by `ListId::source`.
+    /// The 8-bit quantized centroids of each IVF index being searched, concatenated. `ListId::source` is an index into this vector.
     sources: Vec<&'a [u8]>,
     blocks: Vec<CentroidBlockEstimates>,
-    /// A sample of distance estimates, the first from each block, used to choose the threshold for the next batch of centroids. Estimates
-    /// at or below the previous threshold have been removed.
+    /// The estimated distance of one centroid in every 16. This sample sets the distance threshold for the centroids that the search gets
+    /// next. It holds only estimates above the previous threshold.
     sample: Vec<f32>,
     waiting: usize,
     given: usize,
     used: usize,
 }
 
-/// The 1-bit estimates for one block of 16 centroids. Lists with lower `ranks` are probed first.
+/// Rough distances from the query to 16 centroids, estimated from 1 bit per element. The search reads the IVF lists of centroids with lower
+/// `ranks` first.
 #[derive(Debug)]
 struct CentroidBlockEstimates {
     ranks: [f32; BLOCK_ENTRIES],
     first: ListId,
-    /// A bit mask of the block's centroids that have not been passed to the scan yet.
+    /// A bit is set for each of the 16 centroids that the `IvfScan` has not received yet.
     waiting: u64,
 }
 
@@ -84,7 +87,8 @@ impl<'a> CoarseQuantizer<'a> {
         scan.add_to_list_count(count);
     }
 
-    /// Gives the scan more centroids if needed, and returns the next IVF list to read. `None` once the scan is finished.
+    /// Returns the next IVF list that `scan` should read, or `None` once the search is finished. First supplies `scan` with more centroids
+    /// if it has too few to choose from.
     pub fn next_list(&mut self, scan: &mut IvfScan) -> Option<ListId> {
         while self.waiting > 0
             && self.given < self.used + LOOKAHEAD_CENTROIDS_MIN + self.used / 3

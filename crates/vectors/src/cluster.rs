@@ -8,9 +8,9 @@ use fearless_simd::{Level, Simd, dispatch};
 use crate::codes::{Code, WideCode};
 use crate::metric::Metric;
 
-/// The maximum number of clusters that one split produces.
+/// The maximum number of subclusters into which hierarchical k-means splits one cluster.
 const CLUSTERS_PER_SPLIT_MAX: usize = 24;
-/// The k-means iterations of one split. They run on a sample of `TRAINING_CODES_PER_CENTROID` codes per centroid.
+/// The number of k-means iterations used to split one cluster. They run on a sample of `TRAINING_CODES_PER_CENTROID` vectors per centroid.
 const TRAINING_ROUNDS: usize = 4;
 const TRAINING_CODES_PER_CENTROID: usize = 32;
 /// The maximum depth of recursive k-means splitting. Vectors that still share an oversized cluster at this depth are nearly identical, so
@@ -33,7 +33,8 @@ pub struct Cluster {
     pub members: Vec<u32>,
 }
 
-/// Groups codes into clusters of about `size` members, deterministically. All codes must have the same length and a finite error.
+/// Deterministically groups 8-bit quantized vectors into clusters of about `size` members. All vectors must have the same length and a
+/// finite quantization error.
 ///
 /// The running time has a term quadratic in the number of clusters, which should stay within a few thousand.
 pub fn cluster_codes(codes: &[&[u8]], size: usize) -> Vec<Cluster> {
@@ -132,7 +133,7 @@ fn reassign_to_neighbours(codes: &[&[u8]], clusters: &[Cluster]) -> Vec<Cluster>
         centroid.decode_from(&cluster.centroid);
         let mut around = Vec::from_iter(clusters.iter().enumerate().map(|(at, other)| {
             let distance = dispatch!(Level::new(), simd => centroid.squared_distance(simd, Code::new(&other.centroid)));
-            // The cluster's own centroid sorts first, so that ties do not move codes. Non-negative floats sort as their bits do.
+            // Sort this cluster first, so that a vector stays in it on a tie. A non-negative float's bits sort in numeric order.
             (if at == own { 0 } else { distance.abs().to_bits() + 1 }, at)
         }));
         if around.len() > REASSIGNMENT_NEIGHBOURS {

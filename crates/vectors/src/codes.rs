@@ -22,7 +22,7 @@ const HEADER_BYTES: usize = 12;
 /// With a norm outside this range, computing an exact distance may overflow or underflow. A non-zero vector with such a norm gets a code with an
 /// infinite error.
 const QUANTIZABLE_NORM_RANGE: RangeInclusive<f64> = 1e-12..=1e15;
-/// An upper bound on the total underflow error of one sum.
+/// An upper bound on the error that floating-point underflow adds when summing over a vector's elements.
 const SUM_UNDERFLOW_ERROR_MAX: f64 = 1e-36;
 /// Adding this constant rounds a small float to an integer, held in the low mantissa bits. Unlike a cast, the addition vectorizes.
 const FLOAT_TO_INT_ROUNDING_BIAS: f64 = (3u64 << 51) as f64;
@@ -85,7 +85,7 @@ impl Code<'_> {
     }
 }
 
-/// A quantized vector with 16-bit elements: the query side of dot products with stored 8-bit codes.
+/// A vector quantized to 16 bits per element. Queries use this form to compute dot products with the stored 8-bit vectors.
 #[derive(Debug, Default)]
 pub(crate) struct WideCode {
     pub(crate) step: f64,
@@ -127,7 +127,7 @@ impl WideCode {
         WideCode { step, norm: squares.sqrt() * step, error: errors.sqrt(), elements }
     }
 
-    /// Overwrites `self` with a stored code, reusing the allocation.
+    /// Decodes a stored 8-bit quantized vector into `self`, reusing the allocation.
     #[inline(always)]
     pub(crate) fn decode_from(&mut self, stored: &[u8]) {
         let Code { step, norm, error, elements: narrow } = Code::new(stored);
@@ -139,7 +139,7 @@ impl WideCode {
         *self = WideCode { step, norm, error, elements };
     }
 
-    /// Appends the stored form to `out`. The elements must fit in 8 bits.
+    /// Appends this vector to `out` in its 8-bit storage format. Every element must fit in 8 bits.
     pub(crate) fn encode_into(&self, out: &mut Vec<u8>) {
         out.extend([self.step, self.norm, self.error].into_iter().flat_map(|number| (number as f32).to_le_bytes()));
         out.extend(self.elements.iter().map(|&element| element as u8));
@@ -162,8 +162,8 @@ pub struct DistanceEstimator {
     pub(crate) metric: Metric,
     /// The query vector, quantized as finely as possible without overflowing a 32-bit dot product.
     pub(crate) query: WideCode,
-    /// The margin that distance bounds leave for floating-point rounding. It is an upper bound on the relative error of computing an exact
-    /// distance or an 8-bit code.
+    /// The relative margin by which distance bounds are widened to allow for floating-point rounding, both in computing an exact distance
+    /// and in quantizing a vector.
     slack: f64,
     level: Level,
 }
@@ -176,17 +176,18 @@ impl DistanceEstimator {
         DistanceEstimator { metric, query: WideCode::quantize(numbers, metric, steps_max), slack, level: Level::new() }
     }
 
-    /// The cost of comparing one code, roughly in nanoseconds.
+    /// Estimates the CPU time of comparing the query with one quantized vector, in nanoseconds.
     pub fn cost_per_code(&self) -> usize {
         15 + self.query.elements.len() / 16
     }
 
-    /// Whether codes can bound the distances to this query. False for a zero vector under COSINE, for example.
+    /// Whether distances from this query can be bounded using quantized vectors. They cannot for a zero query under COSINE, for example.
     pub fn can_bound_distances(&self) -> bool {
         self.query.error.is_finite()
     }
 
-    /// Bounds on the query's distance to the nearest of the concatenated `codes`. `None` if `codes` is empty.
+    /// Returns bounds on the distance from the query to the nearest vector in `codes`, which holds concatenated 8-bit quantized vectors.
+    /// Returns `None` if `codes` is empty.
     pub fn nearest_distance_bounds(&self, mut codes: &[u8]) -> Option<DistanceBounds> {
         let each = std::iter::from_fn(|| codes.split_off(..code_bytes(self.query.elements.len())));
         each.map(|code| dispatch!(self.level, simd => self.code_distance_bounds(simd, Code::new(code))))

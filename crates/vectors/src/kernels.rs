@@ -1,4 +1,5 @@
-//! The inner loops. Each is inlined into a `dispatch!`, which compiles it for SSE, AVX2 and AVX-512, or for NEON.
+//! The SIMD kernels of vector search. Callers inline each kernel into the `dispatch!` macro, which compiles it for SSE, AVX2 and AVX-512,
+//! or for NEON.
 //!
 //! The kernels use plain `for` loops. An iterator adapter such as `fold` may not be inlined, and would then be compiled
 //! without the wider SIMD instructions.
@@ -49,7 +50,7 @@ where
         }
     }
     let rest = left_rest.iter().zip(right_rest).map(|(&left, &right)| term(left, right));
-    // Without `black_box`, the compiler lays out the lanes for this final sum instead of for the loop.
+    // `black_box` stops the compiler from optimizing the SIMD layout for this sum at the loop's expense.
     std::hint::black_box(lanes).into_iter().chain(rest).fold(T::default(), T::add)
 }
 
@@ -109,7 +110,8 @@ pub(crate) fn apply_random_rotation<S: Simd>(simd: S, vector: &mut Vec<f32>, scr
     }
 }
 
-/// Fast scan of 16 entries at once: looks up each nibble of an entry in its table, and returns one sum per entry.
+/// Computes the query's quantized dot products with 16 one-bit vectors in parallel. For each vector, it sums one table lookup per four
+/// bits.
 ///
 /// Each 16 bytes of `bits` hold one byte of each entry. At the same offset, a pair of `tables` holds the 16 values for that byte's low and high
 /// nibble. See André, Kermarrec and Le Scouarnec, "Cache locality is not enough", VLDB 2015.
@@ -119,7 +121,7 @@ pub(crate) fn fast_scan<S: Simd>(simd: S, tables: &[[[u8; 64]; 2]], bits: &[[u8;
     const CHUNKS_PER_U16_SUM_MAX: usize = u16::MAX as usize / (8 * LOOKUP_TABLE_VALUE_MAX as usize);
     let mut sums = u32x16::splat(simd, 0);
     for (tables, bits) in tables.chunks(CHUNKS_PER_U16_SUM_MAX).zip(bits.chunks(CHUNKS_PER_U16_SUM_MAX)) {
-        // Each 16-bit lane of `both` sums two adjacent entries. Subtracting the odd entry's share later leaves the even entry's sum.
+        // Each 16-bit lane of `both` accumulates `even + (odd << 8)` for two adjacent vectors. Subtracting `odd << 8` recovers `even`.
         let (mut both, mut odd) = (u16x32::splat(simd, 0), u16x32::splat(simd, 0));
         for ([low, high], bits) in tables.iter().zip(bits) {
             let bits = u8x64::load_array_ref(simd, bits);

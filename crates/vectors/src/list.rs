@@ -84,7 +84,7 @@ pub struct ListWriter {
 }
 
 impl ListWriter {
-    /// Creates a writer for the centroid `centroid`, which may be any code with a finite error.
+    /// Creates a writer for the IVF list around `centroid`, which may be any 8-bit quantized vector with a finite quantization error.
     pub fn new(centroid: &[u8], metric: Metric) -> ListWriter {
         let (centroid, mut scratch) = (Code::new(centroid), Vec::new());
         let [negated_centroid, mut rotated_centroid] = [-1.0, 1.0].map(|multiple| {
@@ -96,8 +96,8 @@ impl ListWriter {
         ListWriter { metric, negated_centroid, rotated_centroid, residual: Vec::new(), scratch }
     }
 
-    /// Quantizes an 8-bit code to 1 bit per element, and appends the resulting entry to `list`. The caller may pass only the last blocks of
-    /// an IVF list as `list`. `id` must be less than `u32::MAX`.
+    /// Reduces an 8-bit quantized vector to 1 bit per element, and appends it to an IVF list. `list` need not be the whole list: its last
+    /// blocks are enough. `id` must be less than `u32::MAX`.
     pub fn push(&mut self, id: u32, code: &[u8], list: &mut Vec<u8>) {
         let bytes = block_bytes(self.rotated_centroid.len());
         let last = list.rchunks_exact(bytes).next();
@@ -139,7 +139,8 @@ impl ListWriter {
     }
 }
 
-/// The distance estimates for the 16 entries of a block. An unused entry's offset and factor are NaN.
+/// The estimated distances from the query to the 16 vectors in one block of an IVF list. For an empty slot, `offsets` and `factors` hold
+/// NaN.
 pub(crate) struct BlockEstimates<S: Simd> {
     /// The query's estimated distance to each entry, minus the query's distance to the list's centroid.
     pub(crate) offsets: f32x16<S>,
@@ -157,7 +158,7 @@ pub(crate) struct LookupTables {
 }
 
 impl LookupTables {
-    /// The table value that represents a dot product of 0.
+    /// The lookup tables store signed dot products as unsigned bytes, in which this value stands for 0.
     const ZERO_POINT: f32 = (LOOKUP_TABLE_VALUE_MAX / 2) as f32;
 
     #[inline(always)]
@@ -190,7 +191,7 @@ impl LookupTables {
         (ONE_BIT_ERROR_VARIANCE * squares + self.quantization_variance()).sqrt()
     }
 
-    /// The variance that quantizing the tables adds to a dot product.
+    /// Returns the error variance that a dot product gains because the lookup table values are rounded to 7 bits.
     fn quantization_variance(&self) -> f32 {
         self.step * self.step / 12.0 * (8 * self.values.len()) as f32
     }
@@ -217,7 +218,7 @@ impl LookupTables {
         )
     }
 
-    /// The sum of table values that represents a dot product of 0.
+    /// Returns what a vector's table lookups add up to when its dot product with the query is 0.
     #[inline(always)]
     fn zero_point_sum(&self) -> f32 {
         LookupTables::ZERO_POINT * (8 * self.values.len()) as f32

@@ -22,12 +22,13 @@ const SECOND_BIT_WEIGHT: f32 = 0.5;
 /// The error variance of a 2-bit distance estimate when the query has length 1 and the entry's scale coefficient (`factor`) is 1.
 const TWO_BIT_ERROR_VARIANCE: f32 = 0.106;
 
-/// The size in bytes of one vector's second quantization bits, including their header.
+/// Returns the extra bytes that one vector needs to be stored at 2 bits per element instead of 1, including a header.
 pub const fn refinement_bytes(dimensions: usize) -> usize {
     HEADER_BYTES + dimensions.next_multiple_of(DIMENSION_ALIGNMENT) / 8
 }
 
-/// A borrowed view of one vector's second quantization bits, with the coefficients of its 2-bit distance estimate.
+/// The extra data that refines one vector's quantization from 1 to 2 bits per element: the additional bits, and the coefficients for
+/// estimating distances with them.
 pub(crate) struct Refinement<'a> {
     base: f32,
     factor: f32,
@@ -63,15 +64,16 @@ impl Refinement<'_> {
         out[start..][..HEADER_BYTES].copy_from_slice(head.map(f32::to_le_bytes).as_flattened());
     }
 
-    /// Decodes record number `entry` from the second quantization bits of an IVF list. `None` if `entry` is out of range.
+    /// Decodes the extra bit per element that `refinements` stores for vector number `entry` of an IVF list. Returns `None` if `entry` is
+    /// out of range.
     pub(crate) fn decode_entry(refinements: &[u8], dimensions: usize, entry: usize) -> Option<Refinement<'_>> {
         let (head, signs) = refinements.chunks_exact(refinement_bytes(dimensions)).nth(entry)?.split_at(HEADER_BYTES);
         let [base, factor] = [0, 1].map(|at| f32::from_le_bytes(head.as_chunks().0[at]));
         Some(Refinement { base, factor, signs })
     }
 
-    /// Estimates the query's distance to this vector, minus the query's distance to the centroid. `first` and `second` are the query's dot
-    /// products with the vector's first and second quantization bits, read as ±1.
+    /// Estimates how much farther the query is from this vector than from its centroid. Each element is quantized to two bits, read as ±1:
+    /// `first` is the query's dot product with all first bits, and `second` with all second bits.
     pub(crate) fn distance_offset(&self, first: f32, second: f32) -> f32 {
         self.base - self.factor * (first + SECOND_BIT_WEIGHT * second)
     }

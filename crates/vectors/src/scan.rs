@@ -21,13 +21,13 @@ use crate::top_k::{SortableF32, TopK};
 /// A scan tracks at least this many nearest entries, even if the query asks for fewer. Early stopping watches that set for improvements,
 /// and a smaller set would change too rarely.
 const TOP_K_MIN: usize = 10;
-/// The lower bound on the number of IVF lists that the early-stopping rule assumes. A scan stops early only after it has read at least
-/// `effort * sqrt(max(lists, EARLY_STOP_LIST_COUNT_MIN))` blocks without improving its results.
+/// Keeps a search of a small index from stopping too early. A search stops early only after reading at least `effort * sqrt(lists)` blocks
+/// without finding a nearer vector, where `lists` is the number of IVF lists but no less than this value.
 const EARLY_STOP_LIST_COUNT_MIN: usize = 64;
-/// Delays early stopping for a scan that kept finding better results. For each block read up to its last top-k improvement, the scan must
-/// read `EARLY_STOP_PATIENCE_GROWTH * sqrt(effort)` more blocks without improvement before it stops.
+/// The longer a vector search kept finding nearer vectors, the longer it continues before giving up. Each block read before the last such
+/// find adds this value times `sqrt(effort)` further blocks.
 const EARLY_STOP_PATIENCE_GROWTH: f32 = 0.15;
-/// One entry every N blocks is sampled to estimate the filter's selectivity.
+/// To estimate what fraction of vectors pass the query's filter, a search tests one vector per this many blocks.
 const FILTER_SAMPLE_INTERVAL_BLOCKS: usize = 4;
 /// Lists are probed in order of centroid distance plus this fraction of the cluster's squared radius, since a wide
 /// cluster's members are farther away than its centroid. The value was tuned on text and image embeddings.
@@ -38,7 +38,8 @@ const INNER_PRODUCT_RADIUS_BONUS: f64 = 0.35;
 /// Converts the `epsilon` of a range search to the equivalent `effort` of a KNN search.
 const KNN_EFFORT_PER_RANGE_EPSILON: f64 = 3000.0;
 const SEARCH_EFFORT_MAX: f32 = 1e9;
-/// The prefetch distances, in blocks and in centroids. A large index does not fit in the CPU cache.
+/// How many blocks ahead a search prefetches, since a large index does not fit in the CPU cache. The next constant does the same for
+/// centroids.
 pub(crate) const PREFETCH_BLOCKS: usize = 3;
 const PREFETCH_CENTROIDS: usize = 6;
 
@@ -75,13 +76,13 @@ pub struct ListId {
 pub struct Candidate {
     /// The IVF index that holds the vector; see [`ListId::source`].
     pub source: u32,
-    /// The id that the entry was written with.
+    /// The id that the caller gave the vector when adding it to its IVF list.
     pub id: u32,
     /// A probabilistic lower bound: the exact distance is rarely less.
     pub low: f32,
 }
 
-/// A candidate, with the data needed to refine its estimate.
+/// A possible search result, with the data needed to re-estimate its distance from 2 bits per element instead of 1.
 #[derive(Clone, Copy, Debug)]
 struct RefinableCandidate {
     candidate: Candidate,
@@ -102,7 +103,8 @@ struct Centroid {
     error: f32,
 }
 
-/// The query-independent penalty for a cluster's width, added to its centroid's distance to rank its list.
+/// Returns the amount that a search adds to a centroid's distance so that it probes wide clusters later. The amount does not depend on the
+/// query.
 #[inline(always)]
 pub(crate) fn radius_penalty(centroid: Code<'_>, metric: Metric) -> f64 {
     let spread = CLUSTER_RADIUS_PENALTY * centroid.error * centroid.error;
@@ -124,10 +126,11 @@ fn confidence_margin_std_devs(effort: f32) -> f32 {
 struct EarlyStopping {
     effort: f32,
     lists: usize,
-    /// The number of blocks read. `last_improved_at` is its value at the last improvement.
+    /// The number of IVF list blocks that the search has read. `last_improved_at` holds this count as of the last time the results
+    /// improved.
     blocks: usize,
     last_improved_at: usize,
-    /// An estimate of how many blocks' worth of entries have passed the filter since the results last improved.
+    /// The estimated number of vectors that have passed the query's filter since the results last improved, in blocks of 16.
     admitted_blocks: usize,
 }
 
@@ -135,27 +138,30 @@ impl EarlyStopping {
     fn should_stop(&self) -> bool {
         let stalled = (self.blocks - self.last_improved_at) as f32;
         let least = self.effort * (self.lists.max(EARLY_STOP_LIST_COUNT_MIN) as f32).sqrt();
-        // A filter's matches may all be in unprobed lists. So the second condition uses the geometric mean of the blocks read and the
-        // blocks that passed the filter.
+        // With a selective filter, the matches may all be in unread lists. So the second condition delays stopping if few vectors have
+        // passed the filter.
         stalled >= least + EARLY_STOP_PATIENCE_GROWTH * self.effort.sqrt() * self.last_improved_at as f32
             && (stalled * self.admitted_blocks as f32).sqrt() >= least
     }
 }
 
-/// One approximate search over IVF lists. See the example of the [crate].
+/// The state of one approximate nearest-neighbour search, which reads the IVF lists nearest to the query first. The [crate] documentation
+/// has an example.
 #[derive(Debug)]
 pub struct IvfScan {
     estimator: DistanceEstimator,
     pub(crate) tables: LookupTables,
     centroids: Vec<Centroid>,
-    /// A min-heap of the unread lists: the rank in the high 32 bits, and the index in `centroids` in the low 32 bits.
+    /// A min-heap of the IVF lists not read yet, most promising first. Each value packs the centroid's adjusted distance into the high 32
+    /// bits, and its index in `centroids` into the low 32 bits.
     unread: BinaryHeap<Reverse<u64>>,
     /// The index in `centroids` of the list being read.
     current: u32,
     stopping: EarlyStopping,
-    /// An entry is a candidate if its estimate exceeds the pruning threshold by at most this many standard deviations.
+    /// The allowance for error in distance estimates. A vector remains a candidate if its estimated distance exceeds the cutoff for results
+    /// by at most this many standard deviations.
     deviations: f32,
-    /// The pruning threshold for [`SearchGoal::Within`].
+    /// The maximum distance of a result in a range search ([`SearchGoal::Within`]).
     radius: Option<f32>,
     /// The k smallest distance estimates, each increased by its quantization error and half a standard deviation. The largest of these
     /// values is the pruning threshold for [`SearchGoal::Nearest`].
@@ -211,7 +217,8 @@ impl IvfScan {
             + self.best.heap_bytes()
     }
 
-    /// Adds one list for each centroid code in `centroids`. More may be added while the scan runs.
+    /// Adds the IVF lists of these 8-bit quantized centroids to the lists that the search may read. The caller may add more during the
+    /// search.
     pub fn add_centroids(&mut self, source: u32, centroids: &[u8]) {
         let codes = centroids.chunks_exact(code_bytes(self.dimensions()));
         self.add_to_list_count(codes.len());
@@ -238,7 +245,8 @@ impl IvfScan {
         self.unread.extend(added);
     }
 
-    /// The query's distance to a centroid, and the rank of the centroid's list. Lists with lower ranks are read first.
+    /// Returns the query's distance to a centroid, and that distance adjusted for the cluster's radius. The search reads IVF lists in order
+    /// of the adjusted distance.
     #[inline(always)]
     pub(crate) fn distance_and_rank<S: Simd>(&self, simd: S, centroid: Code<'_>) -> (f32, f32) {
         let DistanceEstimator { metric, query, .. } = &self.estimator;
@@ -253,7 +261,8 @@ impl IvfScan {
         (distance as f32, (distance + penalty) as f32)
     }
 
-    /// Whether the scan can stop: it has enough entries, and has found no better one for long enough.
+    /// Whether the search can skip the remaining IVF lists, because its results have stopped improving. A KNN search must also have found
+    /// enough vectors.
     pub fn can_stop_early(&self) -> bool {
         (self.radius.is_some() || self.best.is_full()) && self.stopping.should_stop()
     }
@@ -267,7 +276,8 @@ impl IvfScan {
         Some(self.centroids[self.current as usize].list)
     }
 
-    /// Peeks at the list that `next_list` will return, unless the scan ends or gets a better centroid first.
+    /// Returns the IVF list that is next in line, without removing it. `next_list` may return something else if the search stops early or a
+    /// nearer centroid is added first.
     pub fn peek_list(&self) -> Option<ListId> {
         self.unread.peek().map(|rank| self.centroids[rank.0 as u32 as usize].list)
     }
@@ -321,14 +331,14 @@ impl IvfScan {
         }
     }
 
-    /// Returns two values for bounding the error of a list's distance estimates. The first is the `squares` argument of
-    /// [`LookupTables::estimate_error_std_dev`], and the second is the extra error from building 1-bit codes out of 8-bit codes instead of
-    /// exact vectors. That error matters only in a dense cluster, where the centroid's quantization step is a good stand-in for the
-    /// members' steps.
+    /// Returns two values that bound the error of an IVF list's distance estimates: the `squares` argument of
+    /// [`LookupTables::estimate_error_std_dev`], and the error from rounding the vectors to 8 bits before reducing them to 1 bit. The
+    /// rounding error is estimated from the centroid's quantization step. That suffices because the error matters only in dense clusters,
+    /// whose members have similar steps.
     fn distance_error_terms(&self, Centroid { distance, step, error: radius, .. }: Centroid) -> (f32, f32) {
         let DistanceEstimator { metric, query, .. } = &self.estimator;
         let root = (self.dimensions() as f32).sqrt();
-        // The norm of a code's quantization error, and the largest likely component of that error in one direction.
+        // Estimate a vector's 8-bit rounding error: its norm, and its largest likely component along one direction.
         let (error, directed) = (step * (0.3 * root + 0.5), 0.75 * step);
         let scale = match metric {
             Metric::L2 => 1.0,
@@ -363,9 +373,9 @@ impl IvfScan {
         )
     }
 
-    /// Returns the candidates sorted by their lower distance bound, `low`, after tightening the bounds with 2-bit estimates where
-    /// available, so that the caller has fewer to check. Use it only for [`SearchGoal::Nearest`], and only if each list was read in a
-    /// single call. [`IvfScan::widen_confidence_margin`] makes more entries get a 2-bit estimate, but does not loosen the resulting bounds.
+    /// Returns the candidates sorted by their lower distance bound, after using 2-bit estimates, where stored, to rule more of them out.
+    /// Use it only for [`SearchGoal::Nearest`], and only if each IVF list was read in a single call. With
+    /// [`IvfScan::widen_confidence_margin`], more vectors are re-estimated, but their new bounds are no looser.
     ///
     /// # Errors
     ///
@@ -397,7 +407,8 @@ impl IvfScan {
     }
 }
 
-/// Keeps the candidate with the smallest `low` for each `(source, id)`, and sorts by `low`.
+/// Sorts the candidates by their lower distance bound. If an id has several vectors in one IVF index, keeps only the one with the lowest
+/// bound.
 fn dedup_and_sort(mut candidates: Vec<Candidate>) -> Vec<Candidate> {
     candidates.sort_unstable_by_key(|candidate| (candidate.source, candidate.id, SortableF32::from_f32(candidate.low)));
     candidates.dedup_by_key(|candidate| (candidate.source, candidate.id));

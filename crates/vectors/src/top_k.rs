@@ -34,7 +34,8 @@ impl SortableF32 {
 pub(crate) struct TopK {
     estimates: BinaryHeap<SortableF32>,
     count: usize,
-    /// Every `(source, id)` that was ever added to the heap. An id with several vectors must count once.
+    /// The IVF index number and id of every vector ever added to the heap. This set keeps a document with several vectors from counting
+    /// more than once.
     counted: BTreeSet<(u32, u32)>,
 }
 
@@ -56,7 +57,8 @@ impl TopK {
         self.estimates.peek().filter(|_| self.is_full()).map_or(f32::INFINITY, |worst| worst.to_f32())
     }
 
-    /// Adds an estimate if it is below the threshold and its id is new. Returns whether it was added.
+    /// Adds a vector's estimated distance if it is among the k smallest so far and `(source, id)` was not added before. Returns whether the
+    /// distance was added.
     pub(crate) fn offer(&mut self, source: u32, id: u32, estimate: f32) -> bool {
         let is_better = estimate < self.kth_distance() && self.counted.insert((source, id));
         if is_better {

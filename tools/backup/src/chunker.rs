@@ -17,7 +17,8 @@ use crate::files::lock;
 use crate::manifest::encode_first_key;
 use crate::store::Store;
 
-/// The average size of a chunk: small enough that scattered changes do not touch all of them, large enough that there are not too many files.
+/// The target average size of a backup chunk. Larger chunks would rarely stay unchanged between backups under scattered writes, and smaller
+/// ones would make too many files.
 const AVERAGE_CHUNK_BYTES: u64 = 1 << 20;
 /// The chunker ends a chunk at this size even if it has found no content-defined boundary. This affects about one chunk in 3,000.
 const CHUNK_BYTES_MAX: usize = 8 << 20;
@@ -43,7 +44,7 @@ pub(crate) struct ChunkProgress {
 pub(crate) struct Chunker {
     range: RangeId,
     store: Arc<Store>,
-    /// Records that are not stored yet.
+    /// The encoded key-value records of the chunk that is being filled.
     records: Vec<u8>,
     progress: Arc<Mutex<ChunkProgress>>,
 }

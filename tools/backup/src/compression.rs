@@ -4,9 +4,9 @@ use std::io::{self, Read};
 
 /// Zstandard's default: higher levels cost much time and save little.
 const ZSTD_LEVEL: i32 = 3;
-/// Limits the decoder's window to 8 MiB. Data compressed at `LEVEL` needs 2 MiB.
+/// Limits the Zstandard decoder's window to 8 MiB. Data compressed at `ZSTD_LEVEL` needs 2 MiB.
 const WINDOW_LOG_MAX: u32 = 23;
-/// Maximum size of a chunk, or of the entries of a frame. No log entry is larger.
+/// The maximum uncompressed size of a backup chunk, or of the log entries that are compressed together. Any single log entry fits.
 pub(crate) const DECOMPRESSED_BYTES_MAX: u64 = 1 << 30;
 /// The maximum size of a stored file. It leaves room for `DECOMPRESSED_BYTES_MAX` of incompressible data, plus a few MiB of earlier log
 /// entries in the same file.

@@ -58,7 +58,7 @@ impl StorageBackend for Directory {
         let path = self.display_path(name);
         create_private_directory(path.parent().unwrap_or(&self.path))?;
         let mut beside = path.as_os_str().to_owned();
-        // Two backups may store the same chunk at the same time, also from different machines.
+        // Use a random name: another backup, even on another machine, may be writing the same chunk.
         beside.push(format!(".{:016x}{TEMP_SUFFIX}", random_id()));
         let beside = PathBuf::from(beside);
         let written = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&beside);
@@ -147,7 +147,7 @@ impl StorageBackend for Directory {
             OpenOptions::new().read(true).write(writes).create(writes).truncate(false).mode(0o600).open(&path)
         };
         let file = match open(true) {
-            // A backup can be restored from a disk that cannot be written.
+            // Open the lock file read-only, to allow restores from a read-only disk.
             Err(error) if purpose == AccessMode::Reads && error.kind() == ErrorKind::ReadOnlyFilesystem => open(false),
             opened => opened,
         };
@@ -174,7 +174,7 @@ fn remove_temp_files(directory: &Path) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// Only the owner may read a backup: it has all data, and the hashes of the users' passwords.
+/// Creates a directory that only its owner can access, because a backup contains all data and the users' password hashes.
 fn create_private_directory(path: &Path) -> Result<(), StoreError> {
     fs::DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(io_error_context("write", path))
 }

@@ -60,7 +60,7 @@ impl BackupDownload {
                 Reply::Error(text) => bail!("{}", String::from_utf8_lossy(&text)),
                 _ => bail!("the backup ended too early"),
             };
-            // The node reads the next chunk while this one is stored.
+            // Ask for the next chunk now, so the node reads it as this one is stored.
             client.queue_command(&next);
             client.send_queued()?;
             let added = install.add(&chunk);
@@ -103,7 +103,8 @@ impl BackupDownload {
     }
 }
 
-/// Returns the store's original error if the chunker has recorded one, and `error` otherwise.
+/// Returns the root cause of a failed download. That is the error from writing a chunk to the backup store if `progress` has one, and
+/// `error` otherwise.
 fn prefer_store_error(progress: &Mutex<ChunkProgress>, error: impl Into<anyhow::Error>) -> anyhow::Error {
     lock(progress).failure.take().map_or_else(|| error.into(), anyhow::Error::from)
 }

@@ -56,7 +56,7 @@ pub enum StoreError {
         /// The URL of the bucket.
         path: PathBuf,
     },
-    /// The archive of a single range has a gap between a backup and the file `path`.
+    /// In a single-range cluster's log archive, entries are missing between a backup and the archive file `path`.
     #[error("the archived log has a gap: it ends at entry {last}, and {path} begins behind entry {after}", path = .path.display())]
     NotArchived {
         /// The index of the last entry before the gap.
@@ -64,12 +64,12 @@ pub enum StoreError {
         /// The archive has every write that was acknowledged until this time, in milliseconds; 0 if nothing is
         /// archived.
         covered_ms: u64,
-        /// The index just before the file's first entry.
+        /// The log index just before the first entry of the file `path`.
         after: u64,
         /// The first file after the gap.
         path: PathBuf,
     },
-    /// The archive of several ranges has a gap between a backup and the file `path`.
+    /// In a multi-range cluster's log archive, entries are missing between a backup and the archive file `path`.
     #[error("the archived log has a gap: it ends at {} UTC, and {path} begins later", time(*.end_ms), path = .path.display())]
     Interrupted {
         /// The last time that can be restored, in milliseconds since the Unix epoch.
@@ -103,7 +103,7 @@ pub enum StoreError {
 }
 
 impl StoreError {
-    /// Whether a file exceeds the limit that it was read with.
+    /// Whether a read failed because the file is larger than the caller's size limit.
     pub(crate) fn is_too_large(&self) -> bool {
         matches!(self, StoreError::Io { error, .. } if error.kind() == io::ErrorKind::FileTooLarge)
     }

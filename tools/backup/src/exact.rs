@@ -25,29 +25,30 @@ use crate::manifest::Manifest;
 use crate::store::Store;
 use crate::transactions::TransactionResolution;
 
-/// The search for a complete restore point first looks this far past the target time, and then widens.
+/// A replay to an exact time must read on to a later restore point at which all ranges are consistent. The search for one first looks this
+/// far past the target time, and then further.
 const RESTORE_POINT_LOOK_AHEAD_MS: u64 = 1000;
 
 /// The writes of one log entry, divided into those before the replay's target timestamp and the rest. Only writes to user data and to the
-/// feature level (the data format version) are included.
+/// cluster's data format version are included.
 #[derive(Debug, Default)]
 pub struct WritesAroundCutoff {
-    /// The last timestamp of the entry.
+    /// The highest timestamp in the log entry.
     pub stamp: Stamp,
     /// The writes that belong to the state before the target timestamp.
     pub earlier: Vec<WriteOp>,
-    /// The entry's writes, if the entry's timestamp is at or after the target timestamp. They may include records of a transaction that is
-    /// older than the target, because a transaction can write records before it commits.
+    /// The log entry's writes, if its timestamp is at or after the replay's target. Some may belong to a transaction older than the target,
+    /// because a transaction can write records before it commits.
     pub later: Vec<WriteOp>,
 }
 
-/// Where a replay has ended.
+/// How far a replay of the log archive got, and what it left unresolved.
 #[derive(Debug)]
 pub struct ReplayEndPosition {
     /// The time until which the archive was read, in milliseconds since the Unix epoch.
     pub end_ms: u64,
-    /// The ranges whose archives end early, and the transactions that are still open at the end of the replay. This is set only if the
-    /// archive has no complete restore point after the target timestamp.
+    /// The ranges whose archived logs end early, and the transactions still open at the end of the replay. This is set only if the archive
+    /// has no restore point after the target timestamp at which all ranges are consistent.
     pub settlement: Option<TransactionResolution>,
 }
 
@@ -84,8 +85,8 @@ impl CutoffWriteSplitter {
         self.spans.get(&range).cloned().ok_or_else(|| format!("it has no range {range}"))
     }
 
-    /// Tracks the transaction records in `entry`. Returns the prepared writes that the entry commits and whose
-    /// timestamps are before `end`, oldest first.
+    /// Tracks the transactions that a log entry prepares or ends. Returns the writes of the transactions that it commits with a timestamp
+    /// before `self.end`, oldest first.
     fn track_transaction_commits(&mut self, entry: &Entry) -> Result<Vec<Part>, String> {
         let mut finished = Vec::new();
         for op in &entry.ops {
@@ -106,7 +107,7 @@ impl CutoffWriteSplitter {
     }
 }
 
-/// The operations that a prepared transaction applies to one range on commit. A FLUSHDB or FLUSHALL is clipped to the
+/// Returns the writes that a prepared transaction makes in one range when it commits. A FLUSHDB or FLUSHALL deletes only the keys in that
 /// range's span, `owned`.
 fn commit_ops_in_span(part: &Part, owned: &Range<Bytes>) -> Vec<WriteOp> {
     let write = |WireChange { key, record, .. }| match record {
@@ -162,8 +163,8 @@ impl Store {
         Ok(ReplayEndPosition { end_ms: route.end_ms().unwrap_or(0).max(backup.snapshot_time_ms()), settlement })
     }
 
-    /// Plans a replay to a complete restore point soon after `time_ms`; without such a point, as far as the archive
-    /// reaches.
+    /// Plans a replay of the log archive up to a restore point, soon after `time_ms`, at which all ranges are consistent. If there is no
+    /// such restore point, the plan goes as far as the archive has no gap.
     pub(crate) fn plan_replay_to_point_after(&self, backup: &Manifest, time_ms: u64) -> Result<ReplayPlan, StoreError> {
         let whole = self.plan_replay_until_gap(backup, u64::MAX)?;
         let Some(last_ms) = whole.last_complete_point_ms().filter(|ms| *ms > time_ms) else { return Ok(whole) };

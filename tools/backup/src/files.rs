@@ -15,7 +15,7 @@ use crate::error::StoreError;
 /// The access mode of a store, which decides the lock or lease that a process takes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AccessMode {
-    /// Reads backups.
+    /// The process only reads backups.
     Reads,
     /// The process adds backups. New backups reuse existing chunks, so no other process may remove chunks meanwhile.
     Adds,
@@ -82,7 +82,8 @@ pub(crate) trait StorageBackend: fmt::Debug + Send + Sync {
     /// identifies that error.
     fn read(&self, name: &str, bytes_max: u64) -> Result<Option<Vec<u8>>, StoreError>;
 
-    /// Whether a file exists, is not empty, and can be read. The answer may be as old as the last [`StorageBackend::sync`].
+    /// Whether a file exists, is not empty, and can be read. The result may be cached, and so may miss changes by other processes since the
+    /// last [`StorageBackend::sync`].
     fn has(&self, name: &str) -> Result<bool, StoreError>;
 
     /// Writes a file atomically. Failures may be reported by a later call, at the latest by [`StorageBackend::sync`].

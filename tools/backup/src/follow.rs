@@ -56,16 +56,17 @@ pub enum ArchiverOutcome {
         /// When the log was last polled, in milliseconds since the Unix epoch.
         covered_ms: u64,
     },
-    /// The archiver was stopped, and its last attempts failed.
+    /// The archiver was asked to stop, and failed to archive the latest writes before it stopped.
     Incomplete {
         /// The archive has every write that was acknowledged until this time, in milliseconds since the Unix epoch.
         covered_ms: u64,
     },
-    /// The cluster does not have the next entries any more: another backup is needed.
+    /// The cluster no longer has the log entries that the archive needs next. Archiving can continue only from a new backup.
     Lost,
-    /// A range went through disaster recovery, and may lack archived entries: another backup is needed.
+    /// A range went through disaster recovery, and may have discarded log entries that are already archived. Archiving can continue only
+    /// from a new backup.
     Diverged,
-    /// The cluster's only range was split: another backup is needed.
+    /// The cluster's only range was split, which ends a single-range archive. Archiving can continue only from a new backup.
     Sharded,
 }
 
@@ -79,7 +80,8 @@ struct UploadStalled;
 #[error("it belongs to another cluster")]
 struct WrongCluster;
 
-/// Archives the writes after a backup, until `should_stop` is set. Reports the archive's earlier `gaps` to the cluster.
+/// Continuously archives the writes made after `backup`, until `should_stop` is set. `gaps` lists the periods already missing from the
+/// archive, for the status reports to the cluster.
 ///
 /// While no node is reachable or the bucket fails, the archiver keeps retrying.
 ///
@@ -113,7 +115,7 @@ fn run_archiver_from_state(
     backup: &Manifest,
     mut control: ArchiverControl<'_>,
 ) -> anyhow::Result<ArchiverOutcome> {
-    // `lacking` lists the nodes whose logs lacked the next entries (`GONE`), with the archive's end at that time.
+    // `lacking` holds each node that no longer had the log entries to archive, with how far the archive then reached.
     let (mut stopped_at, mut lacking) = (None, BTreeSet::new());
     let followed = session.retry(Duration::MAX, |session| {
         // Upload the buffered entries before a retry: the failure may mean that the cluster is lost.
@@ -150,7 +152,7 @@ fn run_archiver_from_state(
     Ok(followed?.filter(|_| is_stored).unwrap_or(incomplete))
 }
 
-/// The archiver's write position, for a single range or for several.
+/// The state of the log archiver, which differs between single-range and multi-range clusters.
 enum ArchiverState {
     Range(SingleRangeArchiver),
     Ranges(Box<MultiRangeArchiverState>),
@@ -231,8 +233,7 @@ impl BackupSession<'_> {
         bytes_max: usize,
         control: &mut ArchiverControl<'_>,
     ) -> Result<(), UploadStalled> {
-        // To detect stalled uploads at shutdown, keep the backlog size, failure count and time as of the stop request or the last upload
-        // since.
+        // Detects stalled uploads at shutdown. It holds the backlog size, failure count and time at the stop request or latest upload.
         let mut before = (usize::MAX, 0, Instant::now());
         loop {
             let stored = archive.upload_status();

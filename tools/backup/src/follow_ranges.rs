@@ -33,7 +33,7 @@ pub(crate) struct MultiRangeArchiver {
     written_ms: u64,
     /// The last restore point that was written to the archive.
     last_point: RestorePoint,
-    /// The transactions since the last complete restore point.
+    /// Tracks the transactions in the log entries archived since the last restore point at which all ranges were consistent.
     transactions: TransactionTracker,
 }
 
@@ -47,7 +47,7 @@ pub(crate) struct LaggingRanges {
 }
 
 impl LaggingRanges {
-    /// Whether every range has a leader, so that a complete restore point can succeed.
+    /// Whether every range has a leader, which the cluster needs in order to give consistent log positions for all ranges.
     pub(crate) fn every_range_has_leader(&self) -> bool {
         self.leaderless.is_empty()
     }
@@ -66,8 +66,8 @@ impl LaggingRanges {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum LogReadLimit {
     All,
-    /// Read only until this range's log has yielded a record for each transaction that involves the range and is known to be committed.
-    /// Reading further could reveal more commits to look for in other ranges, so the round might never end.
+    /// Stop once this range's log has yielded a record for each of its transactions that is known to be committed. Reading further could
+    /// reveal more commits to look for in other ranges, so the archiver might never finish the restore point.
     Awaited,
 }
 
@@ -84,8 +84,8 @@ impl MultiRangeArchiver {
         }
     }
 
-    /// Creates an archiver that continues the existing archive of a backup. Its files begin at the last complete restore point, because
-    /// only there can a restore switch between the files of two archiver runs. It copies the entries after that restore point from the old
+    /// Creates an archiver that continues a backup's existing log archive. The new files begin at the last restore point at which all
+    /// ranges are consistent, because only there can a restore switch from the old files to the new. Later entries are copied from the old
     /// files, since the cluster may no longer have them.
     pub(crate) fn resume(
         store: &Store,
@@ -102,7 +102,7 @@ impl MultiRangeArchiver {
             logs.sequence.add_entry(at, payload)?;
             entry.map_or(Ok(()), |entry| logs.transactions.track_entry(at.0, &entry).map_err(anyhow::Error::msg))
         })?;
-        // Skip the ranges in which the backup is ahead of the archive.
+        // Take Raft terms from the archive, except where the backup is newer.
         logs.terms.extend(end.terms.iter().filter(|(range, _)| end.indexes.get(range) == logs.reached.get(range)));
         (logs.written_ms, logs.last_point) = (end.at_ms, end.clone());
         Ok(logs)
@@ -121,7 +121,7 @@ impl MultiRangeArchiver {
         })
     }
 
-    /// Archives all entries up to a complete restore point.
+    /// Archives each range's log up to its index in `point`, a restore point at which all ranges are consistent.
     ///
     /// Fetching entries also checks that a log has not diverged from the archive. A log that disaster recovery has
     /// truncated may have no new entries to fetch. So if `after_pause` is set, idle logs are checked explicitly.
@@ -155,8 +155,7 @@ impl MultiRangeArchiver {
         source: &mut dyn LogSource,
     ) -> anyhow::Result<Option<LaggingRanges>> {
         let mut lag = self.archive_each_range(source)?;
-        // A committed transaction involves an unknown range, which was split off after its parent was read. Read all
-        // logs again.
+        // A committed transaction may name a range that was split off after its parent's log was read. If so, read all logs again.
         if self.transactions.ranges_with_awaited_records().any(|range| !self.reached.contains_key(&range)) {
             lag = self.archive_each_range(source)?;
         }
@@ -208,8 +207,8 @@ impl MultiRangeArchiver {
         }
     }
 
-    /// Archives a range up to the index `goal`, and recursively each range that it absorbs. `waiting` holds the ranges on the recursion stack, to
-    /// detect cycles.
+    /// Archives a range's log up to the index `goal`, and recursively the log of each range that is merged into it. `waiting` holds the
+    /// ranges on the recursion stack, to detect cycles.
     fn archive_range_to(
         &mut self,
         (range, goal): (u64, u64),
@@ -258,14 +257,14 @@ impl MultiRangeArchiver {
         self.reached != self.last_point.indexes
     }
 
-    /// The lagging ranges of the last restore point, each with the time until which it is archived; none if the point
-    /// is complete.
+    /// Returns the ranges whose logs were not fully archived at the last restore point, each with the time up to which it is archived.
+    /// Returns `None` if that restore point is consistent across all ranges.
     pub(crate) fn lagging_range_times_ms(&self) -> Option<&BTreeMap<u64, u64>> {
         self.last_point.behind.as_ref()
     }
 
-    /// Whether `lag` names different lagging ranges than the last restore point did. Always true if the last restore point was a complete
-    /// one.
+    /// Whether the set of ranges whose logs are not fully archived has changed since the last restore point. Always true if that restore
+    /// point was consistent across all ranges.
     pub(crate) fn has_lag_changed(&self, lag: &LaggingRanges) -> bool {
         self.lagging_range_times_ms()
             .is_none_or(|behind| behind.keys().ne(self.reached.keys().filter(|range| lag.contains(**range))))
@@ -278,13 +277,13 @@ impl MultiRangeArchiver {
         self.write_restore_point(at_ms, None)
     }
 
-    /// Writes the current log positions to the archive as a partial restore point. For each range in `lag`, the restore point records the
-    /// earlier time up to which that range is archived.
+    /// Writes the current log positions to the archive as a partial restore point, at which the ranges may be inconsistent with each other.
+    /// For each range in `lag`, it records the earlier time up to which that range is archived.
     pub(crate) fn add_partial_restore_point(&mut self, at_ms: u64, lag: &LaggingRanges) -> anyhow::Result<()> {
         let end_ms = |range: &u64| match self.lagging_range_times_ms().and_then(|behind| behind.get(range)) {
             Some(end_ms) => *end_ms,
             None if self.last_point.indexes.contains_key(range) => self.last_point.at_ms,
-            // This new range may have split from a lagging one, so use the time of the last complete restore point.
+            // This new range's parent may lag, so use the last time up to which all ranges are archived.
             None => self.sequence.archive.all_ranges_appended_until_ms(),
         };
         let behind = self.reached.keys().filter(|range| lag.contains(**range)).map(|range| (*range, end_ms(range)));

@@ -10,21 +10,21 @@ use crate::point::RestorePoint;
 use crate::store::Store;
 use crate::timeline::Period;
 
-/// A period whose writes are not archived, so that neither a restore nor an undo can reach it.
+/// A period whose writes are missing from the log archive. The data cannot be restored or rolled back to a time within this period.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Gap {
     /// From the last restorable time before the gap to the first restorable time after it.
     pub period: Period,
-    /// The name of the backup that ends the gap.
+    /// The name of the first backup after the unarchived period.
     pub backup: String,
 }
 
 /// The gaps in the archive of one cluster.
 #[derive(Clone, Debug, Default)]
 pub struct Gaps {
-    /// When the store was read, in milliseconds since the Unix epoch.
+    /// When the backup store was checked for gaps, in milliseconds since the Unix epoch.
     pub checked_ms: u64,
-    /// Whether the store has an archive of the cluster at all. The times before its beginning do not count as gaps.
+    /// Whether the backup store has any log archive for the cluster. The time before archiving first began does not count as a gap.
     pub has_archive: bool,
     /// The gaps in the middle of the archive, oldest first. Archiving continued from a later backup, so these gaps will never be filled.
     pub permanent: Vec<Gap>,

@@ -20,7 +20,8 @@ use crate::connection::{RETRY_INTERVAL, has_error_code, parse_u64_array_reply, p
 pub(crate) const LOG_GONE_ERROR_CODE: &str = "GONE";
 /// The error code of a node whose log has diverged from the archive: the range has continued without an archived entry.
 pub(crate) const LOG_DIVERGED_ERROR_CODE: &str = "DIVERGED";
-/// The backward search for the last non-empty entry reads at most this many entries. Elections, for example, log empty entries.
+/// How many log entries the archiver reads backward to find a non-empty one that it can compare with the archive. Elections, for example,
+/// log empty entries.
 const EMPTY_ENTRY_LOOKBACK_MAX: u64 = 64;
 
 /// The error when no reachable node has applied the requested entries yet.
@@ -62,7 +63,7 @@ pub(crate) struct NodeLogSource<'a> {
     pub(crate) saved: &'a dyn Fn(ArchivedLogEnd) -> Option<(ArchivedLogEnd, Bytes)>,
     /// How long to wait for entries that no node has applied yet.
     pub(crate) timeout: Duration,
-    /// Waits until the archive's upload backlog has room.
+    /// Blocks until the data that awaits upload is within its size limit, so that more log entries may be fetched.
     pub(crate) make_room: &'a mut dyn FnMut(&ArchiveWriter) -> anyhow::Result<()>,
 }
 
@@ -70,7 +71,7 @@ impl LogSource for NodeLogSource<'_> {
     fn entries(&mut self, archive: &ArchiveWriter, end: ArchivedLogEnd) -> anyhow::Result<(u64, Bytes)> {
         (self.make_room)(archive)?;
         match (self.saved)(end) {
-            // Ask for the commit index, which fails if disaster recovery discarded these entries.
+            // Check the buffered entries: this request fails if disaster recovery discarded them.
             Some((last, saved)) => self.commit_position(last).map(|_| (last.term, saved)),
             None => fetch_log_entries(self.client, "ENTRIES", end, self.timeout),
         }

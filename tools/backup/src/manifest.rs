@@ -50,23 +50,23 @@ pub struct RangeBackup {
     pub range: u64,
     /// The range's first key in the engine's encoding, in hexadecimal.
     pub start: String,
-    /// The index of the last log entry that the records reflect.
+    /// The index of the last Raft log entry whose writes are in this range's snapshot.
     pub index: u64,
     /// The term of the entry at `index`.
     pub term: u64,
-    /// The last timestamp of the entry at `index`. No record has a higher version.
+    /// The highest timestamp in the log entry at `index`. No key in the snapshot has a higher version.
     pub stamp: u64,
-    /// The key spans that the records cover.
+    /// The key spans that this range's snapshot covers.
     pub spans: Vec<HexKeySpan>,
     /// Number of user keys.
     pub keys: u64,
-    /// Number of records.
+    /// The number of storage-engine records in this range's snapshot.
     pub records: u64,
     /// Total size of the records' keys and values.
     pub bytes: u64,
-    /// Checksum of all records, as [`SpanSum`] defines it.
+    /// The checksum of all key-value records in this range's snapshot, computed by [`SpanSum`].
     pub crc32c: u32,
-    /// The chunks with the records, in order.
+    /// The ids of the chunk files that hold this range's snapshot, in key order.
     pub chunks: Vec<ChunkId>,
     /// The first key of each chunk, truncated to `FIRST_KEY_BYTES_MAX` bytes and encoded in hexadecimal. Older releases neither write nor
     /// read this field.
@@ -123,7 +123,7 @@ impl Manifest {
         {
             return Err("no cluster has such a state".to_owned());
         }
-        // An older release may have written the manifest without the epoch.
+        // Older releases left the disaster recovery count out of the cluster id.
         Ok(manifest.with_recovery_epoch())
     }
 
@@ -138,7 +138,7 @@ impl Manifest {
         self
     }
 
-    /// The cluster's id as its nodes report it, without the epoch.
+    /// The cluster's id as its nodes report it, without the suffix that counts disaster recoveries.
     pub fn cluster_id(&self) -> &str {
         self.cluster.split_once(RECOVERY_EPOCH_SEPARATOR).map_or(&self.cluster, |(id, _)| id)
     }
@@ -148,12 +148,13 @@ impl Manifest {
         self.began_ms.max(self.last_write_ms())
     }
 
-    /// The time of the latest timestamp in any range of the backup.
+    /// The time of the backup's newest write in any range, in milliseconds since the Unix epoch.
     pub(crate) fn last_write_ms(&self) -> u64 {
         self.ranges.iter().map(|range| Stamp::from_u64(range.stamp).ms()).max().unwrap_or(0)
     }
 
-    /// The backup's log positions as a complete restore point, at the time of its latest timestamp.
+    /// Returns the backup's log positions as a restore point at which all ranges are consistent. Its time is that of the backup's newest
+    /// write.
     pub(crate) fn restore_point(&self) -> RestorePoint {
         RestorePoint {
             at_ms: self.last_write_ms(),
@@ -205,7 +206,8 @@ impl Manifest {
 }
 
 impl RangeBackup {
-    /// The span of a range's data keys in a multi-range backup: the last span, after those of the range's internal records.
+    /// Returns the span of the data keys that this range owns in a multi-range backup. It is the last of the snapshot's spans; the others
+    /// hold the range's internal records.
     ///
     /// # Errors
     ///
@@ -220,7 +222,7 @@ impl RangeBackup {
         SpanSum { records: self.records, bytes: self.bytes, crc32c: self.crc32c }
     }
 
-    /// The key spans that the records cover.
+    /// Decodes the key spans that this range's snapshot covers.
     ///
     /// # Errors
     ///

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 /// Number of ranges that are read or written in parallel.
 const WORKER_THREADS: usize = 4;
-/// Interval at which the calling thread looks at the progress.
+/// The interval at which the calling thread checks the progress of the worker threads.
 const PROGRESS_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Calls `work` for each item on a small pool of threads, and returns the results in the order of the items. Each thread passes its own

@@ -1,4 +1,5 @@
-//! [`RestorePoint`]: a restore point of a cluster with several ranges, and how log entries, splits and merges lead from one point to the next.
+//! A [`RestorePoint`] holds one log position for each range, to which the cluster can be restored. This module also advances these
+//! positions through log entries, splits and merges.
 
 use std::collections::BTreeMap;
 
@@ -10,10 +11,10 @@ pub(crate) const INITIAL_LOG_INDEX: u64 = 1;
 /// Maps each range's id to the index of its last log entry.
 pub(crate) type LogIndexes = BTreeMap<u64, u64>;
 
-/// The term of a range's last entry.
+/// The Raft term of the last log entry that a restore point includes for a range.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct LastLogEntryTerm {
-    /// The term; 0 if it is unknown.
+    /// The log entry's Raft term, or 0 if it is unknown.
     pub(crate) term: u64,
     /// The first index that is known to have this term.
     pub(crate) since: u64,
@@ -29,7 +30,8 @@ pub struct RestorePoint {
     pub at_ms: u64,
     /// Maps each range's id to the index of the last log entry that the restore point includes.
     pub indexes: BTreeMap<u64, u64>,
-    /// The lagging ranges, each with the time until which it is archived. None for a complete restore point.
+    /// The ranges whose logs are not archived up to this restore point's time, each with the time that it does reach. It is `None` if the
+    /// restore point is consistent across all ranges.
     pub behind: Option<BTreeMap<u64, u64>>,
     /// The term of each range's last entry. Empty in the archives of older releases.
     pub(crate) terms: BTreeMap<u64, LastLogEntryTerm>,
@@ -51,8 +53,8 @@ impl RestorePoint {
         })
     }
 
-    /// Encodes five little-endian u64 for each range: id, index, term, the term's first index, and the time until which
-    /// a lagging range is archived (otherwise 0).
+    /// Encodes five little-endian `u64` values for each range. The first four are the range id, log index, Raft term and first index known
+    /// to have that term. The fifth is 0, unless the range's archive lags, in which case it is the time that the archive reaches.
     pub(crate) fn encode_with_terms_and_lag(&self) -> Vec<u8> {
         let row = |(range, index): (&u64, &u64)| {
             let LastLogEntryTerm { term, since } = self.terms.get(range).copied().unwrap_or_default();
@@ -111,7 +113,7 @@ pub(crate) fn range_absorbed_by(entry: &Entry) -> Option<(u64, u64)> {
     }
 }
 
-/// The range that an entry splits off.
+/// If the log entry splits a range, returns the id of the new range.
 pub(crate) fn range_created_by(entry: &Entry) -> Option<u64> {
     LocalDescriptor::from_write_op(entry.ops.last()?)?.split_child().map(|(child, _)| child.0)
 }

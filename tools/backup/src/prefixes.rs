@@ -30,9 +30,10 @@ use crate::transactions::{TransactionResolution, TransactionTracker, transaction
 pub struct ConsistentLogPrefixes {
     /// The target time, and the last restored entry of each range.
     pub end: RestorePoint,
-    /// The transactions that the restore must finish, and the ranges whose archives end before the target time.
+    /// The prepared transactions that the restore must finish itself, and the ranges whose archived logs end before the time being
+    /// restored.
     pub settlement: TransactionResolution,
-    /// The replay plan from the backup to a restore point after the target time.
+    /// The plan for replaying the archived logs from the backup to a restore point later than the time being restored.
     route: ReplayPlan,
     first_late: LogIndexes,
 }
@@ -46,13 +47,13 @@ struct EntriesAfterCutoffScan {
     /// The transactions whose timestamp is at or before the target time, but which have a Prepare entry that the restore leaves out. Later
     /// transactions need no tracking, because the restore leaves out all their Prepare entries.
     late_transactions: BTreeSet<Id>,
-    /// The open transactions in the entries that the restore includes.
+    /// Tracks the transactions that the restored log entries prepare but do not finish.
     transactions: TransactionTracker,
-    /// The transactions that an included entry prepares and an excluded entry commits.
+    /// The transactions whose Prepare is among the restored log entries, but whose commit is not.
     committed: BTreeSet<Id>,
 }
 
-/// The records of transactions that an entry writes.
+/// Decodes the transaction records that a log entry writes, each with its transaction's id.
 fn transaction_records(entry: &Entry) -> Result<Vec<(Id, Record)>, String> {
     let mut records = Vec::new();
     for op in &entry.ops {
@@ -100,8 +101,9 @@ impl EntriesAfterCutoffScan {
             || begun.any(|id| self.late_transactions.contains(&id) && !is_aborted(id))
     }
 
-    /// Decides the outcome of the transactions that are open at the restore's target time. `whole` describes the transactions and lagging
-    /// ranges at the end of the replay, which is later. The result keeps only those that affect the state at the target time.
+    /// Decides the outcome of the transactions that are still open at the time being restored. The log is read past that time, and `whole`
+    /// lists the unresolved transactions and lagging ranges where the reading ended. The result keeps only those that affect the restored
+    /// state.
     fn resolve_open_transactions(&mut self, mut whole: TransactionResolution) -> TransactionResolution {
         for id in self.committed.difference(&self.late_transactions) {
             self.transactions.mark_committed(*id);
@@ -173,7 +175,8 @@ impl Store {
         }
     }
 
-    /// Passes each non-empty entry between a backup and the ends of the prefixes to `take`.
+    /// Replays the archived logs after a backup, and passes each non-empty entry to `take`. Each range's log is cut off at the position
+    /// that `prefixes` gives.
     ///
     /// # Errors
     ///

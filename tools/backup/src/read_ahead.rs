@@ -13,8 +13,8 @@ const READER_THREADS: usize = 4;
 /// Maximum size of a file that is read ahead. Only a single huge record or entry makes a larger one.
 pub(crate) const READ_AHEAD_BYTES_MAX: u64 = 16 << 20;
 
-/// Reads files ahead, and passes their contents to `take` in order. `read` gets a size limit. To bound memory, a file
-/// above [`READ_AHEAD_BYTES_MAX`] is read only when it is next, with the limit `bytes_max`.
+/// Reads files in parallel, and passes their contents to `take` in order. The second argument of `read` is a size limit. To bound memory, a
+/// file larger than [`READ_AHEAD_BYTES_MAX`] is not read ahead, but only when `take` needs it, with the limit `bytes_max`.
 pub(crate) fn read_files_in_order<N: Sync, E: From<StoreError>>(
     names: &[N],
     bytes_max: u64,

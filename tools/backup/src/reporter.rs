@@ -1,4 +1,5 @@
-//! [`BackupStatusReporter`]: tells the cluster what is durably stored, for its metrics and its console.
+//! [`BackupStatusReporter`] tells the cluster which backup and how much of the log archive are durably stored. The cluster shows this in
+//! its metrics and console.
 //!
 //! Each report has its own thread and connection, so an unresponsive cluster never delays the archiver.
 
@@ -17,23 +18,25 @@ use crate::take::SourceCluster;
 
 /// The interval at which the archiver reports its progress to the cluster. Each report adds one small entry to the Raft log.
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);
-/// A report is retried for this time, which is enough for an election.
+/// How long to retry sending the backup status to the cluster. The time is long enough for a leader election.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
-/// A report lists at most this many of the newest gaps, and only counts the others. Nodes accept no more.
+/// A status report to the cluster lists at most this many of the log archive's newest gaps, and only counts the others. Nodes do not accept
+/// a longer list.
 const REPORTED_GAPS_MAX: usize = 100;
 
 /// Tells the cluster which backup and how much of the archive are durably stored.
 pub struct BackupStatusReporter<'a> {
     cluster: &'a SourceCluster<'a>,
     backup: &'a Manifest,
-    /// The archive's gaps. None if they are unknown; the cluster then keeps the gaps last reported.
+    /// The periods missing from the log archive, or `None` if they are unknown. With `None`, the cluster keeps the list that it was last
+    /// sent.
     gaps: Option<&'a Gaps>,
-    /// When the last report began, and its result.
+    /// When the last status report to the cluster began, and the channel that receives its result.
     last: Option<(Instant, Receiver<anyhow::Result<()>>)>,
 }
 
 impl<'a> BackupStatusReporter<'a> {
-    /// Prepares the reports for a backup whose manifest is stored.
+    /// Creates a reporter that tells the cluster about `backup`. The backup's manifest must already be stored.
     pub fn new(
         cluster: &'a SourceCluster<'a>,
         backup: &'a Manifest,
@@ -79,7 +82,8 @@ impl<'a> BackupStatusReporter<'a> {
     }
 }
 
-/// Tries each node at least once, until one confirms the report.
+/// Sends the backup status to one node after another, until a node confirms it or an error is permanent. Gives up after `REPORT_TIMEOUT`,
+/// but not before trying every node.
 fn send_report(target: &Target, cluster_id: &str, numbers: &[u64]) -> anyhow::Result<()> {
     let (began, mut result) = (Instant::now(), Ok(()));
     while began.elapsed() < REPORT_TIMEOUT {
@@ -97,11 +101,11 @@ fn send_report(target: &Target, cluster_id: &str, numbers: &[u64]) -> anyhow::Re
 fn send_report_to_node(target: &Target, address: &str, cluster_id: &str, numbers: &[u64]) -> anyhow::Result<()> {
     let mut client = dial(target, address)?;
     ensure!(client.call_text(&["INFO", "all"])?.contains(cluster_id), "{address} belongs to another cluster");
-    // The first reply only says that the report is proposed to Raft. Repeat the request until it is committed.
+    // An array reply means that Raft has not committed the backup status yet, so ask again.
     for _ in 0..3 {
         match call_backup_subcommand(&mut client, "STORED", numbers) {
             Ok(Reply::Array(_)) => std::thread::sleep(RETRY_INTERVAL / 5),
-            // Older releases reject the gaps, so retry with only the backup and archive times. Some do not know `STORED` at all.
+            // Older nodes reject the list of archive gaps, so resend only the backup and archive times. Some lack `STORED` entirely.
             Err(error) if has_error_code(&error, "ERR") && numbers.len() > 2 => {
                 return send_report_to_node(target, address, cluster_id, &numbers[..2]);
             }

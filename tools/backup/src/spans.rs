@@ -1,4 +1,4 @@
-//! Reads some key spans of a backup, and only the chunks that hold them.
+//! Reads selected key spans from a backup, skipping the chunk files outside those spans.
 //!
 //! A manifest stores a prefix of each chunk's first key. Manifests of older releases do not, so the binary search then
 //! reads the chunks themselves.
@@ -51,7 +51,8 @@ impl ChunkFirstKeys<'_> {
 }
 
 impl Store {
-    /// Passes the records of a range that are in these spans to `take`, in order. Returns the bytes of all records that it had to read.
+    /// Passes a range's backed-up records within `spans` to `take`, in key order. Returns the number of record bytes read, including those
+    /// outside the spans.
     ///
     /// # Errors
     ///

@@ -23,11 +23,13 @@ use crate::log_source::{ArchivedLogEnd, fetch_commit_position, fetch_log_entries
 use crate::point::{INITIAL_LOG_INDEX, range_absorbed_by, range_created_by};
 
 const LOG_POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// Bounds the in-memory index of the spool file to about 100 MB.
+/// The maximum number of batches of log entries that are buffered in the temporary file during a backup. It keeps the file's in-memory
+/// index within about 100 MB.
 const SPOOLED_BATCHES_MAX: usize = 1 << 20;
 /// If a node returns fewer bytes of log entries than this, the spool assumes that it has reached the end of the log.
 const FULL_BATCH_BYTES: usize = 64 << 10;
-/// When an archiving round takes less than this time, the archiver has caught up and the spool is dropped.
+/// If the archiver copies all new log entries within this time, it has caught up with the cluster. The temporary file that buffered the
+/// logs during the backup is then dropped.
 const CAUGHT_UP_ROUND_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// Creates a temporary file, and returns it with its size limit.
@@ -42,7 +44,7 @@ pub struct Spool {
     file: RefCell<Option<Arc<Mutex<SpoolFile>>>>,
 }
 
-/// The position of the last spooled entry in each range's log.
+/// For each range, the position of the last log entry that was copied to the temporary file.
 pub(crate) enum SpooledLogPositions {
     SingleRange(ArchivedLogEnd),
     Ranges {
@@ -54,7 +56,8 @@ pub(crate) enum SpooledLogPositions {
 }
 
 impl Spool {
-    /// Creates an idle spool. When spooling starts, the spool calls `create_file` to get a new temporary file and that file's size limit.
+    /// Creates a spool that buffers no log entries yet. Once started, the spool calls `create_file` to get a new temporary file and that
+    /// file's size limit.
     pub fn new(create_file: TempFileFactory) -> Spool {
         Spool { create_file: Some(create_file), ..Spool::default() }
     }
@@ -82,19 +85,20 @@ impl Spool {
         Ok(())
     }
 
-    /// Takes the error that has stopped the spooling, if any.
+    /// Takes the error, if any, that has stopped the copying of log entries to the temporary file.
     pub(crate) fn take_failure(&self) -> Option<std::io::Error> {
         lock(self.file.borrow().as_ref()?).failure.take()
     }
 
-    /// Returns spooled log entries that follow `end`, with the position of the last one returned; `None` if there are none. The caller must
-    /// check that no disaster recovery has removed these entries from the cluster's log since they were spooled.
+    /// Reads log entries that follow `end` from the temporary file. Returns the position of the last entry read and the entries, or `None`
+    /// if there are none. The caller must check that no disaster recovery has since removed these entries from the cluster's log.
     pub(crate) fn entries_after(&self, end: ArchivedLogEnd) -> Option<(ArchivedLogEnd, Bytes)> {
         lock(self.file.borrow().as_ref()?).read(end)
     }
 
-    /// Drops the spool file once the archiver no longer needs it: the last polling round was short, or the file is full and that round did
-    /// not read from it. The archiver calls this after each round, when it has archived everything logged before the round began.
+    /// Drops the temporary file of log entries once the archiver has caught up. The archiver calls this after each pass over the ranges'
+    /// logs, having stored everything logged before the pass began. The file is dropped if the pass was quick (`took`), or if the file is
+    /// full and the pass did not read from it.
     pub(crate) fn discard_if_caught_up(&self, took: Duration) {
         self.file.borrow_mut().take_if(|file| {
             let mut file = lock(file);
@@ -109,13 +113,15 @@ fn spool_file_has_room(file: &Weak<Mutex<SpoolFile>>) -> bool {
 }
 
 impl SpooledLogPositions {
-    /// Builds the positions at which spooling starts in a split cluster. `indexes` maps each range id to a log index.
+    /// Builds the log positions after which entries are copied to the temporary file, for a cluster with several ranges. `indexes` maps
+    /// each range id to a log index.
     pub(crate) fn from_log_indexes(indexes: &BTreeMap<u64, u64>) -> SpooledLogPositions {
         let ends = indexes.iter().map(|(&range, &index)| (range, ArchivedLogEnd { range, index, term: 0 })).collect();
         SpooledLogPositions::Ranges { ends, seals: BTreeMap::new() }
     }
 
-    /// Copies log entries from one node into the spool file. Stops when the connection fails, or when the file is full or has been dropped.
+    /// Copies log entries from one node into the temporary file. Stops when the connection fails, or when the file is full or has been
+    /// dropped.
     fn spool_from_node(
         &mut self,
         mut client: Client,
@@ -187,19 +193,19 @@ impl SpooledLogPositions {
 #[derive(Debug)]
 struct SpoolFile {
     file: File,
-    /// The location of each batch in the file, by range id and last log index.
+    /// Where each batch of log entries lies in the file, by range id and the index of the batch's last entry.
     batches: BTreeMap<(u64, u64), EntryBatch>,
     bytes: u64,
     bytes_max: u64,
     is_full: bool,
     failure: Option<std::io::Error>,
-    /// Whether the archiver has read from the file during its current round of polling the logs.
+    /// Whether the archiver has read from this file during its current pass over the ranges' logs.
     was_read: bool,
 }
 
 #[derive(Debug)]
 struct EntryBatch {
-    /// The log index just before the batch's first entry.
+    /// The index of the log entry that precedes this batch of entries.
     after: u64,
     term: u64,
     offset: u64,
@@ -220,7 +226,7 @@ impl SpoolFile {
         }
     }
 
-    /// Appends the entries that follow `end`, and returns the position of the last one.
+    /// Appends to the file a range's log entries that follow the position `end`. Returns the position of the last appended entry.
     fn append(&mut self, end: ArchivedLogEnd, term: u64, entries: &[u8]) -> anyhow::Result<ArchivedLogEnd> {
         let count = Records::parse(entries).map_err(anyhow::Error::msg)?.count() as u64;
         ensure!(count > 0, "it sent no entry");

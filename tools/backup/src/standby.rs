@@ -15,14 +15,14 @@ use dstore_import::{Client, Target};
 use crate::connection::dial;
 use crate::files::lock;
 
-/// Interval at which a connection is tested, or opened again.
+/// How often each spare connection is tested, and reopened if it was lost.
 const CONNECTION_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Holds the spare connection to one node, or `None` while disconnected. A thread keeps the mutex locked while it uses the connection.
 pub(crate) type ConnectionSlot = Mutex<Option<Client>>;
 
-/// A pool of authenticated spare connections. Each node has its own thread, so an unresponsive node delays no other. The thread ends when its slot is
-/// dropped.
+/// One authenticated spare connection to each node. A separate thread maintains each connection, so that an unresponsive node does not
+/// delay the others. The thread ends when its entry in `slots` is dropped.
 #[derive(Default)]
 pub(crate) struct SpareConnections {
     slots: BTreeMap<String, Arc<ConnectionSlot>>,

@@ -123,8 +123,8 @@ impl Store {
         }))
     }
 
-    /// Reads a manifest file with a size limit of `READ_AHEAD_BYTES_MAX`. If the file is larger, retries with the size from the directory
-    /// listing as the limit, up to `MANIFEST_BYTES_MAX`.
+    /// Reads a backup's manifest file, which may have up to `MANIFEST_BYTES_MAX` bytes. The first attempt accepts only
+    /// `READ_AHEAD_BYTES_MAX`. A larger file is read again, with its size from the directory listing as the limit.
     fn read_manifest_bytes(&self, name: &str) -> Result<Option<Vec<u8>>, StoreError> {
         match self.files.read(name, READ_AHEAD_BYTES_MAX) {
             Err(error) if error.is_too_large() => {

@@ -39,7 +39,7 @@ pub(crate) const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
 const SNAPSHOT_RENEWAL_INTERVAL: Duration = Duration::from_secs(2);
 /// The number of consecutive checks that must find the cluster's log diverged from the archived log before the backup fails.
 const DIVERGENCE_CHECK_ATTEMPTS: usize = 20;
-/// The error code with which a cluster of several ranges refuses the single-range subcommands.
+/// The error code with which a cluster of several ranges rejects the `KV.BACKUP` subcommands meant for an unsplit cluster.
 pub(crate) const SHARDED_ERROR_CODE: &str = "SHARDED";
 
 /// A cluster to take a backup of.
@@ -53,7 +53,8 @@ pub struct SourceCluster<'a> {
     /// The node addresses that the cluster reported most recently. They let the tool reconnect even after all seed nodes in `target` are
     /// gone.
     pub seen: RefCell<Vec<String>>,
-    /// Buffers the cluster's logs during the backup, for [`run_log_archiver`](crate::run_log_archiver).
+    /// Buffers the cluster's new log entries in a temporary file during the backup, so that [`run_log_archiver`](crate::run_log_archiver)
+    /// can archive them afterwards.
     pub spool: Spool,
 }
 
@@ -84,14 +85,14 @@ pub enum BackupProgress<'a> {
     },
     /// The archiver is following the log, and has stored every write acknowledged up to this time (in milliseconds since the Unix epoch).
     Following(u64),
-    /// The set of ranges whose logs the archiver cannot read has changed. The map gives, for each such range, the time up to which its log
-    /// is archived. Archiving continues for all other ranges.
+    /// The archiver cannot read the logs of some ranges, but continues with the others. The map gives the time up to which each unreadable
+    /// log is archived. This is reported whenever the set of such ranges changes.
     Behind(&'a BTreeMap<u64, u64>),
     /// No range lags any more: the logs of all ranges are being archived again.
     CaughtUp,
     /// The archiver has caught up after a restart: it has stored all writes made while no archiver was running.
     Resumed,
-    /// A node or the bucket has failed, and another attempt follows.
+    /// A request to a node or to the backup bucket has failed with this error, and will be retried.
     Failed(&'a str),
     /// The logs cannot be buffered in a temporary file while the backup is taken. Holds the reason.
     NoSpool(&'a str),
@@ -155,7 +156,7 @@ fn check_archive_not_diverged(
         return Ok(());
     }
     let client = &mut connect()?;
-    // Retry a mismatch: a running archiver may store an entry just before the leader applies it.
+    // Check repeatedly: a running archiver may store an entry before the leader applies it, which looks like divergence.
     for _ in 0..DIVERGENCE_CHECK_ATTEMPTS {
         let mut agrees = true;
         if let Some((own, archived)) = stamps {

@@ -1,5 +1,6 @@
-//! [`TransactionTracker`] tracks the cross-range transactions that are unresolved at the end of the archived logs, so that a restore can
-//! keep them atomic. The tracker starts empty at a complete restore point, which is a consistent set of log positions for all ranges.
+//! [`TransactionTracker`] tracks the cross-range transactions that are unfinished where the archived logs end, so that a restore can keep
+//! them atomic. Tracking starts, with no transactions, at a complete restore point: one log position per range, which together form a
+//! consistent state.
 //!
 //! A *part* is a transaction's reads and writes in one range. Two-phase commit logs a Prepare and then a Finish for
 //! each part. Only a Finish proves a commit: a transaction can be aborted although all its parts were prepared. Every
@@ -16,11 +17,11 @@ use dstore_storage::{RangeId, WriteOp};
 use dstore_transaction::messages::{Id, Part, Record};
 use prost::Message as _;
 
-/// Describes how a restore to a partial [restore point](crate::RestorePoint) resolves the open transactions, and which data the restore
-/// lacks. A restore point is partial if it was taken during an outage of some ranges.
+/// The plan for restoring to a [restore point](crate::RestorePoint) that was taken while some ranges were down. Lists which unfinished
+/// cross-range transactions the restore completes or omits, and which data is missing.
 #[derive(Debug, Default)]
 pub struct TransactionResolution {
-    /// The time of the last complete restore point before the partial point, in milliseconds since the Unix epoch.
+    /// The time of the latest earlier restore point that covers all ranges, in milliseconds since the Unix epoch.
     pub complete_ms: u64,
     /// The ranges whose archived logs end before the restore point, each with the time until which it is archived.
     pub behind: BTreeMap<u64, u64>,
@@ -37,25 +38,25 @@ pub struct TransactionResolution {
 pub struct OpenTransaction {
     /// The transaction's id.
     pub id: Id,
-    /// The encoded keys that the transaction writes in the archived ranges. A FLUSHDB or FLUSHALL appears as the start
-    /// of its key span.
+    /// The encoded keys that the transaction writes, as far as the archived logs show. A FLUSHDB or FLUSHALL appears as the start of the
+    /// key span that it deletes.
     pub keys: BTreeSet<Bytes>,
     /// The participating ranges whose archived logs have no record of the transaction.
     pub missing: Vec<u64>,
 }
 
-/// Tracks the Prepare and Finish records of open transactions across the archived logs.
+/// Tracks unfinished cross-range transactions, by following both phases of their two-phase commits through the archived logs.
 #[derive(Debug, Default)]
 pub(crate) struct TransactionTracker {
     open: BTreeMap<Id, TransactionState>,
-    /// For each range, the committed transactions whose record has not yet appeared in its log.
+    /// For each range, the transactions that have committed in another range but have not yet appeared in this range's log.
     awaited: BTreeMap<u64, BTreeSet<Id>>,
-    /// For each range, maps the keys that a prepared transaction's commit may write first to that transaction. This detects the start of a
-    /// commit that spans several log entries: the keys are locked, so only the commit can write them.
+    /// Detects the start of a commit that spans several log entries. For each range, maps a key to the prepared transaction whose commit
+    /// may begin by writing it. The key is locked, so any write to it must come from that commit.
     first_keys: BTreeMap<u64, BTreeMap<Bytes, Id>>,
 }
 
-/// The state of one transaction in each participant, according to the entries read so far.
+/// The state of a cross-range transaction in each participating range, according to the log entries read so far.
 #[derive(Debug, Default)]
 struct TransactionState {
     unseen: BTreeSet<u64>,
@@ -64,8 +65,9 @@ struct TransactionState {
     is_committed: bool,
 }
 
-/// Returns the keys at which a prepared transaction's commit may begin writing in a range: the key prefix of each leading database flush,
-/// and the first key after the flushes. Any of these can come first, because a flush logs nothing if the range has no keys to remove.
+/// Returns the keys with which a prepared transaction's commit may begin in a range's log. Usually that is just its first written key. If
+/// the transaction starts with FLUSHDB or FLUSHALL, returns each flushed prefix and also the next key, since a flush that removes nothing
+/// is not logged.
 fn keys_commit_may_write_first(part: &Part) -> impl Iterator<Item = &Bytes> {
     let keys = part.changes.iter().map(|change| &change.key);
     let flushes = keys.clone().take_while(|key| key.len() <= 2).count();
@@ -79,7 +81,7 @@ pub(crate) fn transaction_of(op: &WriteOp) -> Option<Id> {
 }
 
 impl TransactionTracker {
-    /// Updates the open transactions from a range's next entry. Fails on a malformed transaction record.
+    /// Updates the unfinished transactions from the next log entry of `range`. Fails on a malformed transaction record.
     pub(crate) fn track_entry(&mut self, range: u64, entry: &Entry) -> Result<(), String> {
         let written = Vec::from_iter(entry.ops.iter().filter_map(|op| self.transaction_starting_with(range, op)));
         for op in &entry.ops {
@@ -109,7 +111,7 @@ impl TransactionTracker {
         self.open.get(&id)?.prepared.get(&range)
     }
 
-    /// The prepared transaction whose commit begins with the write `op`, if any.
+    /// If `op` is the first write of a prepared transaction's commit in `range`, returns that transaction's id.
     pub(crate) fn transaction_starting_with(&self, range: u64, op: &WriteOp) -> Option<Id> {
         let locked = self.first_keys.get(&range)?;
         match op {
@@ -153,8 +155,8 @@ impl TransactionTracker {
     pub(crate) fn mark_committed(&mut self, id: Id) {
         let Some(parts) = self.open.get_mut(&id) else { return };
         parts.is_committed = true;
-        // Await the other ranges only if a write of the transaction was seen. A read-only participant cannot break atomicity, and may still
-        // be prepared after a restore point that includes all the writes.
+        // Wait for the other ranges' records only if a write was seen. A range that the transaction only reads cannot break atomicity, and
+        // may log its commit after a restore point that has all the writes.
         for range in parts.unseen.iter().filter(|_| !parts.keys.is_empty()) {
             self.awaited.entry(*range).or_default().insert(id);
         }

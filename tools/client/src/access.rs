@@ -56,7 +56,8 @@ impl ConnectArgs {
         self.resolve_with_env(&env_var)
     }
 
-    /// Returns the configured cluster, or the local node by default. The target authenticates each new connection.
+    /// Returns the connection settings for the configured cluster, or by default for the local node. Each connection opened with these
+    /// settings is authenticated.
     ///
     /// # Errors
     ///
@@ -70,16 +71,16 @@ impl ConnectArgs {
         })
     }
 
-    /// Returns the configured cluster, or by default the local node, as a target that keeps a connection even if AUTH fails with LOADING.
-    /// That error means that the node lacks a quorum to confirm its ACL users. `dstore cluster` handles it by retrying its request.
+    /// Returns the connection settings for the configured cluster, or by default for the local node. A connection stays open even if AUTH
+    /// fails with LOADING, which means that the node lacks a quorum to confirm its ACL users. `dstore cluster` then retries its request.
     pub fn target_tolerating_loading(&self) -> anyhow::Result<Target> {
         let (addresses, credentials) = self.addresses_and_credentials()?;
         let dial = credentials.dialer_with_login_error_handler(ignore_loading_error);
         Ok(Target { addresses: addresses_or_local_node(addresses), login: Login::default(), dial })
     }
 
-    /// Returns the configured addresses for connecting with the node-to-node protocol. Returns `None` if any address is a Unix socket or
-    /// uses TLS, because nodes accept only RESP there.
+    /// Returns the configured addresses, for a tool that speaks the node-to-node protocol. Returns `None` if any address is a Unix socket
+    /// or uses TLS, because such connections accept only RESP.
     ///
     /// # Errors
     ///
@@ -133,7 +134,7 @@ impl ConnectArgs {
                 let password = read_secret(&file, "password")?;
                 (Some(password.clone()), Some(Arc::new(PasswordFile::new(file, password))))
             }
-            // Trim the variable: a secret that was created from a file often ends with a newline.
+            // Trim `DSTORE_PASSWORD`: a secret that was created from a file often ends with a newline.
             _ => (in_url.or_else(|| Some(environment("DSTORE_PASSWORD")?.into_vec().trim_ascii().to_vec())), None),
         };
         ensure!(

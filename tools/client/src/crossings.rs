@@ -14,11 +14,12 @@ use serde::Serialize;
 /// Maximum number of range pairs that the report lists.
 const RANGE_PAIRS_MAX: usize = 5;
 
-/// Cross-range commands cause a warning once they reach both this share of all commands and this rate per second.
+/// The operator is warned once cross-range commands make up this percentage of all commands, provided that they also reach a minimum rate
+/// per second.
 const CROSS_RANGE_WARNING_PERCENT: u64 = 20;
 const WARNING_COMMANDS_PER_SECOND: u64 = 100;
 
-/// The share of a cluster's commands that need several ranges, and the keys that cause it.
+/// How many of a cluster's commands access several ranges, and which keys those commands use.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct CrossRangeTraffic {
     /// The rate of cross-range commands.
@@ -29,20 +30,20 @@ pub struct CrossRangeTraffic {
     pub causes: Vec<RangePairTraffic>,
 }
 
-/// The cross-range commands that span one pair of ranges.
+/// Statistics of the commands that have their lowest key in one given range and their highest key in another.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct RangePairTraffic {
-    /// The ids of the ranges that hold the commands' lowest and highest keys.
+    /// The ids of the two ranges that hold the lowest and the highest key of these cross-range commands.
     pub ranges: [u64; 2],
-    /// A prefix of the commands' lowest key, with all but printable ASCII escaped.
+    /// The start of the lowest key of these cross-range commands. Bytes other than printable ASCII are escaped.
     pub first: String,
-    /// A prefix of the commands' highest key, with all but printable ASCII escaped.
+    /// The start of the highest key of these cross-range commands. Bytes other than printable ASCII are escaped.
     pub last: String,
     /// The rate of commands that span this pair of ranges.
     pub commands_per_second: u64,
     /// The common prefix of `first` and `last`, up to its last colon.
     pub prefix: Option<String>,
-    /// `first` and `last` in the storage engine's key encoding, for ACL checks.
+    /// The key prefixes `first` and `last` in the storage engine's encoding, for checking whether the user's ACL allows showing them.
     #[serde(skip)]
     keys: [Bytes; 2],
 }
@@ -55,7 +56,7 @@ impl CrossRangeTraffic {
         CrossRangeTraffic { commands_per_second: traffic.crossing, percent, causes }
     }
 
-    /// Drops the range pairs with a key that the user may not see. `may_see` takes a database number and a key name.
+    /// Removes the rows of the report that would reveal a key that the user may not see. `may_see` takes a database number and a key name.
     pub fn hide_keys(&mut self, may_see: impl Fn(u32, &Bytes) -> bool) {
         let is_shown = |key: &Bytes| key.get(1).is_some_and(|db| may_see((*db).into(), &key.slice(2..)));
         self.causes.retain(|cause| cause.keys.iter().all(is_shown));

@@ -8,19 +8,20 @@ use std::time::{Duration, Instant};
 /// A problem counts as persistent once every poll has found it for this duration.
 pub const PROBLEM_PERSISTENT_AFTER: Duration = Duration::from_secs(2);
 
-/// If two polls are further apart than this, a problem's age restarts from zero, because the polls may have seen two separate transient
+/// If two health polls are further apart than this, a problem that both find counts as new, because they may have seen two separate short
 /// problems.
 const POLL_GAP_MAX: Duration = Duration::from_secs(5);
 
-/// Once a problem has persisted across this many long gaps between polls, its age counts from the first poll that found it. Otherwise
-/// callers that poll rarely, such as scripts and background browser tabs, would never see a persistent problem.
+/// A long pause between health polls normally resets a problem's age. Once the problem has outlasted this many such pauses, its age counts
+/// from when it was first seen. Otherwise callers that poll rarely, such as scripts and background browser tabs, would never see a
+/// persistent problem.
 const CONTINUOUS_AFTER_POLL_GAPS: u32 = 2;
 
 /// A series of consecutive polls that have all found the same problem.
 #[derive(Clone, Copy)]
 struct ProblemStreak {
     first: Instant,
-    /// When polling resumed after the most recent long gap. Equals `first` if there has been no such gap.
+    /// The time of the first health poll after the latest long pause in polling. Equals `first` if there has been no such pause.
     resumed: Instant,
     gaps: u32,
 }

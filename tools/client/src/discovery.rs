@@ -16,14 +16,14 @@ const NODE_REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The results of querying all discovered nodes.
 pub(crate) struct DiscoveredNodes {
-    /// The current and former members.
+    /// The query result of each current or former member of the cluster.
     pub(crate) nodes: Vec<NodeQueryResult>,
     /// One error message for each seed address that did not reply.
     pub(crate) seed_errors: Vec<String>,
 }
 
-/// Queries `addresses`, then the members that they report, and so on. The queries of each round run in parallel, so
-/// timeouts do not add up.
+/// Queries the nodes at `addresses`, then the cluster members that they report, and so on. Addresses that become known together are queried
+/// in parallel, so that their timeouts do not add up.
 pub(crate) fn discover_nodes(addresses: &[String], credentials: &Credentials) -> DiscoveredNodes {
     let ask = |address: &str| {
         NodeInfo::fetch(address, credentials, NODE_REPLY_TIMEOUT).map_err(|error| without_errno(&error))

@@ -46,14 +46,14 @@ pub struct NodeInfo {
     pub members: Vec<Member>,
     /// Nodes that were removed.
     pub removed: Vec<String>,
-    /// The node's replicas, once the key space is split into ranges. The Raft fields of `NodeInfo` then describe the
-    /// first range.
+    /// The state of each range replica on the node, if the key space is split into ranges. In that case, this struct's own Raft fields,
+    /// such as `role` and `term`, describe only the first range.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub ranges: Vec<RangeInfo>,
     /// The node's view of which nodes hold each range; none until sharding is enabled.
     #[serde(skip)]
     pub placement: Option<PlacementOverview>,
-    /// The state of the rolling upgrade; none if the node's binary is older than feature level 15.
+    /// The state of the rolling upgrade. `None` if the node runs a release too old to report it (before feature level 15).
     #[serde(skip)]
     pub upgrade: Option<UpgradeStatus>,
 }
@@ -112,7 +112,8 @@ pub struct Member {
     pub peer: String,
     /// The address at which clients reach the member; empty if unknown.
     pub client: String,
-    /// The node's Raft membership in the ranges that every node replicates: `voter`, `learner` or `none`.
+    /// Whether the node is a Raft `voter`, a `learner` or neither (`none`) in the cluster-wide ranges, such as the one that stores the
+    /// member list.
     pub part: String,
     /// Whether the reporting node is sending this member a snapshot.
     pub snapshot: bool,
@@ -209,7 +210,8 @@ fn is_node_id(id: &str) -> bool {
 }
 
 impl Member {
-    /// Parses `id=...,peer=...,client=...,part=...` and possible further fields. In older versions every node is a voter.
+    /// Parses a member's line of INFO: `id=...,peer=...,client=...,part=...`, possibly with more fields. Older releases omit `part`, since
+    /// all their nodes are voters.
     fn parse(line: &str) -> anyhow::Result<Member> {
         let fields: BTreeMap<&str, &str> = line.split(',').filter_map(|field| field.split_once('=')).collect();
         let field = |name: &str| fields.get(name).map(|value| (*value).to_owned());

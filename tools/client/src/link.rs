@@ -12,9 +12,10 @@ use dstore_resp::Reply;
 use crate::access::ignore_loading_error;
 use crate::info::NodeInfo;
 
-/// Timeout for connecting and for each reply. It can be short, because long operations are polled.
+/// Timeout for connecting and for each reply. It can be short, because tools poll the progress of a long operation instead of waiting for
+/// one reply.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a command is retried while nodes are unreachable or have no leader. An election takes about a second.
+/// How long a tool keeps retrying a command if the nodes are unreachable or have no leader. An election takes about a second.
 pub const RETRY_TIMEOUT: Duration = Duration::from_secs(15);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -63,8 +64,8 @@ impl ClusterConnection {
         self.client = None;
     }
 
-    /// Sends a command, and retries while nodes are unreachable or have no leader. Set `is_mutation` if the command changes the cluster:
-    /// the timeout error then warns that a change that has begun will continue.
+    /// Sends a command, and retries for up to `RETRY_TIMEOUT` if the nodes are unreachable or have no leader. Set `is_mutation` if the
+    /// command changes the cluster. A timeout error then warns that the change, if it has begun, will continue.
     ///
     /// # Errors
     ///

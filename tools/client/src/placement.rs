@@ -81,9 +81,9 @@ pub struct RangeHealth {
     pub has_leader: bool,
     /// Why the range is being moved; none if it is not moving.
     pub reason: Option<&'static str>,
-    /// The nodes that lose a replica or a vote in the move.
+    /// The nodes that lose their replica of this range, or their vote in it, when the range moves.
     pub from: Vec<String>,
-    /// The nodes that gain a replica or a vote in the move.
+    /// The nodes that gain a replica of this range, or a vote in it, when the range moves.
     pub to: Vec<String>,
     /// Whether an operator's manual move has left the range with too few voters.
     #[serde(skip)]

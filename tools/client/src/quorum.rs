@@ -29,9 +29,9 @@ pub(crate) type TermAndLeader = (u64, String);
 pub(crate) enum QuorumStatus {
     /// The leader has replied, and a majority of the voters, counting the leader itself, report it as their leader.
     Confirmed(TermAndLeader),
-    /// Some voters report a leader that this tool cannot confirm, because the leader or the rest of its majority is unreachable. The
-    /// reporting and the unreachable voters together would form a majority. The report is credible, since a leader without a majority steps
-    /// down within seconds.
+    /// Some voters report a leader, but this tool cannot reach that leader, or enough voters, to confirm it. The voters that report it
+    /// would form a majority together with the unreachable ones. The report is credible, since a leader without a majority steps down
+    /// within seconds.
     Reported(TermAndLeader),
     /// A majority of the voters is running, but this tool cannot query them.
     Unknown,
@@ -40,7 +40,8 @@ pub(crate) enum QuorumStatus {
 }
 
 impl QuorumStatus {
-    /// Evaluates the voters' replies. `live_nodes` has the ids of the nodes that are alive according to their peers.
+    /// Decides from the INFO replies of a range's voters whether the range has a quorum. `live_nodes` has the ids of the nodes that are
+    /// alive according to their peers.
     pub(crate) fn from_voter_replies(voters: &[&NodeQueryResult], live_nodes: &BTreeSet<String>) -> QuorumStatus {
         let majority = voters.len() / 2 + 1;
         let mut followers: BTreeMap<TermAndLeader, usize> = BTreeMap::new();

@@ -15,8 +15,7 @@ pub const STUCK_STATE_PREFIX: &str = "gets no entries";
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct LaggingReplica {
     pub(crate) node: String,
-    /// The range's id. None for the range that every node replicates: the metadata range, or an unsplit cluster's only
-    /// range.
+    /// The id of the lagging replica's range. `None` stands for the metadata range, or for the only range of an unsplit cluster.
     pub(crate) range: Option<u64>,
     pub(crate) applied: u64,
 }

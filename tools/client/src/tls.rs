@@ -134,8 +134,8 @@ impl Stream for TlsStream {
 }
 
 impl TlsClient {
-    /// The TLS configuration for a new connection, reloaded if the files have changed. While the files are invalid, as
-    /// in the middle of a rotation, the previous configuration is used.
+    /// Returns the TLS configuration for a new connection, and reloads it if the certificate or key files have changed. If the files are
+    /// invalid, as in the middle of a rotation, returns the previous configuration.
     pub fn config(&self) -> Arc<ClientConfig> {
         let fingerprint = self.args.hash_tls_files();
         let mut loaded = self.loaded.lock().unwrap_or_else(PoisonError::into_inner);

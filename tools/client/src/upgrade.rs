@@ -19,12 +19,12 @@ pub struct UpgradeProgress {
     state: UpgradeState,
     /// The cluster's active feature level: the version of the data formats that it writes.
     feature_level: u32,
-    /// The highest feature level that any node's binary supports.
+    /// The newest version of the data formats (feature level) that at least one node's binary supports.
     feature_level_max: u32,
     /// The time left until automatic finalization; none unless `--finalize-after` was given.
     finalizes_in_seconds: Option<u64>,
-    /// The addresses of the nodes that still need a newer release, because they do not support the feature level (the cluster's feature
-    /// version) that the upgrade leads to.
+    /// The addresses of the nodes that must still be upgraded, because their release lacks the features that finalizing the upgrade will
+    /// enable.
     older_nodes: Vec<String>,
     /// The addresses of the nodes that do not answer.
     silent_nodes: Vec<String>,

@@ -196,7 +196,7 @@ impl ImportEventObserver for ImportObserver {
 struct TerminalOperator {
     bar: ProgressBar,
     next_step: Arc<AtomicBool>,
-    /// The import's current phase, when it began, and when its progress was last printed.
+    /// The import's current phase. The following fields record when this phase began, and when its progress was last printed.
     stage: Option<std::mem::Discriminant<ImportPhase>>,
     began: Instant,
     printed_at: Option<Instant>,

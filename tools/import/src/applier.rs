@@ -1,4 +1,4 @@
-//! [`TransactionApplier`]: executes each change of the source exactly once in the target cluster.
+//! [`TransactionApplier`]: replays each write of the source Redis server exactly once in the target cluster.
 //!
 //! When a connection is lost, the outcome of its last commands is unknown. So each transaction also writes the import's progress to
 //! [`CHECKPOINT_KEY`], and WATCHes that key. After any failure, the key tells which transactions were executed. If a retry races with its
@@ -34,10 +34,11 @@ pub const CHECKPOINT_KEY: &str = "dstore:import";
 
 const CHECKPOINT_CONFLICT_ERROR: &str = "another import writes to the same cluster, or somebody has deleted the key dstore:import. Keys of either \
     import may be missing or overwritten: run one import at a time, and begin anew";
-/// The checkpoint state while an RDB or a file is loaded. An import cannot resume from it.
+/// The progress marker that the import stores in `CHECKPOINT_KEY` during the load of an RDB snapshot or a file. An import that is
+/// interrupted at this stage cannot be resumed.
 const CHECKPOINT_STATE_LOADING: &str = "loading";
-/// The state that the checkpoint key holds during an import with `--existing prefer`. Such an import cannot be resumed, but it never leaves
-/// a key half written.
+/// The progress marker in `CHECKPOINT_KEY` for an import that only adds missing keys (`--existing prefer`). Such an import cannot be
+/// resumed, but it never leaves a key half written.
 const CHECKPOINT_STATE_ADDING_KEYS: &str = "adding";
 /// The applier sends its queued commands as one transaction once they reach this size. The limit keeps a transaction from blocking other
 /// clients for long.
@@ -51,13 +52,15 @@ pub(crate) struct TransactionApplier {
     target: Target,
     report: ImportReport,
     client: Client,
-    /// A separate connection for reads, so that they do not disturb the WATCH on `client`.
+    /// A second connection to the target cluster, used for reads so that they cannot disturb the main connection's WATCH on
+    /// `CHECKPOINT_KEY`.
     reader: Connection,
     presence: ImportPresence,
-    /// The sequence number of the last transaction sent, which that transaction writes into the checkpoint key. The numbers start at a
-    /// random value.
+    /// The sequence number of the last transaction sent. Each transaction writes its number to `CHECKPOINT_KEY`, so that the import can
+    /// tell whether it ran. Numbering starts at a random value, to differ from that of other imports.
     count: u64,
-    /// The value that [`CHECKPOINT_KEY`] had after the last transaction. `client` keeps a WATCH on that key.
+    /// The value of [`CHECKPOINT_KEY`] after this import's last transaction. The import WATCHes that key, so its next transaction fails if
+    /// the value has changed.
     mark: Option<String>,
     databases: KnownDatabases,
     value_bytes_max: usize,
@@ -67,7 +70,7 @@ pub(crate) struct TransactionApplier {
     has_partial_key: bool,
     /// Whether this import was the last to write the checkpoint key.
     owns_checkpoint_key: bool,
-    /// Whether another import has changed the checkpoint key. No transaction is sent any more.
+    /// Whether another import has written to `CHECKPOINT_KEY` in the same cluster. If so, this import sends no more transactions.
     is_overtaken: bool,
     /// Commands that wait for [`TransactionApplier::flush`], and their size.
     queued: Vec<Command>,
@@ -129,7 +132,8 @@ impl TransactionApplier {
         self.value_bytes_max.max(DEFAULT_VALUE_BYTES_MAX)
     }
 
-    /// The state in the checkpoint key, without the transaction number. None if no import has begun.
+    /// Returns the import progress that is saved in `CHECKPOINT_KEY`, without the trailing transaction number. Returns `None` if no import
+    /// has begun.
     pub(crate) fn checkpoint_state(&self) -> Option<&str> {
         self.mark.as_deref()?.split(" #").next()
     }
@@ -220,7 +224,7 @@ impl TransactionApplier {
         let mark = self
             .reader
             .run_with_retries(0, |client| parse_checkpoint_reply(&client.call(&["GET", CHECKPOINT_KEY])?))?;
-        // A missing checkpoint key is no conflict if it may have been evicted.
+        // If eviction is on, a missing key does not prove that another import interfered.
         if mark != self.mark && (mark.is_some() || !self.reader.has_eviction_enabled()?) {
             (self.owns_checkpoint_key, self.is_overtaken) = (false, true);
         }
@@ -241,14 +245,14 @@ impl TransactionApplier {
         if commands.is_empty() { Ok(()) } else { self.apply(commands, None) }
     }
 
-    /// Executes `commands` in one transaction, or in several if they are too large for one. If `state` is given, the last transaction
-    /// stores it in the checkpoint key.
+    /// Executes `commands` in the target cluster, in one transaction, or in several if they are too large for one. If `state` is given, the
+    /// last transaction saves it in `CHECKPOINT_KEY` as the import's progress.
     pub(crate) fn apply(&mut self, commands: Vec<Command>, state: Option<&str>) -> anyhow::Result<()> {
         self.apply_tolerating_errors(commands, state, &|_| false)
     }
 
-    /// Executes `commands` in one or more transactions, the last of which stores `state` in the checkpoint key. If `may_fail` returns true
-    /// for a command, an error from executing that command is left out of the report.
+    /// Executes `commands` in the target cluster, in one or more transactions. The last transaction saves `state` as the import's progress.
+    /// The import's report omits the execution errors of commands for which `may_fail` returns true.
     pub(crate) fn apply_tolerating_errors(
         &mut self,
         mut commands: Vec<Command>,
@@ -318,8 +322,8 @@ impl TransactionApplier {
                             if !commands.is_empty() {
                                 self.report.record_lost_reply();
                             }
-                            // The reply is lost, and comparing keys cannot reveal a refused index definition. So report each one as
-                            // refused.
+                            // Without the reply, we cannot tell if commands like FT.CREATE succeeded, not even by comparing keys. Report
+                            // them as refused.
                             for command in commands.iter().filter(|command| is_search_definition(command)) {
                                 self.report.record_refused_command(command, "its reply was lost when a node failed");
                             }
@@ -362,7 +366,7 @@ impl TransactionApplier {
         }
         self.queued.clear();
         if self.count != count {
-            // Skip the DEL if the cluster never confirmed the last transaction: it would also hang for minutes.
+            // If the cluster never confirmed the last transaction, a DEL would hang for minutes too, so skip it.
             let is_confirmed = self.mark.as_ref().is_some_and(|mark| mark.ends_with(&format!(" #{}", self.count)));
             if is_confirmed
                 && matches!(self.execute_transaction(&[key.build_command("DEL", &[])], None), Ok(TransactionOutcome::Executed(errors)) if errors.is_empty())
@@ -396,14 +400,14 @@ impl TransactionApplier {
     }
 }
 
-/// Sends one transaction that runs `commands` and sets the checkpoint key to `next`. Returns the transaction's outcome, which is `None`
-/// after a WATCH conflict, and the checkpoint key's value after the attempt.
+/// Makes one attempt at a MULTI transaction that runs `commands` and sets `CHECKPOINT_KEY` to `next`. Returns the outcome (`None` if WATCH
+/// aborted the transaction), and the value of that key afterwards.
 fn try_transaction(
     client: &mut Client,
     commands: &[Command],
     next: &str,
 ) -> anyhow::Result<(Option<TransactionOutcome>, Option<String>)> {
-    // Maps each command sent to its index in `commands`, if it has one.
+    // Each sent command's index in `commands`; `None` for an added SELECT or DEL.
     let (mut positions, mut database) = (Vec::new(), 0);
     client.queue_command(&["MULTI"]);
     for (at, command) in commands.iter().enumerate() {

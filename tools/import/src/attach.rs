@@ -44,11 +44,12 @@ struct FullResync {
 #[derive(Default)]
 struct ReplicationLinks {
     continued: Vec<ReplicationUpstream>,
-    /// For each link in `continued`, the index that its replication stream had before the import reconnected to the primaries.
+    /// For each resumed replication link in `continued`, its former position in the import's list of links. Reconnecting to the source
+    /// primaries can change these positions.
     numbers: Vec<usize>,
     transfers: Vec<FullResync>,
-    /// The saved replication cursors from which no link has resumed yet. Each comes with the index that its stream had before the import
-    /// reconnected to the primaries.
+    /// The saved replication positions from which no source primary has resumed yet. Each is paired with the index of the replication link
+    /// that saved it.
     unused: Vec<(usize, ReplicationCursor)>,
 }
 
@@ -83,22 +84,24 @@ impl ReplicationLinks {
         Ok(())
     }
 
-    /// Finds the saved cursor from which this primary can resume replication, and returns its index in `unused`. The cursor must match
-    /// `master_replid` or `master_replid2`, so a promoted replica can continue its former primary's stream.
+    /// Finds a saved replication position from which `primary` can resume, and returns its index in `unused`. The position's replication id
+    /// must equal the primary's `master_replid`, or its `master_replid2` after a failover.
     fn find_cursor(&self, primary: &mut Primary) -> anyhow::Result<Option<usize>> {
         let info = primary.connection.info("replication")?;
         let histories = ["master_replid", "master_replid2"].map(|name| info_field(&info, name));
         Ok(self.unused.iter().position(|(_, cursor)| histories.contains(&Some(&cursor.position.history[..]))))
     }
 
-    /// Whether the import can resume with these links. At least one link must be a partial resynchronization. Primaries may have joined or
-    /// left, but not both, because a new primary may then have replaced an old one without continuing its stream.
+    /// Whether an interrupted import can resume instead of starting over. At least one source primary must have accepted a partial
+    /// resynchronization. Also, primaries must not have both joined and left, because a new one may then have replaced an old one without
+    /// continuing its replication stream.
     fn can_resume_import(&self) -> bool {
         !self.continued.is_empty() && (self.transfers.is_empty() || self.unused.is_empty())
     }
 }
 
-/// Connects to the source as a replica, and loads its keys. The returned key count is `None` if an earlier import is resumed.
+/// Connects to the source Redis as a replica, and loads the source's keys into the target cluster. Also returns the number of keys, or
+/// `None` if the call has resumed an earlier import instead.
 pub(crate) fn start_replication<'a>(
     options: &Options,
     source: &mut Primaries,
@@ -180,8 +183,8 @@ fn resume_replication<'a>(
     }
     let mut unverified = UnverifiedKeys::new(&options.directory, slot_move_tracker_for(source))?;
     if let Some(moves) = &mut unverified.moves {
-        // The checkpoint omits the keys that await comparison, so compare all moved slots again. If a primary has left, its slots are
-        // unknown, so compare every slot.
+        // The checkpoint does not say which keys are unverified, so recheck all hash slots that moved. If a primary has left, recheck every
+        // slot, as any may have been its own.
         moves.mark_slots_possibly_stale(if links.unused.is_empty() {
             earlier.moved.slots().clone()
         } else {
@@ -243,7 +246,7 @@ fn start_replicating_new_primaries(
         if let Some(moves) = &mut follower.unverified_keys().moves {
             moves.mark_slots_possibly_stale(source.slots_of(&transfer.id));
         }
-        // Save the new primary's slots in the checkpoint first, so that a resumed import compares them if this load is interrupted.
+        // Checkpoint the new primary's hash slots first, so that a resumed import verifies their keys if this load is interrupted.
         follower.apply_with_checkpoint(Vec::new())?;
         let at = follower.upstreams().len();
         let mut progress =
@@ -262,7 +265,8 @@ impl FullResync {
         if let RdbTransferEnd::After(bytes) = self.end { Some(bytes) } else { None }
     }
 
-    /// Loads the link's RDB into the cluster, and calls `note` for each key. Returns the replication stream that follows the RDB.
+    /// Loads the RDB snapshot that a source primary sends into the target cluster, and calls `note` for each key. Returns the replication
+    /// stream that follows the snapshot.
     fn load_rdb(
         mut self,
         progress: &mut RdbLoadProgress,

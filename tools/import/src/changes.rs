@@ -13,9 +13,9 @@ const TRANSACTION_BYTES_MAX: usize = 8 << 20;
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct SourceChange {
     pub(crate) commands: Vec<Command>,
-    /// The stream offset at the end of this change.
+    /// The byte offset in the replication or AOF stream at which these commands end.
     pub(crate) end: u64,
-    /// The database that the stream has selected at the end of this change.
+    /// The database that is selected in the replication or AOF stream after these commands.
     pub(crate) database: u64,
 }
 
@@ -23,13 +23,13 @@ pub(crate) struct SourceChange {
 pub(crate) struct ChangeDecoder {
     decoder: RequestDecoder,
     input: BytesMut,
-    /// Bytes of the stream that were decoded.
+    /// The byte offset in the replication or AOF stream up to which the input is decoded.
     offset: u64,
     database: u64,
-    /// The commands since MULTI.
+    /// The commands decoded since MULTI, which are held until EXEC. `None` outside a transaction.
     transaction: Option<Vec<Command>>,
     transaction_bytes: usize,
-    /// Whether the decoder holds the start of a command.
+    /// Whether the decoder has consumed part of a command, and waits for the rest.
     is_in_command: bool,
 }
 
@@ -50,27 +50,28 @@ impl ChangeDecoder {
         }
     }
 
-    /// Whether the bytes so far end within a command or a transaction.
+    /// Whether the input received so far ends in the middle of a command or of a MULTI transaction.
     pub(crate) fn has_partial_change(&self) -> bool {
         self.is_in_command || self.transaction.is_some() || self.input.first() == Some(&b'*')
     }
 
-    /// Adds received bytes.
+    /// Appends bytes of the replication or AOF stream to the decoder's input.
     pub(crate) fn feed(&mut self, bytes: &[u8]) {
         self.input.extend_from_slice(bytes);
     }
 
-    /// The stream offset up to which input is decoded. It may lie within a command or a transaction: see `has_partial_change`.
+    /// Returns the byte offset up to which the replication or AOF stream is decoded. The offset may lie in the middle of a command or of a
+    /// MULTI transaction.
     pub(crate) fn offset(&self) -> u64 {
         self.offset
     }
 
-    /// The database of the next command.
+    /// Returns the currently selected database, to which the next decoded command applies.
     pub(crate) fn database(&self) -> u64 {
         self.database
     }
 
-    /// The next change. None if more input is needed.
+    /// Decodes the next write command or MULTI transaction from the input. Returns `None` if more input is needed.
     ///
     /// # Errors
     ///
@@ -128,7 +129,8 @@ impl ChangeDecoder {
         self.offset += length as u64;
     }
 
-    /// Processes one decoded command. If it completes a change, as EXEC or a write outside MULTI does, returns all commands of that change.
+    /// Processes one decoded command, and returns the commands that are now ready to apply. A write outside MULTI is ready immediately. The
+    /// commands of a transaction are ready at EXEC, or once they reach `TRANSACTION_BYTES_MAX`.
     fn add_command(&mut self, args: Vec<Bytes>) -> anyhow::Result<Option<Vec<Command>>> {
         let name = args.first().map(|name| name.to_ascii_uppercase()).unwrap_or_default();
         Ok(match &name[..] {

@@ -13,7 +13,7 @@ use crate::source::ReplicationPosition;
 /// The progress of an import, as stored in the target cluster under `CHECKPOINT_KEY`.
 #[derive(Default)]
 pub(crate) struct Checkpoint {
-    /// The replication cursor of each source server.
+    /// For each source server, the position from which to resume replication.
     pub(crate) cursors: Vec<ReplicationCursor>,
     /// Whether applications may already have switched from the source to the target cluster. If so, the cluster may hold newer data than
     /// the source.
@@ -21,12 +21,12 @@ pub(crate) struct Checkpoint {
     /// Whether the target cluster has kept keys that existed before the import. `None` if the checkpoint was written by an older release,
     /// which did not record this.
     pub(crate) keeps_keys: Option<bool>,
-    /// The number of commands that the cluster has refused, and whose missing effects a resumed import cannot restore.
+    /// The number of commands that the target cluster has refused and that stay lost even if the import is resumed.
     pub(crate) lost: u64,
     pub(crate) moved: MovedSlots,
 }
 
-/// The replication position at which one server's stream resumes, and the database selected there.
+/// The position from which to resume replicating a source server, and the database that is selected at that position.
 #[derive(Clone)]
 pub(crate) struct ReplicationCursor {
     pub(crate) position: ReplicationPosition,
@@ -46,8 +46,8 @@ impl MovedSlots {
         &self.slots
     }
 
-    /// Replaces the set of moved slots with `slots`. The new set must contain the current one, because this method detects a change only by
-    /// comparing their sizes.
+    /// Updates the set of hash slots that have moved between source primaries. `slots` must include all slots already in the set, because
+    /// this method detects a change only by the number of slots.
     pub(crate) fn update(&mut self, slots: &Slots) {
         if slots.len() != self.slots.len() {
             *self = MovedSlots { slots: slots.clone(), text: slots::format_ranges(slots) };
@@ -103,7 +103,8 @@ impl Checkpoint {
     }
 }
 
-/// Fails if the checkpoint records a cutover: applications may use the cluster, so the import must not start over.
+/// Fails if the saved checkpoint shows that applications may already have switched to the target cluster. Starting the import over would
+/// then destroy their writes.
 pub(crate) fn check_not_cut_over(state: Option<&str>) -> anyhow::Result<()> {
     ensure!(
         !state.and_then(Checkpoint::parse).is_some_and(|earlier| earlier.is_switched),

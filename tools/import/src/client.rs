@@ -72,7 +72,8 @@ pub fn socket_path(address: &str) -> Option<&str> {
     address.strip_prefix("unix:").filter(|path| path.contains('/'))
 }
 
-/// A stream that retries reads after EINTR. The kernel restarts them itself only on sockets without a timeout.
+/// A stream that retries reads which fail with EINTR. This is needed because the kernel does not restart an interrupted read on a socket
+/// that has a timeout.
 struct RetryOnInterrupt<S>(S);
 
 impl<S: Read> Read for RetryOnInterrupt<S> {

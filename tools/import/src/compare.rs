@@ -188,8 +188,8 @@ impl KeyComparer {
     }
 }
 
-/// Reads the digests and expiry times of `keys` from the target cluster. A key whose flag is true is read with DUMP. If the flag is false
-/// or DUMP fails, the value is read in pages.
+/// Reads the digests and expiry times of `keys` from the target cluster. Each key comes with a flag that says whether to try DUMP. If the
+/// flag is false or DUMP fails, this function reads the value page by page.
 pub(crate) fn read_cluster_digests(
     cluster: &mut Connection,
     database: u64,
@@ -321,8 +321,8 @@ fn read_digests(
     Ok(seen)
 }
 
-/// Finds and marks the vector sets whose DUMP payload omits their attributes, so that the import neither copies them nor reports them as
-/// equal. Redis 8.8 dumps attributes only if its count of them is not 0, and it fails to count those added by `VADD ... CAS`.
+/// Marks the vector sets whose DUMP payload lacks their attributes, so that the import neither copies these sets nor reports them as equal.
+/// Redis 8.8 fails to count the attributes that `VADD ... CAS` adds, and DUMP omits all attributes when that count is zero.
 fn mark_dumps_lacking_vector_attrs(
     client: &mut Client,
     lookup: KeyReadBatch<'_>,
@@ -365,11 +365,11 @@ fn mark_dumps_lacking_vector_attrs(
 /// The decoder state of a partly received DUMP payload.
 struct PayloadDecoder {
     reader: FileReader,
-    /// The element decoder, if the value is a vector set.
+    /// Decodes the elements of a vector set. `None` if the DUMP payload holds another type.
     vectors: Option<VectorSetDecoder>,
 }
 
-/// Adds the next bytes of a payload to its digest. Returns whether the digest needs no more bytes.
+/// Decodes the next piece of a DUMP payload, and adds its contents to `digest`. Returns true if the digest needs no further pieces.
 fn digest_payload_chunk(
     digest: &mut Digest,
     reading: &mut Option<PayloadDecoder>,
@@ -414,7 +414,7 @@ fn digest_payload_chunk(
             None => digest.set_unreadable(),
         }
     } else if !module_value::is_decodable_value_prefix(kept, string_bytes_max) {
-        // Only module values need buffering. Leave a zero type byte, so that the next chunk is not mistaken for the start of one.
+        // Only module values need buffering. Keep a zero as the type byte, so that later bytes never look like a new module value.
         *kept = vec![0];
     }
     Ok(is_over)

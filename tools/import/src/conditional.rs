@@ -1,4 +1,5 @@
-//! Conditional writes (compare-and-set): they succeed only if their keys are unchanged. A write with an unknown outcome is never retried here.
+//! Compare-and-set writes to the target cluster, which succeed only if their keys are unchanged. If a write's outcome is unknown, this
+//! module tells the caller instead of retrying.
 
 use std::time::Instant;
 
@@ -45,7 +46,8 @@ impl ConditionalWriteOutcome {
     }
 }
 
-/// Runs `dialogue` on the connection without retries, for commands that are not idempotent. None if the connection was lost.
+/// Runs the commands of `dialogue` on the target cluster at most once, because they are not idempotent. Returns `None` if the connection
+/// was lost.
 fn run_without_retries<T>(
     cluster: &mut Connection,
     database: u64,
@@ -57,7 +59,7 @@ fn run_without_retries<T>(
 
 /// Reads each key's version, the number that conditional writes compare; 0 for a missing key.
 pub(crate) fn read_key_versions(client: &mut Client, names: &[&Bytes]) -> anyhow::Result<Vec<u64>> {
-    // KV.ORDER is only an optimization, so its error from an older cluster or a missing permission is ignored.
+    // KV.ORDER only speeds up these reads, so ignore its error if the cluster is too old or the user lacks permission.
     client.queue_command(&["KV.ORDER", "KEY"]);
     for name in names {
         client.queue_command(&[&b"KV.VERSION"[..], name]);

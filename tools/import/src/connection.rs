@@ -30,7 +30,7 @@ impl std::fmt::Display for FailedSide {
     }
 }
 
-/// A connection to the source or the cluster.
+/// A connection to a source Redis server or to the target cluster, which reconnects after failures.
 pub(crate) struct Connection {
     side: FailedSide,
     open: Box<dyn Fn() -> anyhow::Result<Client> + Send>,
@@ -155,7 +155,7 @@ impl PageSource for Connection {
 
 /// A SCAN over all keys of several databases.
 pub(crate) struct KeyspaceScan {
-    /// The remaining databases. The last of them is being scanned.
+    /// The databases that are not fully scanned yet. The scan works on the last one in the list.
     databases: Vec<u64>,
     cursor: Bytes,
 }
@@ -184,7 +184,7 @@ impl KeyspaceScan {
     }
 }
 
-/// Whether another attempt would fail in the same way.
+/// Whether `error` is permanent, so that retrying the command would fail in the same way.
 pub(crate) fn is_permanent_error(error: &anyhow::Error) -> bool {
     error.is::<RdbError>()
         || error.is::<ReplyError>()

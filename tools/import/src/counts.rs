@@ -1,17 +1,18 @@
-//! [`ImportCounters`]: counts the keys and changes that an import has read but skipped, so that its summary reports only what reached the cluster.
+//! [`ImportCounters`]: counts the keys and replicated writes that an import has read but not stored, so that its summary reports only what
+//! reached the target cluster.
 
 use std::collections::BTreeSet;
 
 use crate::progress::ImportSummary;
 
-/// How many refused source transactions the import remembers, so that a transaction with several refused commands counts only once. The
-/// limit is higher than the number of transactions in one applied batch.
+/// How many failed source transactions the import remembers, so that it counts each only once even if the target cluster refuses several of
+/// its commands. The limit exceeds the number of source transactions that the import sends at a time.
 const REMEMBERED_REFUSALS_MAX: usize = 1 << 16;
 
 /// The reason why the import skipped a key of an RDB. This does not cover keys that are skipped because the cluster already has them.
 #[derive(Clone, Copy)]
 pub(crate) enum SkipReason {
-    /// The value, or a part of it, was refused.
+    /// The key's value, or a part of that value, could not be imported.
     Refused,
     /// The key has already expired.
     Expired,
@@ -19,7 +20,8 @@ pub(crate) enum SkipReason {
     Empty,
 }
 
-/// Counters of skipped keys and of applied and refused changes, for the final summary.
+/// Counts the keys that an import has skipped, and the replicated writes that the target cluster has applied or refused. The counts go into
+/// the final summary.
 #[derive(Default)]
 pub(crate) struct ImportCounters {
     refused_keys: u64,
@@ -39,7 +41,7 @@ impl ImportCounters {
         }
     }
 
-    /// Assigns a sequence number to the source's next change.
+    /// Returns the sequence number for the next write command or transaction from the source server.
     pub(crate) fn next_change_number(&mut self) -> u64 {
         self.last_change += 1;
         self.last_change
@@ -58,8 +60,8 @@ impl ImportCounters {
         self.last_change.saturating_sub(self.refused_changes)
     }
 
-    /// Corrects `summary` so that it reports only what reached the cluster. Subtracts the skipped keys from the number of keys read, and
-    /// sets the numbers of expired keys and applied changes.
+    /// Corrects `summary` so that it reports only what reached the target cluster. Subtracts the skipped keys from the key count, and fills
+    /// in the numbers of expired keys and of applied writes.
     pub(crate) fn apply_counts_to_summary(&self, summary: ImportSummary) -> ImportSummary {
         ImportSummary {
             keys: summary.keys.saturating_sub(self.refused_keys + self.expired_keys + self.empty_keys),

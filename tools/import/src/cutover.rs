@@ -1,5 +1,5 @@
-//! The cutover is the last step of a live import, in which the operator switches the applications to the target cluster. Meanwhile, this
-//! module shows the import's result, and keeps checking that the source accepts no writes.
+//! The cutover is the last step of a live import, in which the operator switches the applications to the target cluster. During the
+//! cutover, this module shows the import's result, and keeps checking that the source Redis accepts no writes.
 
 use std::io::{self, ErrorKind};
 use std::time::Instant;
@@ -15,16 +15,17 @@ use crate::primaries::{Primaries, Primary};
 use crate::progress::{ImportOperator, ImportPhase, ImportSummary};
 use crate::write_pause::{PAUSE_DURATION, WritePause, pause_server_writes};
 
-/// The state of a server that has confirmed its write pause.
+/// The replication state of a source server that has confirmed that its writes are paused.
 struct PausedServer {
-    /// The reason, if any, why the pause may not stop all writes, such as a possible Sentinel failover.
+    /// Why the source might accept writes even though this server is paused, for example because Sentinel could fail over. `None` if no
+    /// such risk is known.
     obstacle: Option<String>,
     history: Option<String>,
     offset: u64,
 }
 
-/// Keeps writes paused at the source until the operator ends the import or stops the source. Returns whether the source is still reachable.
-/// The connections in `source` must fail fast, because the write pause expires unless it is renewed in time.
+/// Keeps writes paused on the source Redis until the operator ends the import or shuts the source down. Returns whether the source is still
+/// reachable. The connections in `source` must give up quickly on errors, because the pause expires unless this function renews it in time.
 pub(crate) fn await_cutover(
     source: &mut Primaries,
     follower: &mut ReplicationFollower<'_>,
@@ -43,7 +44,7 @@ pub(crate) fn await_cutover(
                 return Ok(true);
             }
             if is_complete && !follower.is_cut_over() {
-                // Writing the checkpoint may take long, so check the source's write pause again before reporting that the import is ready.
+                // Saving the checkpoint may be slow, so loop to check that the source is still paused before reporting the import as ready.
                 follower.record_cutover()?;
                 continue;
             }
@@ -102,7 +103,7 @@ fn check_source_took_no_writes(
             Err(error) => failures.push(error),
         }
     }
-    // Fail rather than apply a write made after the pause began: it could overwrite an application's newer write in the cluster.
+    // Fail if the source took a write despite the pause. Replaying it could overwrite newer data in the target cluster.
     if let Some(write) = follower.find_unapplied_write(&offsets)? {
         bail!("the source has accepted writes again, and the cluster lacks them. The first one is {write}");
     }
@@ -136,7 +137,7 @@ fn renew_pause_and_poll(
 fn is_server_stopped_error(error: &anyhow::Error) -> bool {
     match error.root_cause().downcast_ref::<io::Error>() {
         Some(error) => matches!(error.kind(), ErrorKind::ConnectionRefused | ErrorKind::ConnectionReset),
-        // A proxy in front of a stopped server accepts connections, and then closes them.
+        // This also counts as stopped: a proxy closes connections when its server is down.
         None => error.root_cause().to_string() == CONNECTION_CLOSED_ERROR,
     }
 }

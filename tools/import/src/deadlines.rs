@@ -1,4 +1,5 @@
-//! [`DeadlinePostponer`]: postpones the deadlines (expiry times) of keys and fields, so that only the source decides what has expired.
+//! [`DeadlinePostponer`]: shifts the expiry times (deadlines) of imported keys and hash fields into the far future, so that only the source
+//! Redis decides what expires during an import.
 //!
 //! The copy lags behind its source. If the cluster expired a key by its own clock, a later EXPIRE or PERSIST of the source would find
 //! nothing. So every deadline is moved by [`POSTPONE_OFFSET_MS`], and keys go when the source's DEL arrives, as at a Redis replica. The real deadline
@@ -10,11 +11,12 @@ use dstore_rdb::{Dialect, RdbError, has_field_deadlines, rewrite_hash};
 
 use crate::report::ImportReport;
 
-/// The offset that the import adds to an expiry time to postpone it: about 212 million years. The value is far from the round numbers that
-/// applications use for "never". Do not change it, because expiry times already stored in clusters depend on it.
+/// A live import adds this offset, about 212 million years, to expiry times so that the target cluster expires no key by itself. The value
+/// avoids the round numbers that applications use for "never". Do not change it, because clusters may already store expiry times that
+/// include it.
 const POSTPONE_OFFSET_MS: i64 = 0x5D57 << 48;
-/// The import postpones only expiry times below this limit, which lies after the year 10,000. Redis accepts no later expiry time for a hash
-/// field.
+/// The import shifts an expiry time into the far future only if the time is below this limit, which lies after the year 10,000. Redis has
+/// the same limit for the expiry times of hash fields.
 const POSTPONABLE_DEADLINE_MS_MAX: i64 = 1 << 48;
 
 /// The kinds of expiry times that the import may have shifted into the far future and not yet restored.
@@ -25,7 +27,8 @@ pub(crate) enum PostponedExpiryKinds {
     KeysAndFields,
 }
 
-/// Maps the source's expiry times to those written to the cluster, and tracks whether any is postponed.
+/// Shifts imported expiry times into the far future, so that the target cluster expires nothing during a live import. Also tracks whether
+/// any shifted times remain to be restored.
 pub(crate) struct DeadlinePostponer {
     report: ImportReport,
     postpones: Cell<bool>,
@@ -33,7 +36,7 @@ pub(crate) struct DeadlinePostponer {
 }
 
 impl DeadlinePostponer {
-    /// Creates a postponer that shifts no expiry time until `set_postponing` turns that on.
+    /// Creates a postponer that is switched off. It shifts expiry times into the far future only after `set_postponing(true)`.
     pub(crate) fn new(report: &ImportReport) -> DeadlinePostponer {
         DeadlinePostponer {
             report: report.clone(),
@@ -61,12 +64,14 @@ impl DeadlinePostponer {
         }
     }
 
-    /// The value to write for a key's expiry time or TTL: shifted by `POSTPONE_OFFSET_MS` while deadlines are postponed.
+    /// Returns the expiry time or TTL to store for an imported key. As long as the import must keep keys from expiring, this adds
+    /// `POSTPONE_OFFSET_MS` to `ms`.
     pub(crate) fn key_deadline_to_write(&self, ms: i64) -> i64 {
         self.deadline_to_write(ms, PostponedExpiryKinds::Keys)
     }
 
-    /// The value to write for a hash field's expiry time or TTL: shifted by `POSTPONE_OFFSET_MS` while deadlines are postponed.
+    /// Returns the expiry time or TTL to store for an imported hash field. As long as the import must keep fields from expiring, this adds
+    /// `POSTPONE_OFFSET_MS` to `ms`.
     pub(crate) fn field_deadline_to_write(&self, ms: i64) -> i64 {
         self.deadline_to_write(ms, PostponedExpiryKinds::KeysAndFields)
     }
@@ -96,13 +101,14 @@ impl DeadlinePostponer {
     }
 }
 
-/// The original expiry time if `stored_ms` is postponed; none otherwise.
+/// Recovers the real expiry time from one that the import has shifted into the far future. Returns `None` if `stored_ms` is not such a
+/// shifted time.
 pub(crate) fn original_deadline_ms(stored_ms: i64) -> Option<i64> {
     stored_ms.checked_sub(POSTPONE_OFFSET_MS).filter(|ms| (0..POSTPONABLE_DEADLINE_MS_MAX).contains(ms))
 }
 
-/// Adjusts an expiry time so that the import can store it. A time below 1 becomes 1. A time in the interval used for postponed times moves
-/// just past that interval, so that it is not mistaken for one of them.
+/// Makes an expiry time safe to store. A time below 1 becomes 1. A time that looks as if the import had added `POSTPONE_OFFSET_MS` to it
+/// moves past all such times, so that the import does not subtract the offset later.
 pub(crate) fn to_storable_deadline(ms: i64) -> i64 {
     if original_deadline_ms(ms).is_some() { POSTPONE_OFFSET_MS + POSTPONABLE_DEADLINE_MS_MAX } else { ms.max(1) }
 }

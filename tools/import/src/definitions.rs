@@ -28,7 +28,7 @@ pub(crate) fn translate_search_definition(command: &Command) -> Option<Vec<Comma
     let (ours, _) = DEFINITION_COMMAND_ALIASES
         .into_iter()
         .find(|(ours, theirs)| equals_any_ignore_case(verb, &[ours]) || equals_any_ignore_case(verb, theirs))?;
-    // Definitions belong to database 0, whichever one the source's client had selected.
+    // Search definitions always go to database 0, whichever database the source had selected.
     let with = |verb: &'static str, args: &[Bytes]| Command {
         database: 0,
         args: [&[verb.into(), name.clone()], args].concat(),
@@ -37,7 +37,7 @@ pub(crate) fn translate_search_definition(command: &Command) -> Option<Vec<Comma
     Some(match (ours, args) {
         // Delete any alias with this name first, or `FT.DROPINDEX` would drop the index that it points to.
         ("FT.CREATE", _) => vec![with("FT.ALIASDEL", &[]), with("FT.DROPINDEX", &[]), with(ours, args)],
-        // The source has sent a DEL for each document that it deleted.
+        // Keep the documents: the source sends its own DEL for each one that it deleted.
         ("FT.DROPINDEX", [option]) if equals_any_ignore_case(option, &["_FORCEKEEPDOCS", "KEEPDOCS"]) => {
             vec![with(ours, &[])]
         }

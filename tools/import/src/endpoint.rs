@@ -13,10 +13,10 @@ const DEFAULT_PORT: u16 = 6379;
 const ADDRESS_SYNTAX_ERROR: &str = "write HOST:PORT or redis://[USER[:PASSWORD]@]HOST:PORT, with %2C for a comma in a password; \
     the path of a Unix socket begins with / or ./";
 
-/// `host[:port]`, the path of a Unix socket, or a URL: `redis[s]://[user[:password]@]host[:port][/database]` or
-/// `unix://[user[:password]@]/path`.
+/// A parsed server address. The accepted forms are `host[:port]`, the path of a Unix socket, and the URLs
+/// `redis[s]://[user[:password]@]host[:port][/database]` and `unix://[user[:password]@]/path`.
 pub struct Endpoint {
-    /// `host:port`, or `unix:path`: see [`socket_path`].
+    /// The address to connect to: `host:port` for TCP, or `unix:path` for a Unix socket. [`socket_path`] extracts the path.
     pub address: String,
     /// The user and the password, as far as they are given.
     pub login: Login,

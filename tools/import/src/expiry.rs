@@ -45,7 +45,8 @@ impl ExpiryRestorer {
         }
     }
 
-    /// Restores the expiry times in the next page of the scan. False when the scan is complete.
+    /// Scans the next page of the cluster's keys, and resets the expiry times that the import has postponed to their original values.
+    /// Returns false once no keys are left to scan.
     pub(crate) fn restore_next_page(
         &mut self,
         applier: &mut TransactionApplier,

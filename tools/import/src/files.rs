@@ -38,7 +38,8 @@ const MANIFEST_BYTES_MAX: u64 = 1 << 20;
 /// longer, the import assumes that AOF commands follow, and postpones expiry times needlessly.
 const PADDING_BYTES_MAX: u64 = 64 << 10;
 
-/// Unpacks all members of a gzip file. Like gzip itself, it ignores zeros after them.
+/// A reader that decompresses a gzip file, which may consist of several concatenated gzip streams. Like `gzip`, it ignores zero padding
+/// after the last stream.
 struct Gunzip<R>(Option<GzDecoder<R>>);
 
 impl<R: BufRead> Read for Gunzip<R> {
@@ -59,7 +60,7 @@ impl<R: BufRead> Read for Gunzip<R> {
     }
 }
 
-/// An open file: an RDB, commands, or an RDB and then commands.
+/// An open file to import. It contains an RDB, AOF commands, or an RDB followed by AOF commands.
 pub(crate) struct InputFile {
     pub(crate) path: PathBuf,
     pub(crate) content: Box<dyn Read>,
@@ -70,7 +71,8 @@ pub(crate) struct InputFile {
 }
 
 impl InputFile {
-    /// Whether the file has commands, or is marked as an AOF preamble. False for a plain dump, even on standard input.
+    /// Whether the file belongs to an AOF, because it starts with commands or its RDB is marked as an AOF preamble. Returns false for a
+    /// plain RDB dump, even one read from standard input.
     pub(crate) fn is_aof_or_aof_preamble(&mut self) -> io::Result<bool> {
         let start = read_up_to(&mut self.content, RDB_AUX_SCAN_BYTES_MAX)?;
         let is_preamble =
@@ -211,7 +213,7 @@ fn find_data_file(directory: &Path) -> anyhow::Result<PathBuf> {
     found.sort();
     match &found[..] {
         [] => bail!("it has no dump and no append-only file"),
-        // Make the user name an AOF part explicitly, so that the import warns about the missing manifest.
+        // The user must name a lone file of a multi-part AOF, so that the import warns of the missing manifest.
         [one] if parse_aof_part_name(one).is_none() => Ok(one.clone()),
         _ => bail!(
             "name the one to import: {}",
@@ -234,7 +236,8 @@ fn file_name_of(path: &Path) -> &str {
     path.file_name().and_then(OsStr::to_str).unwrap_or_default()
 }
 
-/// Parses the name of an AOF part, such as `stem.sequence.base.rdb`: the stem, whether it is an increment, and the sequence number.
+/// Parses the name of a file of a multi-part AOF, such as `appendonly.aof.1.base.rdb`. Returns the part before the sequence number, whether
+/// the file is incremental (`incr`), and the sequence number.
 fn parse_aof_part_name(path: &Path) -> Option<(&str, bool, u64)> {
     let words: Vec<&str> = file_name_of(path).trim_end_matches(".gz").rsplitn(4, '.').collect();
     let ["rdb" | "aof", kind @ ("base" | "incr"), sequence, stem] = words[..] else { return None };
@@ -249,7 +252,7 @@ fn read_manifest(path: &Path) -> anyhow::Result<Vec<PathBuf>> {
         if matches!(line.trim_ascii().first(), None | Some(b'#')) {
             continue;
         }
-        // Names are quoted as in an inline command.
+        // The manifest quotes file names as Redis inline commands do.
         let words = match RequestDecoder::new(Limits::default()).decode(&[line, b"\n"].concat()) {
             Ok(Decoded::Message(words, _)) => words,
             _ => Vec::new(),

@@ -1,5 +1,5 @@
-//! [`ReplicationFollower`]: applies the source's replication stream to the cluster, and tracks which keys it writes. Each batch is committed together with its
-//! replication offsets, so an interrupted import can resume.
+//! [`ReplicationFollower`] applies the source's replication stream to the cluster, and tracks which keys the stream writes. It commits each
+//! batch of commands together with the replication offsets reached, so that an interrupted import can resume.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -18,12 +18,13 @@ use crate::translate::{DELETES_KEPT_KEYS_ERROR, translate_replicated_command};
 use crate::unverified::UnverifiedKeys;
 use crate::upstream::ReplicationUpstream;
 
-/// A batch is sent when it has this many commands, at the next boundary between the source's transactions.
+/// The import sends replicated commands to the cluster once it has collected this many. It may collect more to avoid splitting a source
+/// transaction.
 const BATCH_COMMANDS: usize = 256;
 /// Interval at which the operator's input is polled.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// The cluster counts as nearly caught up while no replication stream has more than this many unread bytes. At such a lag, a comparison
-/// with the source finds few differences.
+/// The cluster counts as nearly caught up if no replication stream has more than this many unread bytes. With so little lag, few keys
+/// differ between the source and the cluster.
 const CAUGHT_UP_LAG_BYTES_MAX: u64 = 64 << 10;
 /// How long the import waits for outstanding changes from a silent Redis Cluster primary. After this time, the import suspects that a
 /// failover has replaced the primary.
@@ -40,7 +41,8 @@ pub(crate) struct ReplicationFollower<'a> {
     deadlines: &'a DeadlinePostponer,
     applied: u64,
     unverified: UnverifiedKeys,
-    /// The keys passed to `catch_up_and_drop_written_keys` that no replicated command has written since.
+    /// The keys that the source has not written during the latest `catch_up_and_drop_written_keys` call or since. The set starts with the
+    /// keys passed to that call.
     unwritten: BTreeSet<Key>,
 }
 
@@ -116,7 +118,8 @@ impl<'a> ReplicationFollower<'a> {
         self.apply_with_checkpoint(Vec::new())
     }
 
-    /// Applies one chunk of the received data of each server. Waits up to `patience` if no data has arrived.
+    /// Reads the next chunk of each source server's replication stream, and applies its commands to the cluster. Waits up to `patience` if
+    /// no data has arrived.
     pub(crate) fn apply_next_chunks(&mut self, patience: Duration) -> anyhow::Result<()> {
         self.poll_upstreams_and_apply(0, patience)
     }
@@ -133,7 +136,7 @@ impl<'a> ReplicationFollower<'a> {
         self.apply_received()
     }
 
-    /// Applies all data received so far from the server at position `at`, even if its link has ended.
+    /// Applies all commands received so far from the source server with the index `at`, even if the connection to that server has closed.
     pub(crate) fn drain_upstream(&mut self, at: usize) -> anyhow::Result<()> {
         let mut left = self.upstreams[at].unread_bytes();
         self.apply_received()?;
@@ -169,15 +172,16 @@ impl<'a> ReplicationFollower<'a> {
         Ok(())
     }
 
-    /// Applies each server's stream up to its entry in `offsets`. Returns those of `keys` that no applied command has written.
+    /// Applies each source server's replication stream up to that server's offset in `offsets`. Returns `keys` without the keys that the
+    /// applied commands have written.
     pub(crate) fn catch_up_and_drop_written_keys(
         &mut self,
         offsets: &[u64],
         keys: BTreeSet<Key>,
     ) -> anyhow::Result<BTreeSet<Key>> {
         self.unwritten = keys;
-        // A primary behind the offset we received has lost writes, and its link will soon close. Fail now, so that no repair copies from
-        // it.
+        // A primary that reports a lower offset than it has already sent has lost writes. Fail now, so that no repair copies its stale
+        // keys.
         if self.unverified.moves.is_some()
             && self.upstreams.iter().zip(offsets).any(|(upstream, sent)| upstream.offset() > *sent)
         {
@@ -198,7 +202,7 @@ impl<'a> ReplicationFollower<'a> {
     }
 
     /// Returns the first replicated write that the cluster has not applied, without applying it. Searches all data received so far, and
-    /// waits for more until each stream has reached its entry in `offsets`.
+    /// waits for more until each source server's stream has reached that server's offset in `offsets`.
     pub(crate) fn find_unapplied_write(&mut self, offsets: &[u64]) -> anyhow::Result<Option<Command>> {
         for (upstream, offset) in self.upstreams.iter_mut().zip(offsets) {
             while upstream.offset() < *offset || upstream.unread_bytes() > 0 {
@@ -212,7 +216,8 @@ impl<'a> ReplicationFollower<'a> {
         Ok(None)
     }
 
-    /// Notes the keys that a replicated command writes. Returns the commands for the cluster.
+    /// Translates a replicated command from the source server with the index `at` into commands for the cluster. Also records the keys that
+    /// the command writes, in case they must be compared with the source later.
     fn track_and_translate_command(&mut self, at: usize, command: Command) -> anyhow::Result<Vec<Command>> {
         let Some(moves) = &mut self.unverified.moves else {
             if self.unverified.has_cutover_begun() || !self.unwritten.is_empty() {
@@ -220,7 +225,7 @@ impl<'a> ReplicationFollower<'a> {
             }
             return Ok(translate_replicated_command(command, self.deadlines, self.applier));
         };
-        // Refuse source writes after the cutover: a migrating key could end up wrong, and the import may no longer repair keys.
+        // Fail if the source writes after the cutover: a migrating key could end up wrong, and repairs are no longer allowed.
         ensure!(
             !self.checkpoint.is_switched,
             "the source has accepted writes since an earlier import was ready, and applications may have moved to the cluster. The \
@@ -258,7 +263,8 @@ impl<'a> ReplicationFollower<'a> {
         Ok(())
     }
 
-    /// Executes `batch` together with the new checkpoint. `batch` must hold all decoded changes that are not applied yet.
+    /// Executes the commands in `batch` on the cluster, together with a checkpoint of the current replication offsets. `batch` must include
+    /// every command that is decoded but not yet applied, because the checkpoint covers them all.
     pub(crate) fn apply_with_checkpoint(&mut self, batch: Vec<Command>) -> anyhow::Result<()> {
         self.checkpoint.cursors = self.upstreams.iter().map(ReplicationUpstream::cursor).collect();
         self.checkpoint.lost = self.applier.report().unrepairable_command_count();
@@ -272,7 +278,7 @@ impl<'a> ReplicationFollower<'a> {
             unverified.moves.is_some() && (fails_if_repeated(command) || command.written_keys().is_some_and(has_moved))
         };
         self.applier.apply_tolerating_errors(batch, Some(&self.checkpoint.to_text()), &may_fail)?;
-        // If the cluster refused commands of this batch, write another checkpoint with the new count.
+        // The checkpoint counts unrepairable commands, so rewrite it if the cluster has just refused more.
         if self.checkpoint.lost != self.applier.report().unrepairable_command_count() {
             return self.apply_with_checkpoint(Vec::new());
         }

@@ -1,4 +1,5 @@
-//! The auxiliary data of modules in an RDB. Search indexes and dictionaries are copied, and other data is reported.
+//! Imports the auxiliary data that Redis modules store in an RDB. The import copies search indexes and dictionaries, and reports all other
+//! such data as not copied.
 //!
 //! If indexes are saved in an unknown form, a server is asked to describe them. Its answers are newer than its RDB, but the [commands that
 //! follow](crate::definitions) converge to the same state.
@@ -23,7 +24,8 @@ use crate::target::RETRY_TIMEOUT;
 /// Search indexes that an RDB stores in an unknown encoding.
 pub(crate) struct UndecodableSearchIndexes {
     version: u16,
-    /// All strings in the encoded data. No command lists the aliases, but their names are among these strings.
+    /// All strings found in the RDB's index data. The import looks for alias names among them, because the source has no command that lists
+    /// index aliases.
     strings: BTreeSet<Bytes>,
 }
 
@@ -77,7 +79,7 @@ fn apply_search_definitions(commands: Vec<Vec<Bytes>>, applier: &mut Transaction
 /// Sends a command to the source. The reply may be an error.
 type SourceCommandFn<'a> = dyn FnMut(&[&[u8]]) -> anyhow::Result<Reply> + 'a;
 
-/// The commands that recreate a source's indexes, and a message for each thing that cannot be copied.
+/// The commands that recreate the source's search indexes, and messages about the parts of their definitions that cannot be copied.
 #[derive(Default)]
 struct IndexCreationCommands {
     commands: Vec<Vec<Bytes>>,
@@ -101,7 +103,8 @@ impl UndecodableSearchIndexes {
         Some(UndecodableSearchIndexes { version: parts.version(), strings })
     }
 
-    /// Reports the indexes as not copied. A file import has no server to ask for their definitions.
+    /// Reports that these search indexes were not copied. An import from a file must do this, because it has no server to ask for the
+    /// definitions that it cannot decode.
     pub(crate) fn report_not_copied(&self, applier: &TransactionApplier) {
         applier.report().report_uncopied_data(&format!(
             "the search indexes: their saved form (version {}) is unknown. Import from a running server, or create them with FT.CREATE",

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use dstore_transfer::command::{Command, Key};
 use dstore_transfer::command_file::CommandFile;
 
-/// Keys move to disk when they take this much memory.
+/// A `KeySet` moves its keys to a temporary file once they take this much memory.
 const MEMORY_BYTES_MAX: usize = 16 << 20;
 const KEY_OVERHEAD_BYTES: usize = 96;
 /// Number of keys that are read from a server in one batch.
@@ -53,7 +53,7 @@ impl KeySet {
         })
     }
 
-    /// Empties the set. Returns its keys in batches, each of one database.
+    /// Empties the set and returns its keys in batches. Each batch is a database number and the names of some keys in that database.
     pub(crate) fn drain_batches(
         &mut self,
     ) -> anyhow::Result<impl Iterator<Item = io::Result<(u64, Vec<Bytes>)>> + use<>> {

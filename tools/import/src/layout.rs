@@ -17,7 +17,7 @@ use crate::slots::parse_range;
 
 /// One node's parsed reply to CLUSTER NODES.
 pub(crate) struct ClusterNodesReply {
-    /// The node that has answered.
+    /// The id of the node that sent this CLUSTER NODES reply.
     pub(crate) id: String,
     lines: Vec<ClusterNodesLine>,
 }
@@ -31,7 +31,8 @@ struct ClusterNodesLine {
     is_live_primary: bool,
     epoch: u64,
     slots: Vec<RangeInclusive<u16>>,
-    /// The slots in the MIGRATING state, each with the id of its target. Only a node's own line has them.
+    /// The hash slots that are migrating away from this node, each with the id of the receiving node. CLUSTER NODES lists them only for the
+    /// node that replies.
     migrating: Vec<(u16, String)>,
 }
 
@@ -117,7 +118,7 @@ impl SlotMap {
         owners.map(|at| &self.lines[at].id[..]).chain(self.targets.values().map(String::as_str)).collect()
     }
 
-    /// All nodes, also replicas.
+    /// Returns the ids of all nodes of the Redis Cluster, including replicas.
     pub(crate) fn nodes(&self) -> BTreeSet<&str> {
         self.lines.iter().map(|line| &line.id[..]).collect()
     }
@@ -130,7 +131,7 @@ impl SlotMap {
         self.owners[usize::from(slot)].map(|at| &self.lines[at].id[..])
     }
 
-    /// The target of a migrating slot, which has the keys that have left the owner.
+    /// Returns the id of the node to which a hash slot is migrating. That node holds the slot's keys that have already moved.
     pub(crate) fn migration_target(&self, slot: u16) -> Option<&str> {
         self.targets.get(&slot).map(String::as_str)
     }

@@ -1,4 +1,4 @@
-//! The import of a running server or Redis Cluster, from the first load to the *switch*: the cutover of applications to the cluster.
+//! Imports a running server or Redis Cluster, from loading its RDB to the cutover, when applications switch to the target cluster.
 //!
 //! | step | the source | deadlines in the cluster |
 //! |---|---|---|
@@ -56,13 +56,13 @@ struct LiveImport<'a> {
     report: ImportReport,
     sides: KeyComparer,
     follower: ReplicationFollower<'a>,
-    /// Keys that only the cluster has.
+    /// The keys that were found in the target cluster but not in the source.
     extra: KeySet,
-    /// Whether the source allows the commands for a comparison.
+    /// Whether the source permits the commands, such as SCAN and DUMP, that the import needs to compare its keys with the cluster's.
     can_compare: bool,
 }
 
-/// Follows a server until the operator has moved the applications to the cluster.
+/// Copies a running server into the cluster, and keeps replicating its writes until the operator has moved the applications to the cluster.
 pub(crate) fn run_live_import(
     options: &Options,
     server: &SourceServer,
@@ -91,7 +91,7 @@ pub(crate) fn run_live_import(
         // The cluster may have refused a function library in the earlier run.
         live.with_retries(LiveImport::load_missing_functions)?;
     }
-    // One full comparison before the cutover finds faults early.
+    // Compare all keys with the source once now, to find errors well before the cutover.
     live.follower.unverified_keys().is_all |= options.compares;
     live.with_retries(LiveImport::follow_until_cutover)?;
     let has_doubts = is_continued
@@ -107,7 +107,7 @@ pub(crate) fn run_live_import(
     Ok(ImportSummary { keys: loaded_keys.unwrap_or(0), is_compared: compares_all, source_goes_on, ..summary })
 }
 
-/// `--existing prefer`: adds the missing keys of one snapshot of a server.
+/// Takes one RDB snapshot of a running server, and copies only the keys that the cluster lacks. This implements `--existing prefer`.
 pub(crate) fn copy_snapshot(
     options: &Options,
     server: &SourceServer,
@@ -280,9 +280,10 @@ impl LiveImport<'_> {
         source.find_map(|server| preflight::cluster_clock_ahead_warning(server, cluster))
     }
 
-    /// Restores expiry times and compares keys. This is the slow part of the cutover, so it runs while the source still accepts writes.
+    /// Resets postponed expiry times to their original values, and compares the cluster's keys with the source's. These steps are the slow
+    /// part of the cutover, so they run before the source's writes are paused.
     fn prepare_cutover(&mut self, compares_all: bool) -> anyhow::Result<()> {
-        // Wait while the cluster's clock is too far ahead of the source's: keys would expire early, and no later write would restore them.
+        // Wait as long as the cluster's clock is too far ahead of the source's. Otherwise keys would expire early and stay lost.
         while let Some(obstacle) = self.cluster_clock_ahead_warning()? {
             self.wait_on_blocked_cutover(obstacle)?;
         }
@@ -296,7 +297,8 @@ impl LiveImport<'_> {
         self.recompare_while_backlog_shrinks()
     }
 
-    /// Repeats the comparison for the keys written during the previous round, as long as their number falls.
+    /// Compares keys between the source and the cluster, then repeats this for the keys that were written meanwhile. Stops once few keys
+    /// are left, or when their number falls by less than a quarter.
     fn recompare_while_backlog_shrinks(&mut self) -> anyhow::Result<()> {
         let mut before = u64::MAX;
         while self.can_compare {
@@ -354,7 +356,8 @@ impl LiveImport<'_> {
         Ok(())
     }
 
-    /// Applies the last changes and compares their keys, while the source's writes are paused.
+    /// Applies the source's last writes to the cluster, and checks that the written keys match on both sides. The source's writes must
+    /// already be paused.
     fn apply_and_verify_final_changes(&mut self) -> anyhow::Result<ImportSummary> {
         for _ in 0..FINAL_COMPARISONS_MAX {
             self.catch_up_with_source()?;
@@ -404,7 +407,7 @@ impl LiveImport<'_> {
         }
         let mut different = self.run_comparison_round(true)?;
         if different.count > 0 {
-            // Retry: a key may have expired by the leader's clock, but not yet by the queried node's.
+            // Compare again: a key may have expired on the leader, but not yet on the node that was read.
             std::thread::sleep(CUTOVER_RETRY_INTERVAL);
             different = self.run_comparison_round(true)?;
         }
@@ -416,7 +419,7 @@ impl LiveImport<'_> {
         Ok(different)
     }
 
-    /// Applies everything that the source has accepted so far.
+    /// Applies to the cluster all writes that the source has accepted so far.
     fn catch_up_with_source(&mut self) -> anyhow::Result<()> {
         self.follower
             .catch_up_and_drop_written_keys(&self.sides.source.replication_offsets()?, BTreeSet::new())

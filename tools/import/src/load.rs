@@ -1,4 +1,4 @@
-//! [`ParallelKeyLoader`]: restores many keys at once, over several connections.
+//! [`ParallelKeyLoader`] loads keys into the cluster by sending RESTORE commands over several connections in parallel.
 //!
 //! RESTORE is idempotent, so when a connection is lost, its keys are simply restored again.
 
@@ -64,7 +64,7 @@ struct KeyLoadWorker {
 }
 
 impl ParallelKeyLoader {
-    /// Opens the connections.
+    /// Starts `connections` worker threads, each with its own connection to the cluster.
     pub(crate) fn new(target: &Target, connections: usize, report: &ImportReport) -> anyhow::Result<ParallelKeyLoader> {
         let (queue, commands) = sync_channel(COMMAND_QUEUE_CAPACITY);
         let commands = Arc::new(Mutex::new(commands));
@@ -91,12 +91,14 @@ impl ParallelKeyLoader {
         })
     }
 
-    /// Whether this expiry time is already past by the cluster's clock, so that the key would expire at once.
+    /// Whether the expiry time `deadline_ms` has already passed by the cluster's clock, so that a key with this expiry time would expire
+    /// immediately.
     pub(crate) fn is_deadline_past(&self, deadline_ms: i64) -> bool {
         self.shared.is_deadline_past(deadline_ms)
     }
 
-    /// Queues the RESTORE of a key, with ABSTTL. It may be executed more than once.
+    /// Queues a RESTORE command for a worker thread. The command must use ABSTTL, and may be executed more than once if a connection is
+    /// lost.
     pub(crate) fn queue_restore(&mut self, command: Command) -> anyhow::Result<()> {
         self.databases.check_database_exists(&self.target, &command)?;
         if self.queue.as_ref().is_none_or(|queue| queue.send(command).is_err()) {
@@ -111,7 +113,7 @@ impl ParallelKeyLoader {
         while let Some(worker) = self.workers.pop() {
             worker.join().map_err(|_| anyhow!("a thread has panicked"))??;
         }
-        // Wait out commands still in flight from a lost connection, so that they cannot overwrite later changes.
+        // Wait until commands sent on a lost connection can no longer run, or they could overwrite later writes.
         let lost_at = *self.shared.lost_at.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(lost_at) = lost_at {
             std::thread::sleep(ORPHANED_COMMAND_RUNTIME_MAX.saturating_sub(lost_at.elapsed()));
@@ -132,7 +134,8 @@ impl ParallelKeyLoader {
     }
 }
 
-/// Waits for the workers, so that no key with a postponed deadline arrives after a failed import has restored the deadlines.
+/// Waits for the worker threads to end. Otherwise a worker could load a key with a postponed expiry time after a failed import has already
+/// restored the original expiry times.
 impl Drop for ParallelKeyLoader {
     fn drop(&mut self) {
         self.queue = None;
@@ -185,7 +188,8 @@ impl KeyLoadWorker {
         }
     }
 
-    /// Executes a batch. Returns, for each command, its error if the cluster has refused it permanently.
+    /// Sends the commands in `batch` to the cluster as one pipeline. Returns an entry for each command, which holds the error if the
+    /// cluster has refused that command permanently.
     fn execute(&mut self, batch: &[Command]) -> anyhow::Result<Vec<Option<Bytes>>> {
         let mut database = self.database;
         for command in batch {
@@ -219,12 +223,14 @@ impl KeyLoadWorker {
 /// different ranges can then run concurrently.
 fn connect_with_per_key_order(target: &Target) -> anyhow::Result<Client> {
     let mut client = target.connect()?;
-    // Only an optimization: an older cluster or a missing permission may refuse it. A lost connection shows with the next command.
+    // Ignore errors, such as from an older cluster or a missing permission: this only adds speed. The next command detects a lost
+    // connection.
     _ = client.call(&["KV.ORDER", "KEY"]);
     Ok(client)
 }
 
-/// Waits for one command, and adds the already queued commands up to the batch limits. Empty when the queue is closed.
+/// Takes the commands for a worker's next pipeline. Waits for the first command, then adds those already queued until `BATCH_KEYS` or
+/// `BATCH_BYTES` is reached. Returns no commands once the queue is closed and empty.
 fn next_batch(queue: &Receiver<Command>) -> Vec<Command> {
     let mut batch: Vec<Command> = queue.recv().into_iter().collect();
     let mut bytes = batch.iter().map(Command::memory_bytes).sum::<usize>();

@@ -22,10 +22,10 @@ const COMPARE_INTERVAL_MIN: Duration = Duration::from_millis(500);
 const COMPARE_INTERVAL_MAX: Duration = Duration::from_secs(600);
 
 pub(crate) struct SlotMigrations {
-    /// For each slot, the primary that wrote to it last.
+    /// For each hash slot, the index of the source primary that last wrote a key in that slot.
     writers: Vec<Option<usize>>,
-    /// The slots in which every written key must be compared with the source. A slot is added when a second primary writes to it or when it
-    /// enters `doubted`, and is never removed.
+    /// The hash slots in which replication alone may leave keys wrong, so that every written key must be compared with the source. A slot
+    /// is added when a second primary writes to it or when deletions in it may have been missed, and is never removed.
     moved: Slots,
     /// The slots of `moved` in which the source may have deleted keys without replicating each deletion. Every key that the target cluster
     /// has in these slots must be compared with the source.
@@ -76,8 +76,8 @@ impl SlotMigrations {
         std::mem::take(&mut self.doubted)
     }
 
-    /// Updates the primaries' indexes after their list has changed: `before[i]` is the old index of the primary that is now at `i`. Marks a
-    /// slot for a full comparison if the primary that last wrote to it has left.
+    /// Updates the stored positions of the source's primaries after their list has changed. The primary now at position `i` was at
+    /// `before[i]`. If the primary that last wrote to a hash slot is gone, all keys of that slot must be compared with the source.
     pub(crate) fn renumber_primaries(&mut self, before: &[usize]) {
         let mut left = Slots::new();
         for (slot, writer) in (0..HASH_SLOTS).zip(&mut self.writers) {
@@ -134,12 +134,13 @@ fn is_flush_of_slot(command: &Command) -> bool {
     has_subcommand(command, "CLUSTER", "FLUSHSLOT")
 }
 
-/// Whether the command only tells replicas how slots move.
+/// Whether this is a replicated CLUSTER command that only informs replicas of a hash slot migration, and changes no keys.
 pub(crate) fn is_slot_migration_notice(command: &Command) -> bool {
     command.has_name_in(&["CLUSTER"]) && !is_flush_of_slot(command)
 }
 
-/// Whether the command fails if another primary has already replicated the same command.
+/// Whether the command fails when it runs a second time, as FUNCTION DELETE does. That can happen because several source primaries may
+/// replicate the same command.
 pub(crate) fn fails_if_repeated(command: &Command) -> bool {
     has_subcommand(command, "FUNCTION", "DELETE")
 }

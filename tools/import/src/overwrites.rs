@@ -22,7 +22,7 @@ use crate::target::is_permanent_error_reply;
 /// The number of hashes in each bucket of [`WrittenKeys`]. The next constant is the number of buckets in the first hash table.
 const HASHES_PER_BUCKET: usize = 64;
 const FIRST_TABLE_BUCKETS: u64 = 1 << 10;
-/// Size of each overflow table, as a multiple of the previous table.
+/// Each hash table in the file of written keys is this many times as large as the table before it.
 const TABLE_GROWTH_FACTOR: u64 = 4;
 /// Maximum number of EXISTS commands in one pipeline.
 const EXISTS_PIPELINE_MAX: usize = 1000;
@@ -33,7 +33,8 @@ pub(crate) type KeyPreexistence = BTreeMap<Key, bool>;
 /// Tracks the keys that the import has written, to detect first writes to existing keys. All threads of an import share it.
 pub(crate) struct OverwriteDetector(Mutex<WrittenKeys>);
 
-/// The hashes of the keys that the import has written, in a sparse file. A hash whose bucket is full goes to the next table.
+/// The set of keys that the import has written, stored as hashes in a sparse file. The file holds a series of hash tables; if a hash's
+/// bucket is full in one table, the hash goes to the next.
 struct WrittenKeys {
     file: File,
     hasher: RandomState,
@@ -77,7 +78,8 @@ impl OverwriteDetector {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Checks whether the keys that `commands` write for the first time exist in the cluster. Call it before the commands are sent.
+    /// For each key in `commands` that the import has not written before, checks whether the cluster already has that key. Call this before
+    /// sending the commands.
     pub(crate) fn probe_keys_before_first_write(
         &self,
         commands: &[Command],
@@ -109,7 +111,8 @@ impl OverwriteDetector {
         Ok(first_writes)
     }
 
-    /// Records the keys of an executed command. Returns the keys of the cluster that it has overwritten.
+    /// Records the keys that an executed command has written. Returns those that the import has written for the first time and that already
+    /// existed in the cluster.
     pub(crate) fn record_written_keys(
         &self,
         command: &Command,

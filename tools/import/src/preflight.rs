@@ -13,7 +13,8 @@ use crate::report::ImportReport;
 
 /// The channel on which Sentinels find each other, at every server that they watch.
 pub(crate) const SENTINEL_CHANNEL: &str = "__sentinel__:hello";
-/// Why Sentinel blocks the cutover: a write pause also blocks Sentinel's PUBLISH and the following PING, so the source seems down.
+/// The message that tells the operator to stop Sentinel before the cutover. Pausing writes also blocks Sentinel's PUBLISH and the PING
+/// after it, so Sentinel would consider the source down and fail over.
 pub(crate) const SENTINEL_BLOCKS_CUTOVER_MESSAGE: &str = "Sentinel watches the source, and would promote a replica while writes are held back. \
     For the switch, stop all Sentinels, or send SENTINEL REMOVE to each";
 /// How far the cluster's clock may be ahead of the source's, in milliseconds. Imported keys expire early by the difference between the
@@ -55,7 +56,7 @@ pub(crate) fn cluster_clock_ahead_warning(
     source: &mut Connection,
     cluster: &mut Connection,
 ) -> anyhow::Result<Option<String>> {
-    // The cluster's clock is read first, so a delay only makes the lead seem smaller.
+    // Read the cluster's clock first, so that a delay cannot make it seem further ahead.
     let lead_ms =
         cluster.run_with_retries(0, cluster_time_ms)?.saturating_sub(source.run_with_retries(0, source_time_ms)?);
     let message = || {
@@ -71,7 +72,8 @@ pub(crate) fn local_time_ms() -> i64 {
     SystemTime::UNIX_EPOCH.elapsed().map_or(0, |time| time.as_millis() as i64)
 }
 
-/// The source's clock, from INFO, which unlike TIME needs no extra permission. Before Redis 6.2, INFO lacks it, and the local clock is used.
+/// Returns the source's time in Unix milliseconds. Uses INFO, because TIME would need an extra permission. Falls back to the local clock if
+/// INFO does not report the time, as before Redis 6.2.
 pub(crate) fn source_time_ms(client: &mut Client) -> anyhow::Result<i64> {
     let micros = info_field(&client.call_text(&["INFO", "server"])?, "server_time_usec")
         .and_then(|time| time.parse::<i64>().ok());
@@ -86,7 +88,8 @@ pub(crate) fn cluster_time_ms(client: &mut Client) -> anyhow::Result<i64> {
     Ok(part(0)? * 1000 + part(1)? / 1000)
 }
 
-/// The name of a command that the comparison needs, but that the source denies. None if all are allowed.
+/// Checks that the source permits the commands needed to compare its keys with the cluster's. Returns the name of the first denied command,
+/// or `None` if all are allowed.
 pub(crate) fn find_denied_compare_command(source: &mut Connection) -> anyhow::Result<Option<&'static str>> {
     let mut needed =
         vec![["SCAN", "0"], ["DUMP", CHECKPOINT_KEY], ["PTTL", CHECKPOINT_KEY], ["EXISTS", CHECKPOINT_KEY]];
@@ -137,7 +140,7 @@ pub(crate) fn missing_function_load_commands(
     Ok(missing.map(|code| Command::new(0, &[b"FUNCTION", b"LOAD", b"REPLACE", code])).collect())
 }
 
-/// Reports the source's script cache and differing settings, which an import does not copy.
+/// Tells the operator if the source has cached scripts, or settings that differ from the cluster's. An import copies neither.
 pub(crate) fn report_uncopied_scripts_and_config(
     source: &mut Connection,
     cluster: &mut Connection,

@@ -1,4 +1,5 @@
-//! [`Primaries`]: the servers of a source: a single one, or all primaries of a Redis Cluster. Reads each key from the one that has it.
+//! [`Primaries`] holds the servers that an import copies from: either a single server or all primaries of a Redis Cluster. It sends each
+//! read to the server that has the key.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -23,9 +24,9 @@ const PRIMARY_RETRY_TIMEOUT: Duration = Duration::from_secs(2);
 /// migration can cause one MOVED and one ASK.
 const REDIRECTS_MAX: usize = 50;
 
-/// The source servers that an import replicates from. `Follower` holds their replication streams in the same order.
+/// The source servers that an import replicates from. `ReplicationFollower` holds their replication streams in the same order.
 pub(crate) struct Primaries {
-    /// The server that the operator has named.
+    /// The server that the operator gave as the import's source.
     named: SourceServer,
     members: Vec<Primary>,
     /// The slot map of a Redis Cluster; none for a single server.
@@ -157,7 +158,7 @@ impl Primaries {
         SourceServer { address: address.to_owned(), ..self.named.clone() }
     }
 
-    /// A copy whose connections fail fast, instead of waiting for a server that is down.
+    /// Returns the same primaries with new connections that fail immediately if a server is down, instead of retrying.
     pub(crate) fn clone_fail_fast(&self) -> Primaries {
         let members = self.members.iter().map(|member| Primary::new(&member.id, &member.server, Duration::ZERO));
         Primaries { named: self.named.clone(), members: members.collect(), layout: self.layout.clone() }

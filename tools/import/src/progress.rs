@@ -14,7 +14,7 @@ pub trait ImportEventObserver: Send + Sync {
     /// stop the import only through [`ImportEventObserver::is_interrupted`], which lets the import restore the original times.
     fn set_postponing(&self, is_postponing: bool);
 
-    /// Whether the import should restore the original expiry times, and end with an error.
+    /// Whether the import has been asked to stop. If so, it resets the expiry times that it has postponed, and ends with an error.
     fn is_interrupted(&self) -> bool;
 }
 
@@ -36,7 +36,7 @@ pub enum ImportPhase {
     Continuing,
     /// The keys of the RDB are being loaded into the cluster.
     Loading(RdbLoadProgress),
-    /// Both sides are compared, key by key.
+    /// The import is comparing the source with the cluster, key by key.
     Comparing {
         /// Keys compared so far.
         keys: u64,
@@ -61,7 +61,7 @@ pub enum ImportPhase {
     },
     /// The source's writes are paused, but the cluster does not have the same data.
     Incomplete {
-        /// Keys that differ.
+        /// The number of keys that differ between the source and the cluster.
         different: u64,
         /// Commands that the cluster refused.
         refused: u64,
@@ -73,7 +73,7 @@ pub enum ImportPhase {
 pub struct RdbLoadProgress {
     /// Bytes read so far.
     pub bytes: u64,
-    /// Bytes in all; 0 if that is unknown.
+    /// The total number of bytes to load, or 0 if that is unknown.
     pub bytes_total: u64,
     /// Keys read so far.
     pub keys: u64,
@@ -119,12 +119,12 @@ pub struct ImportSummary {
     pub source_goes_on: bool,
 }
 
-/// A count of faults, with a line for each of the first ones.
+/// Counts problems of one kind, such as refused commands or differing keys, and keeps descriptions of the first few.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CappedListing {
-    /// The total number of faults.
+    /// The total number of problems, including those that `lines` does not describe.
     pub count: u64,
-    /// Descriptions of the first faults.
+    /// One line of description for each of the first problems, up to `LISTED_LINES_MAX` lines.
     pub lines: Vec<String>,
 }
 

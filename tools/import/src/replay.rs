@@ -52,7 +52,7 @@ pub(crate) fn import_files(
     if was_interrupted && applier.keeps_existing_keys() {
         deadlines.set_postponed_scope(PostponedExpiryKinds::KeysAndFields);
     }
-    // Postpone expiry times if AOF commands follow: one of them may extend a TTL that has run out by now.
+    // Keep keys from expiring if AOF commands follow: a command may extend a TTL that has run out by now.
     deadlines.set_postponing(has_commands && !applier.adds_only_missing_keys());
     let bytes_total = parts.iter().map(|part| part.bytes).sum::<Option<u64>>().unwrap_or(0);
     let mut progress = RdbLoadProgress { bytes_total, ..RdbLoadProgress::default() };
@@ -131,7 +131,7 @@ fn import_file(
     Ok(())
 }
 
-/// Reads the zeros with which some stores fill a dump's last block.
+/// Skips the zero bytes that some servers append to an RDB file to fill its last block. Fails if any other byte follows.
 fn skip_padding(mut padding: impl Read, applier: &TransactionApplier) -> anyhow::Result<()> {
     let mut chunk = vec![0; READ_CHUNK_BYTES];
     loop {

@@ -1,4 +1,5 @@
-//! [`ImportReport`]: prints refusals, repairs and overwrites as they happen, and counts them for the final summary.
+//! [`ImportReport`] tells the operator about each refused command and each repaired or overwritten key, and counts them for the final
+//! summary.
 
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
@@ -21,17 +22,18 @@ const THROTTLED_LINE_INTERVAL: Duration = Duration::from_secs(10);
 pub(crate) struct ImportReport {
     observer: Arc<dyn ImportEventObserver>,
     state: Arc<Mutex<ReportState>>,
-    /// Set if the import may overwrite keys of the cluster.
+    /// Detects writes to keys that the cluster had before the import. It is set only if the import may overwrite such keys.
     overwrites: Arc<OnceLock<OverwriteDetector>>,
 }
 
 #[derive(Default)]
 struct ReportState {
-    /// The refused commands that affect only keys. A comparison with the source finds the differences that their refusal has caused.
+    /// The refused commands that affect only keys. The import can make up for them by comparing keys with the source and copying those that
+    /// differ.
     repairable: CappedListing,
-    /// Refused commands and skipped data that a comparison of keys cannot repair.
+    /// The refused commands and skipped data that the import cannot make up for by copying keys from the source again.
     lost: CappedListing,
-    /// How many entries of `lost` are FUNCTION LOAD commands. A resumed import retries them.
+    /// The number of refused FUNCTION LOAD commands, which `lost` also counts. A resumed import tries to load these libraries again.
     lost_libraries: u64,
     lost_replies: u64,
     told: Vec<&'static str>,
@@ -42,7 +44,7 @@ struct ReportState {
     kept: CappedListing,
     loaded_or_kept: u64,
     counts: ImportCounters,
-    /// Number of calls of [`ImportReport::record_refused_command`].
+    /// The number of refused commands, not counting the single commands that each load one key from an RDB.
     refusals: u64,
     overwrite_lines: MessageQuota,
     refusal_lines: MessageQuota,
@@ -106,8 +108,8 @@ impl ImportReport {
         self.print_and_list_refusal(command, why);
     }
 
-    /// Returns the number of refused commands. The count excludes refusals recorded by [`ImportReport::record_refused_key`], because other
-    /// threads may add those at any time.
+    /// Returns the number of refused commands, not counting the single commands that each load one key from an RDB. Those are left out
+    /// because other threads may report them at any time, through [`ImportReport::record_refused_key`].
     pub(crate) fn refused_command_count(&self) -> u64 {
         self.state().refusals
     }
@@ -136,7 +138,7 @@ impl ImportReport {
         }
     }
 
-    /// Number of changes so far in which no command was refused.
+    /// Returns how many of the source's commands and transactions the cluster has applied in full. A transaction counts as one.
     pub(crate) fn applied_changes(&self) -> u64 {
         self.state().counts.applied_changes()
     }
@@ -200,7 +202,8 @@ impl ImportReport {
         self.state().earlier_indexes = names;
     }
 
-    /// Notes the commands for one search definition of the source. Reports if they replace an index that the cluster had before the import.
+    /// Tells the operator if `commands` replace a search index that the cluster had before the import. `commands` must be the translation
+    /// of one source command, such as FT.CREATE.
     pub(crate) fn record_search_definition(&self, commands: &[Command]) {
         let Some(last) = commands.last().filter(|last| last.has_name_in(&["FT.CREATE", "FT.DROPINDEX"])) else {
             return;
@@ -279,7 +282,7 @@ impl ImportReport {
         }
     }
 
-    /// Notes a key that was copied again.
+    /// Tells the operator that a key differed from the source and was copied again.
     pub(crate) fn record_repaired_key(&self, difference: &str) {
         self.state().repair_lines.print_throttled(
             UNTHROTTLED_LINES_MAX,

@@ -33,13 +33,15 @@ use crate::spool::{SpoolReader, SpoolWriter, create_spool};
 
 /// Maximum time for connecting and for a reply.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
-/// Interval of acknowledgements.
+/// How often the import reports its replication offset to the source with `REPLCONF ACK`.
 const ACK_INTERVAL: Duration = Duration::from_secs(1);
-/// Interval of acknowledgements when the applied offset has advanced, since the source may be waiting for it.
+/// The shorter interval between `REPLCONF ACK` messages when the import has applied more of the replication stream. The source may be
+/// waiting for that acknowledgement.
 const PROGRESS_ACK_INTERVAL: Duration = Duration::from_millis(100);
-/// Read timeout of the link, so that acknowledgements are also sent while the source is idle.
+/// The read timeout of the replication connection. It wakes the receiving thread, so that the thread can send `REPLCONF ACK` even when the
+/// source is idle.
 const READ_TIMEOUT: Duration = Duration::from_millis(200);
-/// How long reconnecting is tried after a link is lost.
+/// How long the import keeps trying to reconnect after it loses the replication connection to the source.
 const RECONNECT_TIMEOUT: Duration = Duration::from_secs(300);
 const READ_CHUNK_BYTES: usize = 256 << 10;
 /// The maximum size of a reply from the source, chosen to fit a SCAN page of the longest keys. Values are read in pieces, so this does not
@@ -48,11 +50,11 @@ const REPLY_BYTES_MAX: usize = 64 << 20;
 /// Length of the delimiter after an RDB of unknown length.
 pub(crate) const RDB_EOF_MARK_BYTES: usize = 40;
 
-/// The REPLCONF options of the first attempt to synchronize.
+/// The REPLCONF options that the import sends before PSYNC. If the initial handshake fails with these, the import tries
+/// `REPLCONF_DISKLESS`.
 const REPLCONF_DEFAULT: &[[&str; 2]] = &[["capa", "psync2"]];
-/// The REPLCONF options for diskless replication. In this mode, Valkey writes the RDB for the version that the replica announces, and
-/// cannot write the expiry times of hash fields if that version is unknown. The import therefore announces the newest version whose RDB
-/// format it can read.
+/// The REPLCONF options for diskless replication. They announce the newest Valkey version whose RDB format the import can read. Without a
+/// version, Valkey cannot include the expiry times of hash fields in a diskless RDB.
 const REPLCONF_DISKLESS: &[[&str; 2]] = &[["capa", "psync2"], ["capa", "eof"], ["version", "9.2.0"]];
 
 /// A Redis or Valkey server.
@@ -69,7 +71,8 @@ pub struct SourceServer {
 }
 
 impl SourceServer {
-    /// Reads `redis://[user@]host[:port]`, or `rediss://` for TLS. Connections are plain until `dial` is set to something else.
+    /// Parses `redis://[user@]host[:port]`, or the same with `rediss://` for TLS. To actually use TLS, the caller must replace `dial`,
+    /// whose default opens unencrypted connections.
     ///
     /// # Errors
     ///
@@ -116,11 +119,12 @@ pub(crate) struct ReplicationPosition {
 pub(crate) enum PsyncReply {
     /// A full resynchronization: an RDB, then the commands from `position` on.
     Snapshot { end: RdbTransferEnd, position: ReplicationPosition },
-    /// A partial resynchronization: the commands from the requested position. After a failover, `history` is the new replication id.
+    /// A partial resynchronization: the source sends no RDB, only the commands from the requested position on. After a failover, `history`
+    /// is the new replication id.
     Commands { history: Option<String> },
 }
 
-/// Where an RDB ends.
+/// How to recognize the end of the RDB in a replication stream.
 #[derive(Clone, PartialEq)]
 pub(crate) enum RdbTransferEnd {
     /// The RDB ends after this many more bytes.
@@ -153,7 +157,7 @@ impl RdbTransferEnd {
     }
 }
 
-/// A replication link, with the thread that receives its data.
+/// A connection to a source server as its replica, together with the thread that receives the replication stream.
 pub(crate) struct ReplicationLink {
     /// The replication stream: the RDB without its length header, then commands.
     pub(crate) stream: SpoolReader,
@@ -169,7 +173,8 @@ struct SharedLinkState {
 }
 
 impl ReplicationLink {
-    /// Connects as a replica, and resumes at `from` if the source's backlog still reaches there. The queue is kept in `directory`.
+    /// Connects to `server` as a replica, and resumes at `from` if the server's replication backlog still includes that position. The
+    /// received data is buffered in temporary files in `directory`.
     ///
     /// # Errors
     ///
@@ -230,7 +235,8 @@ impl Drop for ReplicationLink {
     }
 }
 
-/// The link's thread: copies the replication stream to the disk queue, sends acknowledgements, and reconnects.
+/// The state of the thread that receives a source's replication stream. The thread buffers the stream on disk, acknowledges offsets, and
+/// reconnects if the connection is lost.
 struct ReplicationReceiver {
     server: SourceServer,
     connection: BufReader<Box<dyn Stream>>,
@@ -335,7 +341,7 @@ fn psync_handshake(
         call_handshake_command(&mut connection, &["REPLCONF", name, value]).with_context(context)?;
     }
     let answer = match from {
-        // PSYNC wants the first byte that is missing.
+        // PSYNC takes the offset of the first byte not yet received.
         Some(from) => {
             call_handshake_command(&mut connection, &["PSYNC", &from.history, &(from.offset + 1).to_string()])
         }

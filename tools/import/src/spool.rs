@@ -47,7 +47,7 @@ pub(crate) struct SpoolReader {
     at: u64,
 }
 
-/// Creates a queue in `directory`.
+/// Creates a byte queue backed by temporary files in `directory`, and returns its writing and reading ends.
 ///
 /// # Errors
 ///
@@ -64,7 +64,7 @@ impl SharedSpool {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Creates the next file.
+    /// Creates a temporary file in `directory`, and appends it to the files that hold the queue's data.
     fn add_file(&self, directory: &Path) -> io::Result<Arc<File>> {
         let file = Arc::new(tempfile::tempfile_in(directory)?);
         self.state().files.push_back(file.clone());

@@ -17,10 +17,11 @@ use crate::connection::Connection;
 const TEMPORARY_KEY_TTL_S: &[u8] = b"3600";
 /// The maximum number of attempts to rename the temporary key. The rename is retried only if its outcome is unknown, as after a lost reply.
 const RENAME_ATTEMPTS_MAX: usize = 10;
-/// The size of one transaction, unless a single command is larger.
+/// The maximum size of each transaction that writes part of a large value to its temporary key. A single command may exceed this size.
 const TRANSACTION_BYTES_MAX: usize = 256 << 10;
 
-/// The final key of a staged value, with its expiry time and the condition of the rename.
+/// The key to which a large value is renamed after it has been built under a temporary name. Also holds the expiry time to set, and the
+/// version that this key must have for the rename to happen.
 #[derive(Clone, Copy)]
 pub(crate) struct Destination<'a> {
     pub(crate) key: &'a Key,
@@ -39,7 +40,7 @@ pub(crate) struct StagedWrite<'a> {
     queued_bytes: usize,
     /// Whether the temporary key existed after the last transaction.
     exists: bool,
-    /// Why the attempt was given up.
+    /// Why this attempt to write the large value has failed, if it has.
     failure: Option<ConditionalWriteOutcome>,
 }
 

@@ -13,9 +13,9 @@ use crate::client::{Client, Dial, Login};
 const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time for which a cluster may refuse commands, for example without a quorum, before the import gives up.
 pub(crate) const RETRY_TIMEOUT: Duration = Duration::from_secs(300);
-/// Retry time for the first connection. It is short, because an address may be wrong.
+/// How long the import keeps retrying its first connection to the cluster. The time is short, so that a wrong address fails quickly.
 pub(crate) const FIRST_CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// Pause between attempts.
+/// How long to wait before retrying a failed connection or command.
 pub(crate) const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The addresses and credentials of a DSTORE cluster.

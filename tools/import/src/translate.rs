@@ -59,7 +59,7 @@ fn rewrite_restore_payload(
     if command.has_name_in(&["RESTORE"])
         && let Some(payload) = command.args.get_mut(3)
     {
-        // Add the checksum that atomic slot migration omits: only replicas accept its absence.
+        // Atomic slot migration sends RESTORE without a checksum, which only replicas accept. Add one.
         if let Some((value, [low, high, 0, 0, 0, 0, 0, 0, 0, 0])) = payload.split_last_chunk::<10>() {
             let mut sealed = value.to_vec();
             seal_payload(&mut sealed, u16::from_le_bytes([*low, *high]));
@@ -154,8 +154,9 @@ fn move_fields_clause_to_end(args: &mut [Bytes], each: usize) -> Option<usize> {
     Some(at + options)
 }
 
-/// Rewrites two forms of stream commands that a source sends to replicas but refuses from clients. Drops LIMIT, which has no effect without
-/// `~`, and adds `REPLAYED` to an idempotent XADD, which is replicated with an explicit id.
+/// Rewrites the options of stream commands that Redis accepts from a primary but not from a client. Drops LIMIT, which has no effect
+/// without `~`. Adds `REPLAYED` to an XADD with IDMP or IDMPAUTO, so that the cluster accepts the explicit entry id with which that XADD is
+/// replicated.
 fn rewrite_stream_options(args: &mut Vec<Bytes>) -> Option<()> {
     let mut at = 2;
     loop {

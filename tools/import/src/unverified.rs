@@ -1,4 +1,5 @@
-//! [`UnverifiedKeys`]: the keys that have to be compared. They were written, or they differed, after their last comparison.
+//! [`UnverifiedKeys`] collects the keys that the import must still compare between the source and the cluster. Such a key has been written
+//! since it was last compared, or differed at that time.
 
 use std::io;
 use std::path::Path;
@@ -8,11 +9,11 @@ use dstore_transfer::command::Key;
 use crate::key_set::KeySet;
 use crate::moves::SlotMigrations;
 
-/// The keys that the import must compare between the source and the cluster in its next round. Before the cutover begins, the set collects
-/// only keys whose hash slots have moved between source primaries.
+/// The keys that the import must still compare between the source and the cluster. Before the cutover begins, the set collects only keys
+/// whose hash slots have moved between source primaries.
 pub(crate) struct UnverifiedKeys {
     pub(crate) keys: KeySet,
-    /// Whether all keys must be compared.
+    /// Whether the import must compare all keys between the source and the cluster, not only those in `keys`.
     pub(crate) is_all: bool,
     /// The tracker of slot migrations; none unless the source is a Redis Cluster.
     pub(crate) moves: Option<SlotMigrations>,
@@ -24,7 +25,7 @@ impl UnverifiedKeys {
         Ok(UnverifiedKeys { keys: KeySet::new(directory)?, is_all: false, moves, is_switching: false })
     }
 
-    /// From now on, collects every written key.
+    /// Records that the cutover has begun. From now on, every key that the source writes is queued to be compared with the cluster's copy.
     pub(crate) fn begin_cutover(&mut self) {
         self.is_switching = true;
     }
@@ -49,7 +50,8 @@ impl UnverifiedKeys {
         self.add(key)
     }
 
-    /// Notes a key that may differ.
+    /// Queues a key to be compared between the source and the cluster. Before the cutover begins, ignores the key unless its hash slot has
+    /// moved between source primaries.
     pub(crate) fn add(&mut self, key: &Key) -> io::Result<()> {
         if self.is_switching || self.is_key_in_moved_slot(key) { self.keys.insert(key.clone()) } else { Ok(()) }
     }
@@ -62,8 +64,8 @@ impl UnverifiedKeys {
         }
     }
 
-    /// Whether the import should compare keys now, without waiting for the cutover. Returns true if all keys are unverified, or if the
-    /// timer for migrated slots has expired; an expired timer is restarted.
+    /// Whether the import should compare keys with the source now, without waiting for the cutover. Returns true if a comparison of all
+    /// keys is pending, or if the periodic check of migrated hash slots is due. In the second case, also schedules the next check.
     pub(crate) fn claim_key_comparison_if_due(&mut self) -> bool {
         self.moves.as_mut().is_some_and(SlotMigrations::claim_key_comparison_if_due) || self.is_all
     }

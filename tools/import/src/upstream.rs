@@ -19,15 +19,15 @@ pub(crate) struct ReplicationUpstream {
     pub(crate) id: String,
     link: ReplicationLink,
     changes: ChangeDecoder,
-    /// The position after the last change that `next` has consumed. Never within a command.
+    /// The position in the replication stream up to which `next` has consumed commands. It never lies in the middle of a command.
     cursor: ReplicationCursor,
     heard_at: Instant,
     sentinel_heard_at: Option<Instant>,
 }
 
 impl ReplicationUpstream {
-    /// Creates an `ReplicationUpstream` that decodes the replication stream from `cursor` on. `received` holds the bytes after `cursor` that the
-    /// caller has already read from the link.
+    /// Creates a `ReplicationUpstream` that decodes the replication stream starting at `cursor`. `received` holds the bytes after `cursor`
+    /// that the caller has already read from `link`.
     pub(crate) fn new(
         id: String,
         link: ReplicationLink,
@@ -51,7 +51,7 @@ impl ReplicationUpstream {
         self.changes.offset()
     }
 
-    /// Received bytes that still wait in the disk queue.
+    /// Returns how many bytes of the replication stream are buffered on disk and not yet read.
     pub(crate) fn unread_bytes(&self) -> u64 {
         self.link.stream.unread_bytes()
     }
@@ -70,7 +70,7 @@ impl ReplicationUpstream {
         self.sentinel_heard_at.is_some_and(|at| at.elapsed() < SENTINEL_HELLO_TIMEOUT)
     }
 
-    /// Tells the server that the cluster has all changes up to the cursor.
+    /// Tells the source server that the cluster has applied all commands that were taken from this replication stream so far.
     pub(crate) fn acknowledge_applied_offset(&self) {
         self.link.acknowledge_offset(self.cursor.position.offset);
     }

@@ -15,7 +15,7 @@ use crate::deadlines::DeadlinePostponer;
 
 /// A value whose encoded or decoded size reaches this limit is created by ordinary write commands instead of one RESTORE.
 const LARGE_VALUE_BYTES_MIN: usize = 4 << 20;
-/// An upper bound on an element's size in a payload, without its strings.
+/// An upper bound on the bytes that one element of a collection takes in a RESTORE payload, not counting the element's strings.
 const ELEMENT_OVERHEAD_BYTES: usize = 20;
 
 /// A callback that feeds more input to an RDB reader.
@@ -23,10 +23,11 @@ pub(crate) type RdbFeeder<'a> = dyn FnMut(&mut FileReader) -> anyhow::Result<()>
 
 /// A sink for the commands that build a large value.
 pub(crate) trait LargeValueSink {
-    /// The import's writer to the cluster, which also holds the cluster's size limits and the `Report`.
+    /// Returns the object through which the import writes to the cluster. It also provides the cluster's size limits and the
+    /// `ImportReport`.
     fn applier(&self) -> &TransactionApplier;
 
-    /// Takes the next command. Its first argument is the key.
+    /// Accepts the next of the commands that build the large value. The command's first argument is the key.
     fn put(&mut self, command: Command) -> anyhow::Result<()>;
 
     /// Reports that the value, or the rest of it, cannot be copied.
@@ -298,7 +299,7 @@ fn next_rdb_event(reader: &mut FileReader) -> anyhow::Result<Option<Event<'_>>> 
     }
 }
 
-/// An element's uncompressed size, including its overhead in a payload.
+/// Returns an upper estimate of the bytes that one element of a collection takes in an uncompressed RESTORE payload.
 fn size_of_element(element: Element<'_>) -> usize {
     let strings = match element {
         Element::String(text) | Element::Item(text) | Element::Member(text) | Element::Scored { member: text, .. } => {

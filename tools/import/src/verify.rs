@@ -47,7 +47,8 @@ pub(crate) struct VerifyRound<'r, 'a> {
 }
 
 impl VerifyRound<'_, '_> {
-    /// Compares the unverified keys. Returns those that still differ.
+    /// Compares the queued keys between the source and the cluster, and repairs them if that is allowed. Returns the keys that still
+    /// differ.
     pub(crate) fn run(mut self) -> anyhow::Result<CappedListing> {
         self.mark_stale_slot_keys_unverified()?;
         let mut different = CappedListing::default();
@@ -73,8 +74,8 @@ impl VerifyRound<'_, '_> {
         Ok(different)
     }
 
-    /// Queues for comparison all keys that the target cluster has in suspect hash slots. A slot is suspect if the source may have deleted
-    /// keys in it without replicating each deletion.
+    /// Finds the hash slots in which the source may have deleted keys without replicating each deletion. Queues all of the target cluster's
+    /// keys in those slots to be compared with the source.
     fn mark_stale_slot_keys_unverified(&mut self) -> anyhow::Result<()> {
         let slots = self
             .follower
@@ -87,7 +88,7 @@ impl VerifyRound<'_, '_> {
             return Ok(());
         }
         if self.follower.applier().keeps_existing_keys() {
-            // A key that the source deleted looks like one that the cluster had before the import.
+            // Keys that the source deleted cannot be told apart from the cluster's own keys, so only warn.
             self.follower.applier().report().print_message_once(
                 "warning: with --existing keep, a key that the source has deleted while its slot moved may remain in the cluster",
             );
@@ -159,7 +160,7 @@ impl VerifyRound<'_, '_> {
             for was in differences.extract_if(.., |was| copied.contains(&was.key.name)) {
                 let has_moved = self.follower.unverified_keys().is_key_in_moved_slot(&was.key);
                 if has_moved {
-                    // Recheck the key next round: the copy may be from a primary that did not yet know it had lost the slot.
+                    // Compare the key again later: it may have been copied from a primary that had unknowingly lost the slot.
                     self.follower.unverified_keys().add(&was.key)?;
                 }
                 // Do not report the repair of a migrated key, which is routine, unless the repair deleted the key.
@@ -178,7 +179,8 @@ impl VerifyRound<'_, '_> {
         Ok(different)
     }
 
-    /// Copies keys again, unless the source writes them meanwhile. Returns the names of those that were copied.
+    /// Copies the keys in `differences` from the source to the cluster again, skipping those that the source writes meanwhile. Returns the
+    /// names of the copied keys.
     fn repair(&mut self, database: u64, differences: &[KeyDifference]) -> anyhow::Result<Vec<Bytes>> {
         let mut wanted: Vec<&KeyDifference> =
             differences.iter().filter(|found| found.kind != Some(Kind::Module)).collect();

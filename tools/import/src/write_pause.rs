@@ -59,7 +59,7 @@ impl WritePause {
     }
 }
 
-/// Pauses all servers, or none.
+/// Pauses writes on all source servers. If that fails for any server, leaves none of them paused.
 ///
 /// A primary that sends a key with MIGRATE blocks until the receiver accepts it, and a paused receiver does not. To avoid this deadlock, if a server
 /// does not answer, the servers paused so far are released, and paused again after it.

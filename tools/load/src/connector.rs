@@ -11,7 +11,7 @@ use crate::stream::Stream;
 
 /// Timeout for connecting, and for each read and write of the handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Pause after no server could be reached.
+/// How long to wait before trying to reconnect again, after no server could be reached.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// How long new connections skip a server that failed to answer, provided that there are other servers to try.
 const SERVER_BACKOFF: Duration = Duration::from_secs(5);
@@ -21,7 +21,7 @@ const SERVER_BACKOFF: Duration = Duration::from_secs(5);
 pub struct Target {
     /// `host:port` of each server. Connections are spread over them.
     pub addresses: Vec<String>,
-    /// TLS, if the servers want it.
+    /// The TLS configuration for connecting to the servers; `None` for unencrypted connections.
     pub tls: Option<Arc<ClientConfig>>,
     /// A request that each connection begins with, such as AUTH; may be empty. Its reply must be a status.
     pub greeting: Vec<u8>,
@@ -39,7 +39,8 @@ impl ConnectionOpener {
         ConnectionOpener { silent: vec![None; target.addresses.len()], target }
     }
 
-    /// Opens connection number `at` to the server assigned to that number, or else to the next server that answers.
+    /// Opens connection number `at`. Connections are assigned to the servers round-robin by number; if the assigned server does not answer,
+    /// the following servers are tried.
     pub(crate) fn open(&mut self, at: usize) -> anyhow::Result<Stream> {
         let count = self.silent.len();
         let is_silent = |since: &Option<Instant>| since.is_some_and(|since| since.elapsed() < SERVER_BACKOFF);
@@ -95,7 +96,7 @@ impl Reconnector {
         Ok(Reconnector { lost, opened, _alive: alive })
     }
 
-    /// Asks the thread to reopen connection `at`.
+    /// Asks the background thread to reopen connection number `at`.
     pub(crate) fn request_reconnect(&self, at: usize) {
         // The send fails only if the thread has panicked. The run then finishes without this connection.
         let _ = self.lost.send(at);

@@ -22,7 +22,8 @@ pub trait LoadGenerator {
     /// gets no further requests.
     fn next_requests(&mut self, output: &mut Vec<u8>, most: usize) -> usize;
 
-    /// Called when a pipelined batch of `requests` is fully answered. `took` is the latency of the batch.
+    /// Called when a connection has received the replies to all of its pipelined requests. `requests` is their number, and `took` is the
+    /// time until the last reply arrived.
     fn on_replies(&mut self, took: Duration, requests: usize);
 
     /// Called with the text of each error reply, and with [`NULL_REPLY`](crate::NULL_REPLY) for each null reply. The request still counts
@@ -46,7 +47,8 @@ pub trait LoadGenerator {
     fn should_continue(&mut self) -> bool;
 }
 
-/// Sends the generator's requests in batches of up to `pipeline` per connection, until it has no more or stops the run.
+/// Runs a benchmark: sends the generator's requests, with up to `pipeline` of them in flight on each connection. Returns when the generator
+/// runs out of requests or asks to stop.
 ///
 /// # Errors
 ///
@@ -178,7 +180,8 @@ impl LoadRun {
 }
 
 impl Connection {
-    /// Continues to send and to receive. Returns whether the pipelined batch is fully answered.
+    /// Sends pending requests and reads available replies, without blocking. Returns whether all of the connection's requests in flight
+    /// have now been answered.
     fn send_and_receive(
         &mut self,
         input: &mut [u8],

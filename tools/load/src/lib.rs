@@ -1,4 +1,5 @@
-//! Drives a Redis server or a cluster with requests over many connections, from one thread, and measures its answers.
+//! A load generator: sends requests to a Redis server or cluster over many connections from one thread, and measures the latency of the
+//! replies.
 //!
 //! `dstore bench` and the comparisons in `benches/compare` use it. Begin with [`run_load`] and [`LoadGenerator`]: a generator produces the
 //! requests, and receives their outcomes.

@@ -14,12 +14,12 @@ use rustls::{ClientConfig, ClientConnection};
 /// Maximum size of the reply to a connection's initial request, such as AUTH.
 const GREETING_REPLY_BYTES_MAX: usize = 512;
 
-/// A socket of TCP, or a Unix socket.
+/// A TCP or Unix domain socket.
 pub(crate) trait Socket: Read + Write + Source + Send {}
 
 impl<S: Read + Write + Source + Send> Socket for S {}
 
-/// A connection.
+/// A non-blocking connection to a server, with or without TLS.
 pub(crate) struct Stream {
     pub(crate) socket: Box<dyn Socket>,
     tls: Option<ClientConnection>,

@@ -1,4 +1,5 @@
-//! Derives the id of a restored or recovered cluster. Its nodes are prepared offline and separately, so the same input must give the same id.
+//! Derives the id of a restored or recovered cluster. The derivation is deterministic, because each node is prepared offline on its own and
+//! all nodes must get the same id.
 
 use dstore_rpc::ClusterId;
 

@@ -1,21 +1,23 @@
-//! [`Command`] and [`Key`], each with its database, and the keys that a command writes.
+//! [`Command`] and [`Key`]: a Redis command and a key name, each with its database number. This module also works out which keys a command
+//! writes.
 
 use std::fmt;
 
 use bytes::Bytes;
 use dstore_resp::{ARG_OVERHEAD_BYTES, CommandSpec, KeyFlags};
 
-/// Bytes of a name that are shown in a message.
+/// Error messages truncate a key name to this many bytes.
 const SHOWN_NAME_BYTES_MAX: usize = 100;
 
-/// A command for one of the databases.
+/// A Redis command, with the number of the database to run it in.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Command {
     /// The number of the database that the command runs in.
     pub database: u64,
     /// The command's name and arguments. Never empty.
     pub args: Vec<Bytes>,
-    /// In an import, the sequence number of the source server's command or transaction that this command belongs to, if any.
+    /// An import numbers the commands and transactions that it receives from the source server. This is the number of the one that this
+    /// command came from, if any.
     pub change: Option<u64>,
 }
 
@@ -29,7 +31,7 @@ pub struct Key {
 }
 
 impl Command {
-    /// Copies `args`, which begin with the command's name.
+    /// Creates a command from a copy of `args`, whose first item is the command's name.
     pub fn new(database: u64, args: &[&[u8]]) -> Command {
         Command { database, args: args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect(), change: None }
     }
@@ -62,7 +64,7 @@ impl Command {
                 let written = spec.key_uses(&self.args).filter(|(_, flags)| !flags.has(KeyFlags::RO));
                 written.map(|(at, _)| key(self.database, &self.args[at])).collect()
             }
-            // An unknown command is from a newer server; its only key is its first argument.
+            // Assume that an unknown command (from a newer server) writes only its first argument.
             (None, args) => args.first().map(|name| key(self.database, name)).into_iter().collect(),
         })
     }

@@ -30,7 +30,7 @@ impl CommandFile {
         self.count
     }
 
-    /// Appends a command, without its `change` number.
+    /// Appends a command's database number and arguments to the file. The `change` field is not stored.
     pub fn push(&mut self, command: &Command) -> io::Result<()> {
         self.count += 1;
         self.file.write_all(&command.database.to_le_bytes())?;

@@ -49,12 +49,12 @@ const UNBATCH_AFTER_REFUSALS: u32 = 5;
 /// After this many failed try-locks, a request is forwarded to the leader of the contended key's range.
 const LOCK_CONFLICTS_MAX: u32 = 3;
 
-/// The kinds of requests that never share a batch. Reads are kept apart because they need no log entry. Writes with CLIENT TRACKING are
-/// kept apart because their replies must wait until every range has applied the commit.
+/// Only requests of the same kind are batched into one transaction. Reads are separate because they need no log entry. Writes with CLIENT
+/// TRACKING are separate because their replies must wait until every range has applied the commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum BatchKind {
     Reads,
-    /// Reads that cannot use scatter-gather, so that the coordinator executes them itself.
+    /// Reads that the coordinator executes itself, because they cannot be divided among the range leaders.
     EvaluatedReads,
     Writes,
     TrackedWrites,
@@ -91,7 +91,7 @@ pub(super) struct Batches {
 }
 
 impl Batches {
-    /// Whether [`Batches::poll`] has work.
+    /// Whether [`Batches::poll`] may have a transaction to begin.
     pub(super) fn has_work(&self) -> bool {
         !self.gathered.is_empty() || !self.due.is_empty() || !self.alone.is_empty()
     }
@@ -105,9 +105,9 @@ impl Batches {
         self.gathered.entry(kind).or_default().push_back(member);
     }
 
-    /// Queues a request that was forwarded to the range `home`. If the request uses a contended key of a range with a lower id, it is
-    /// redirected to that range instead. Without this rule, the two ranges' queues would take turns locking the key, and no conflict would
-    /// tell the client's node to use just one queue.
+    /// Queues a request that was forwarded to the range `home`, or redirects it if it also uses a contended key in a range with a lower id.
+    /// The redirect gathers the requests for that key in one queue. Otherwise two queues would take turns locking the key, and would never
+    /// see the conflict that makes a client's node switch queues.
     pub(super) fn enqueue_or_redirect(
         &mut self,
         now: Time,
@@ -219,7 +219,7 @@ impl Batches {
         None
     }
 
-    /// The earliest time at which a queue's batching delay ends.
+    /// Returns the earliest time at which a queue stops waiting for more requests and may begin its next batch.
     pub(super) fn deadline(&self) -> Time {
         self.delayed.values().copied().min().unwrap_or(Time::FAR_FUTURE)
     }
@@ -268,7 +268,8 @@ impl Batches {
         batch.postponed.retain(|member| !member.has_left);
         self.handle_failed_try_locks(now, &mut batch, outbox);
         if members.extract_if(.., |member| member.has_left).count() > 0 {
-            // Discard the old failure: the cancelled requests may have caused it, and removing them has shifted the indices in it.
+            // Just retry the remaining requests: a cancelled one may have caused the failure, and the request indices in `failure` are now
+            // wrong.
             batch.failure = Some(BatchFailure::Regroup(Regroup::Outdated));
         }
         match batch.failure.take() {
@@ -418,8 +419,8 @@ impl Batches {
         staying
     }
 
-    /// Updates the keys that a queue's next batch will lock, after a leader has refused `batch`. Returns false only if the refusal is a new
-    /// conflict: neither the previous batch nor any of `keys` has conflicted recently.
+    /// Updates the keys that a queue's next batch will lock, after a leader has refused `batch`. Returns true, unless the cause was a
+    /// one-off conflict: the queue's previous batch had no conflict, and none of `keys` had one recently.
     fn update_locks_after_refusal(
         &mut self,
         now: Time,

@@ -21,10 +21,11 @@ use super::clients::{ActiveTransaction, BatchClient};
 use super::queue::QueueId;
 use crate::cache::RangeCache;
 
-/// A wait queue of this many clients counts as long: a new blocking command behind it will get no element soon.
+/// If at least this many clients are already blocked on a key, a new blocking command is not expected to get an element from that key soon.
 const LONG_QUEUE_CLIENTS_MIN: usize = 8;
 
-/// How long a blocking command behind a long queue waits for other requests that could share its batch.
+/// How long a blocking command is delayed so that it can share a transaction with other requests. The delay applies only if many clients
+/// are already blocked on each of its keys.
 const BLOCKED_COMMAND_BATCH_DELAY: Duration = Duration::from_millis(20);
 
 /// The transactions of forwarded blocking commands, indexed by key and by connection.
@@ -32,7 +33,7 @@ const BLOCKED_COMMAND_BATCH_DELAY: Duration = Duration::from_millis(20);
 pub(super) struct BlockedRequests {
     /// The blocked commands in arrival order, indexed by the range that they were forwarded to, and then by the key that they wait for.
     by_key: BTreeMap<RangeId, BTreeMap<Bytes, BTreeSet<(Time, TransactionName)>>>,
-    /// The latest transaction of each client connection. A connection is identified by its node and the id of its request stream.
+    /// The latest transaction of each client connection, keyed by the client's node and the connection's `LaneId` on that node.
     by_lane: BTreeMap<(NodeId, LaneId), TransactionName>,
     /// The transactions that are suspended while a batch commits their pops, keyed by that batch.
     suspended: BTreeMap<TransactionName, Vec<(TransactionName, ActiveTransaction)>>,
@@ -91,8 +92,8 @@ impl Coordinator {
 
     /// The forwarded commands that are blocked on an encoded key, if there are any.
     pub(crate) fn waiters(&self, home: RangeId, data_key: &[u8]) -> Option<Waiters> {
-        // Skip a woken client that is already popping its element. Otherwise a batch could not serve the clients behind it, and the leader
-        // would have to wake them one by one.
+        // Skip a woken client that is already popping its element, so that one transaction can still serve all the clients queued behind
+        // it. Otherwise the leader would have to wake them one by one.
         let is_queued =
             |name: &TransactionName| !self.transactions.get(name).is_some_and(ActiveTransaction::is_popping);
         let queue = self.blocked.by_key.get(&home)?.get(data_key)?.iter().map(|(_, name)| *name).filter(is_queued);
@@ -149,8 +150,8 @@ impl Coordinator {
         }
     }
 
-    /// Updates the blocked clients after a batch has ended. The transactions that were suspended for the batch end if it answered their
-    /// clients, and are otherwise resumed or cancelled. The batch's own blocking commands that found no data begin to wait.
+    /// Updates the blocked clients after a batched transaction has ended. The clients that it popped elements for are finished if it
+    /// committed; otherwise they wait again or are cancelled. Blocking commands that ran in the batch and found no data begin to wait.
     pub(super) fn resolve_blocked_after_batch(
         &mut self,
         now: Time,
@@ -169,7 +170,7 @@ impl Coordinator {
         }
         let Some(home) = client.queue.and_then(QueueId::contended_range) else { return };
         for (member, nothing) in client.blocked.drain(..) {
-            // A resent request invalidates its earlier copy, so end the earlier copy.
+            // If this request was resent, its earlier copy can no longer commit, so cancel that copy.
             self.cancel_forwarded(now, ranges, member.inner.request.origin);
             let name = self.batches.next_transaction_name();
             let transaction = ActiveTransaction::for_blocked_command(name, home, member, nothing);

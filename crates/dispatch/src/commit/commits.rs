@@ -56,10 +56,11 @@ struct Commit {
     /// Whether the client is answered only after all participants have applied the commit.
     is_awaited: bool,
     is_batch: bool,
-    /// The time within which a healthy range votes. None if this node may not abort the transaction for a late vote.
+    /// How long a healthy range may take to vote on the Prepare message. `None` if this node is not allowed to abort the transaction when a
+    /// vote is late.
     vote_time: Option<Duration>,
-    /// Whether all participants must log a `Confirm` message before this node decides to commit. Recovery sets this if the original
-    /// coordinator could otherwise still abort the transaction.
+    /// Whether every participant must log a `Confirm` message before this node decides to commit. A node that recovers a transaction sets
+    /// this when needed to stop the original coordinator from still aborting it.
     must_confirm: bool,
     /// A range whose leader has said that it cannot vote now.
     stalled: Option<RangeId>,
@@ -147,12 +148,12 @@ impl Commits {
         Some(self.all.get(&id)?.advanced_at)
     }
 
-    /// The participants whose answers are missing.
+    /// Returns the participants of transaction `id` that have not yet answered in the current phase of its commit.
     pub(super) fn pending_participants(&self, id: Id) -> &[Participant] {
         self.all.get(&id).map_or(&[], |commit| &commit.pending)
     }
 
-    /// A range whose answer is missing.
+    /// Returns one range that has not yet answered in the current commit phase of transaction `id`.
     pub(super) fn awaited_range(&self, id: Id) -> Option<RangeId> {
         Some(self.pending_participants(id).first()?.range)
     }
@@ -177,7 +178,8 @@ impl Commits {
         locks.reads.keys().filter(|key| self.locked.forbids(key, locks)).cloned()
     }
 
-    /// Sends each participant a Prepare with its reads and writes. These and the Pub/Sub messages are moved out of `evaluation`.
+    /// Begins the commit by sending each participating range a Prepare message with the transaction's reads and writes in that range. The
+    /// reads, writes and Pub/Sub messages are moved out of `evaluation`.
     pub(super) fn prepare(
         &mut self,
         now: Time,
@@ -275,7 +277,7 @@ impl Commits {
             commit.enter_phase(now, id, Phase::Finishing { commits: true }, outbox);
             self.finishing.insert(id, true);
             outbox.outputs.extend(commit.messages.drain(..).map(|message| Output::Tell(Told::Message(message.into()))));
-            // Drop the locks now: later batches can read a committed batch's writes before the participants have applied them.
+            // A committed batch no longer conflicts with later batches, which can read its writes even before the participants apply them.
             if commit.is_batch {
                 commit.locks.drain(..).for_each(|locks| self.locked.remove(&locks));
             }
@@ -284,7 +286,7 @@ impl Commits {
         commit.locks.drain(..).for_each(|locks| self.locked.remove(&locks));
         self.finishing.remove(&id);
         if commit.phase == (Phase::Finishing { commits: true }) && commit.may_forget {
-            // Leave the Forget messages to the resend timer, so that the cleanup of many transactions shares one log entry.
+            // Delay the Forget messages until the resend timer fires, so that one log entry deletes the records of many transactions.
             (commit.phase, commit.pending) = (Phase::Forgetting, commit.participants.clone());
             return commit.is_awaited.then_some((commit.name, Ok(())));
         }

@@ -23,8 +23,9 @@ const RECENT_CONFLICT_KEYS_MAX: usize = 16;
 /// Leaky-bucket counters of the conflicts of this node's write batches.
 #[derive(Debug, Default)]
 pub(super) struct ConflictStats {
-    /// `waste` grows while needless aborts exceed the rate set by `REQUESTS_PER_NEEDLESS_ABORT_MIN`, and shrinks otherwise. `contention` does the
-    /// same for conflicts and `WRITES_PER_CONFLICT_MIN`.
+    /// Two leaky buckets. `waste` fills when requests are aborted only because another request in their batch had a conflict, and
+    /// `contention` fills when writes conflict. `REQUESTS_PER_NEEDLESS_ABORT_MIN` and `WRITES_PER_CONFLICT_MIN` set the rates that they
+    /// tolerate.
     waste: usize,
     contention: usize,
     /// The hashes of the keys of the last conflicts.
@@ -32,8 +33,8 @@ pub(super) struct ConflictStats {
 }
 
 impl ConflictStats {
-    /// Counts an ended batch. `keys` caused its conflicts; `spared` is the number of requests in a conflicting batch
-    /// that had no conflict themselves.
+    /// Updates the conflict rates after a batch of `members` requests has ended. `keys` are the keys that had conflicts. `spared` counts
+    /// the requests that had no conflict themselves, although their batch had one.
     pub(super) fn record_batch_conflicts<'a>(
         &mut self,
         members: usize,
@@ -49,7 +50,7 @@ impl ConflictStats {
         }
         self.contention =
             self.contention.saturating_sub(members).min(2 * TOLERATED_CONFLICT_BURST_MAX * WRITES_PER_CONFLICT_MIN);
-        // The cap is high, so that a few large batches that avoid conflicts by chance do not end try-locking.
+        // Batches try-lock their keys as long as `waste` is high. The generous cap keeps a few lucky large batches from draining it.
         self.waste = (self.waste + spared * REQUESTS_PER_NEEDLESS_ABORT_MIN)
             .saturating_sub(members)
             .min(10 * NEEDLESS_ABORTS_BURST_MAX * REQUESTS_PER_NEEDLESS_ABORT_MIN);

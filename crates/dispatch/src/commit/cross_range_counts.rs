@@ -13,7 +13,7 @@ use super::outbox::Outbox;
 /// The most pairs of ranges that are counted separately. Further pairs count only in the total.
 const RANGE_PAIRS_MAX: usize = 256;
 
-/// Reported keys are truncated to this length.
+/// The statistics on cross-range commands keep at most this many bytes of each sample key.
 const REPORTED_KEY_BYTES_MAX: usize = 66;
 
 /// The number of commands across ranges, in total and for each pair of ranges.
@@ -24,8 +24,9 @@ pub(super) struct CrossRangeCounts {
 }
 
 impl CrossRangeCounts {
-    /// Counts the cross-range requests of one transaction. All are counted under the ranges of `first` and `last`, the lowest and highest
-    /// key of one sample request. `keys` is the number of keys that the transaction used, or 0 if unknown.
+    /// Adds one transaction's requests to the statistics on cross-range commands. `first` and `last` are the lowest and highest key of one
+    /// of the requests, and every request is attributed to the two ranges that own these keys. `keys` is the number of keys that the
+    /// transaction used, or 0 if unknown.
     pub(super) fn record_requests<'a>(
         &mut self,
         (first, last): (&[u8], &[u8]),
@@ -57,8 +58,8 @@ impl CrossRangeCounts {
     }
 }
 
-/// Shortens an encoded key to at most `REPORTED_KEY_BYTES_MAX` bytes for reporting. The result also stops before the first zero byte in the key's
-/// name, because that byte begins an escape sequence or the name's terminator.
+/// Shortens an encoded key to at most `REPORTED_KEY_BYTES_MAX` bytes for the statistics on cross-range commands. It also cuts the key's
+/// name at its first zero byte, which begins an escape sequence or the terminator.
 fn truncate_key_for_report(head: &[u8]) -> Bytes {
     let name = &head[..head.len().min(REPORTED_KEY_BYTES_MAX)];
     let end = name.iter().skip(2).position(|byte| *byte == 0).map_or(name.len(), |at| at + 2);

@@ -10,7 +10,8 @@ use dstore_raft::Time;
 /// With more clients than this, batches fill without a group commit delay.
 pub(super) const DELAYED_WRITERS_MAX: usize = 8;
 
-/// The group commit delay is at most this long, and at most as long as the last batch took.
+/// The longest time that a batch waits for more writers to share its commit. It also never waits longer than the previous batch took to
+/// run.
 const GROUP_COMMIT_DELAY_MAX: Duration = Duration::from_millis(2);
 
 /// The maximum number of consecutive batches that skip the group commit delay. The number of skips doubles each time that a delay ends
@@ -24,14 +25,14 @@ pub(super) struct GroupCommitDelay {
     last: (Time, usize),
     /// The number of writers that the next batch waits for, and until when.
     expected: Option<(usize, Time)>,
-    /// The number of batches that will skip the delay if the next delay ends before the expected writers arrive. `skipped` is the number of
-    /// batches that still skip it now.
+    /// When a batch has waited in vain for more writers, the next `backoff` batches start without waiting. `skipped` counts down those
+    /// batches.
     backoff: u32,
     skipped: u32,
 }
 
 impl GroupCommitDelay {
-    /// Records the start of a batch, and backs off if fewer writers came than expected.
+    /// Records that a batch of writes has started. If it waited for more writers than arrived, later batches wait less often.
     pub(super) fn record_batch_start(&mut self, now: Time, writers: usize) {
         match self.expected.take() {
             Some((expected, _)) if writers < expected => {
@@ -52,7 +53,7 @@ impl GroupCommitDelay {
         self.expected = pauses.then(|| (answered + waiting, now + now.since(began).min(GROUP_COMMIT_DELAY_MAX)));
     }
 
-    /// The end of the pause, if the next batch should wait for more writers.
+    /// Returns the time until which the next batch should wait for more writers, or `None` if it should start now.
     pub(super) fn delayed_until(&self, now: Time, waiting: usize) -> Option<Time> {
         self.expected.filter(|(expected, until)| waiting < *expected && now < *until).map(|(_, until)| until)
     }

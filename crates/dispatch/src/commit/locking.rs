@@ -1,4 +1,5 @@
-//! [`TransactionLocks`]: the unreplicated locks and waits that one transaction has at leaders, and the locks that its next attempt needs.
+//! [`TransactionLocks`]: tracks the locks and wait queue entries that range leaders hold in memory for one transaction, and the locks that
+//! its next attempt needs.
 //!
 //! Locks are taken in the order of range ids, which prevents deadlock but costs a round trip for each range. A
 //! transaction that still lacks locks at its first renewal requests all remaining locks at once. While it is queued in
@@ -16,18 +17,18 @@ use dstore_transaction::{KeySet, Locks};
 use super::outbox::Outbox;
 use crate::evaluation::Evaluation;
 
-/// A transaction whose lock set has grown this many times locks all keys.
+/// If a transaction's retries have needed additional keys this many times, the transaction locks all keys.
 const LOCK_SET_GROWTHS_MAX: u32 = 4;
 
-/// The number of lock grants that a transaction must get within its original timeout. Each further grant extends the timeout, because each
-/// may take a round trip.
+/// A transaction's normal timeout allows for taking this many locks. Each further lock that it gets extends the timeout, because each may
+/// cost a round trip.
 const LOCK_GRANTS_PER_REQUEST_TIMEOUT: usize = 2;
 
 /// A transaction whose lock request stalls in one range releases its locks in the other ranges. After more than this many releases, each
 /// further release requires twice as many stalls as the last, so that the transaction cannot starve.
 const EAGER_LOCK_RELEASES_MAX: u32 = 4;
 
-/// A leader that has not answered for this many renewals counts as stalled.
+/// A lock request counts as stalled once the transaction has renewed it this many times without an answer from the leader.
 const UNANSWERED_RENEWALS_MAX: u32 = 3;
 
 /// The reason why a transaction is still in its locking phase.
@@ -64,20 +65,20 @@ pub(super) struct TransactionLocks {
     is_parallel: bool,
     /// The last range that has queued this transaction's lock request behind another holder.
     queued_in: Option<RangeId>,
-    /// The stalled range for which the transaction has released all its other locks.
+    /// The range whose lock is taking so long that the transaction has released its locks in all other ranges.
     stalled_on: Option<RangeId>,
     /// How often the transaction has released its other locks because a range stalled.
     stall_releases: u32,
-    /// The number of lock renewals since the last grant. `stalls` counts the queued, refused or unanswered lock
-    /// requests in that time.
+    /// How many times the transaction has renewed its locks since a leader last granted one. `stalls` counts how many times a lock request
+    /// was queued, refused or unanswered in the same period.
     renewals: u32,
     stalls: u32,
     /// The ranges that refused a lock request for overload. The next renewal repeats the request.
     busy: BTreeSet<RangeId>,
     /// The range whose leader has woken this blocked client, and has granted it a lock under which to run its command again.
     offered: Option<RangeId>,
-    /// The leader that keeps this woken client first in its wait queues, and the id of the message that asked for this. The client stays
-    /// first even if an attempt fails.
+    /// A blocked client that was woken asks the leader to keep it first in the wait queues, even if its attempt to pop fails. This holds
+    /// that leader and the id of that request.
     turn: Option<(Participant, Id)>,
     /// The lock options, if the transaction is a batch.
     batch: Option<BatchLocks>,
@@ -94,7 +95,8 @@ pub(super) struct BatchLocks {
     /// Whether the locks are try-locks, which skip the keys that other transactions hold. A try-lock never waits and so cannot deadlock,
     /// which lets the batch ask all ranges in parallel.
     pub(super) is_reservation: bool,
-    /// The timestamps that this node's replicas must apply first, so that they include the previous batch's Prepare.
+    /// For each range, the timestamp that the local replica must apply before this batch executes, so that the batch sees the previous
+    /// batch's prepared writes.
     pub(super) after: BTreeMap<RangeId, u64>,
 }
 
@@ -111,7 +113,8 @@ impl TransactionLocks {
         }
     }
 
-    /// Whether the transaction has requested a lock or a wait in a range, granted or not.
+    /// Whether the transaction has asked the leader of `range` for a lock or for a place in a wait queue, even if the leader has not
+    /// granted it yet.
     pub(super) fn has_request_in_range(&self, range: RangeId) -> bool {
         self.asked.contains_key(&range)
     }
@@ -165,7 +168,7 @@ impl TransactionLocks {
         self.batch
             .iter_mut()
             .for_each(|batch| batch.after.retain(|range, _| outbox.ranges.read_state(*range).is_some()));
-        // A metadata change locks every live range. If the set of live ranges has changed, clear `wanted`; the next evaluation refills it.
+        // A metadata change locks every live range. If those ranges have changed, clear `wanted`; running the commands again refills it.
         if self.wanted.values().any(|locks| locks.writes == KeySet::everything()) {
             let needed = outbox
                 .ranges
@@ -202,7 +205,7 @@ impl TransactionLocks {
         Ok(())
     }
 
-    /// Whether the wanted locks include all keys of an evaluation.
+    /// Whether the locks in `wanted` cover every key that the transaction's commands have read or written.
     pub(super) fn covers(&self, evaluation: &Evaluation) -> bool {
         evaluation.parts.iter().all(|(range, (locks, _))| {
             self.wanted
@@ -238,7 +241,8 @@ impl TransactionLocks {
         self.is_parallel = true;
     }
 
-    /// Makes the next attempt read-lock the whole of each range that this evaluation writes, which excludes other writers.
+    /// Makes the next attempt keep all other writers out of the ranges that the transaction's commands write to, by read-locking those
+    /// ranges entirely.
     pub(super) fn lock_whole_ranges(&mut self, evaluation: &Evaluation, outbox: &Outbox<'_>) {
         for (range, replica) in outbox.ranges.read_states() {
             if evaluation.parts.get(&range).is_some_and(|(locks, _)| !locks.writes.is_empty()) {
@@ -283,7 +287,8 @@ impl TransactionLocks {
         if let Some(range) = self.wanted.keys().find(|range| outbox.ranges.participant(**range).is_none()) {
             return Some(LockWait::Leader(*range));
         }
-        // A slow transaction asks in parallel only after it has its first lock, where rivals for the same keys queue behind it.
+        // With `is_slow`, take the first lock before requesting the rest in parallel, so that competing transactions queue on that first
+        // lock.
         let asks_ahead = match self.is_parallel {
             true => self.queued_in < Some(range),
             false => self.is_slow && self.queued_in != Some(range) && self.wanted.keys().next() != Some(&range),
@@ -300,7 +305,8 @@ impl TransactionLocks {
         Some(LockWait::Grant(range))
     }
 
-    /// Releases the locks in later ranges when a lock request is queued in `range`: the current holder may be waiting for them.
+    /// Avoids a deadlock when this transaction's lock request in `range` has to wait for another transaction. Releases the locks in ranges
+    /// with higher ids, because the other transaction may be waiting for them.
     pub(super) fn handle_lock_queued(&mut self, range: RangeId, outbox: &mut Outbox<'_>) {
         let is_awaited = self.is_parallel && matches!(self.asked.get(&range), Some((_, None)));
         if self.awaited_range() != Some(range) && !is_awaited {
@@ -316,7 +322,7 @@ impl TransactionLocks {
     /// Records a stall: the lock request in `range` is queued, refused or unanswered. After enough stalls, the transaction releases its
     /// locks in all other ranges, so that it blocks nobody while it waits.
     pub(super) fn handle_lock_stalled(&mut self, range: RangeId, outbox: &mut Outbox<'_>) {
-        // For parallel lock requests, leaders report even short waits. Count no stalls before the first renewal.
+        // Ignore stalls of parallel lock requests until the locks are first renewed, because leaders report even their short waits.
         let is_early = self.is_parallel && !self.is_slow;
         if self.awaited_range() != Some(range) || self.asked.len() < 2 || is_early || self.batch.is_some() {
             return;
@@ -373,19 +379,19 @@ impl TransactionLocks {
         self.asked.iter().filter_map(|(range, (_, granted))| granted.map(|(grant, at)| (*range, grant, at)))
     }
 
-    /// For each granted lock, the timestamp after which its keys have not changed.
+    /// For each range that has granted a lock, returns a timestamp since which the locked keys have not changed.
     pub(super) fn last_change_timestamps(&self) -> BTreeMap<RangeId, u64> {
         self.grants().map(|(range, grant, _)| (range, grant.changed_at)).collect()
     }
 
-    /// The estimated wall-clock time of the fastest clock among the leaders that have granted locks.
+    /// Estimates the current wall-clock time at each leader that has granted a lock, and returns the latest of these times.
     pub(super) fn fastest_leader_clock_ms(&self, now: Time) -> Option<u64> {
         self.grants().map(|(_, grant, at)| grant.date_ms.saturating_add(now.since(at).as_millis() as u64)).max()
     }
 
-    /// Records that the transaction has waited one more retry interval for the local replica of `range`, and returns whether it should
-    /// release its locks. It should whenever the count reaches a power of two, starting at 2, or at 8 if this node leads the range. An
-    /// interval is not counted if the transaction has meanwhile moved on to a range with a higher id.
+    /// Counts one more retry interval spent waiting for the local replica of `range`, and returns whether the transaction should release
+    /// its locks. That is the case after 2, 4, 8, ... intervals, or after 8, 16, ... if this node leads the range. An interval in which the
+    /// transaction has progressed to a range with a higher id does not count.
     pub(super) fn has_lagged_too_long(&mut self, range: RangeId, outbox: &mut Outbox<'_>) -> bool {
         let is_led_here = outbox.ranges.leader(range) == Some(outbox.last_id.node);
         if self.lagging.replace(range).is_some_and(|before| before < range) {
@@ -426,7 +432,7 @@ impl TransactionLocks {
         self.asked.values().all(|(participant, _)| outbox.ranges.participant(participant.range) == Some(*participant))
     }
 
-    /// Releases all of a blocked client's waits, except in the range that has woken it with a lock.
+    /// Removes a blocked client from the wait queues of all ranges except `range`, whose leader has woken the client and granted it a lock.
     pub(super) fn release_all_except(&mut self, range: RangeId, outbox: &mut Outbox<'_>) {
         let kept = self.asked.remove_entry(&range);
         self.release(&[], outbox);
@@ -455,7 +461,8 @@ impl TransactionLocks {
         }
     }
 
-    /// Releases all locks, but not at the leaders in `except`: their Prepare or Validate will release them.
+    /// Releases the transaction's locks at all leaders other than those in `except`, which release them on receiving the Prepare or
+    /// Validate message.
     pub(super) fn release(&mut self, except: &[Participant], outbox: &mut Outbox<'_>) {
         (self.busy, self.offered, self.queued_in, self.stalled_on, self.renewals, self.stalls) = Default::default();
         for (participant, _) in

@@ -84,7 +84,8 @@ impl Coordinator {
         }
     }
 
-    /// Records in the transactions' wait times that a range has lost or changed its leader.
+    /// Tells each transaction that `range` has lost or changed its leader, so that latency breakdowns attribute the resulting wait to the
+    /// leader change.
     pub(crate) fn record_leader_change_waits(&mut self, now: Time, ranges: &mut RangeCache, range: RangeId) {
         let context = self.shared.context(now, ranges);
         for active in self.transactions.values_mut() {
@@ -99,8 +100,8 @@ impl Coordinator {
         }
     }
 
-    /// Sets whether all nodes can work around unavailable ranges (feature level 11), and whether this node hears from a
-    /// majority of nodes.
+    /// Updates what the coordinator knows about the cluster. `has_isolation` means that every node runs a version that can work around
+    /// unavailable ranges (feature level 11). `hears_majority` means that this node is in contact with a majority of the nodes.
     pub(crate) fn set_isolation_and_quorum(&mut self, has_isolation: bool, hears_majority: bool) {
         (self.shared.has_isolation, self.may_skip) = (has_isolation, has_isolation && hears_majority);
     }
@@ -129,8 +130,9 @@ impl Coordinator {
         self.batches.enqueue_or_redirect(now, home, member, &mut self.shared.outbox(ranges));
     }
 
-    /// Begins the batches of the queued requests; false if there are none. The later in an event loop iteration this is
-    /// called, the larger the batches. `supports_forwarding`: whether all nodes support forwarding of contended requests.
+    /// Groups the queued requests into transactions and begins them, or returns false if nothing is queued. Call it late in an event loop
+    /// iteration, so that the batches are large. `supports_forwarding` says whether all nodes can forward requests for a contended key to
+    /// that key's leader.
     #[inline]
     pub(crate) fn begin_batches(&mut self, now: Time, ranges: &mut RangeCache, supports_forwarding: bool) -> bool {
         if !self.batches.has_work() && !self.shared.shared_snapshots.has_work() {
@@ -153,14 +155,15 @@ impl Coordinator {
 
     fn begin_transaction(&mut self, now: Time, ranges: &mut RangeCache, active: ActiveTransaction) {
         let name = active.transaction.name();
-        // Drop the transaction if its name is in use: the client may have abandoned this request and sent another.
+        // If the connection already has a transaction, drop this one: its client may have abandoned the request and sent another.
         if let Entry::Vacant(place) = self.transactions.entry(name) {
             place.insert(active);
             self.drive_transaction(now, ranges, name, |active, context| active.transaction.begin_attempt(context));
         }
     }
 
-    /// The range whose contention queue a batch came from, if the batch is waiting for its evaluation.
+    /// Returns the range in whose queue of contending requests the batch `name` was formed. Returns `None` if there is no such range, or if
+    /// the batch is not waiting for its commands to execute.
     pub(crate) fn queue_range_of_batch(&self, name: TransactionName) -> Option<RangeId> {
         self.transactions
             .get(&name)
@@ -241,7 +244,7 @@ impl Coordinator {
         }
     }
 
-    /// When the oldest scatter-gather read times out. Its messages may have been lost.
+    /// Returns when the oldest scatter-gather read stops waiting for the leaders. The timeout is needed because messages can be lost.
     fn scatter_deadline(&self) -> Time {
         self.scatters.first_key_value().map_or(Time::FAR_FUTURE, |(_, it)| it.began + self.shared.retry_interval())
     }
@@ -291,7 +294,7 @@ impl Coordinator {
         }
     }
 
-    /// Runs everything that is due.
+    /// Handles all expired timers: resends unanswered commit messages, ends batching delays, and times out reads and transactions.
     pub(crate) fn handle_timeout(&mut self, now: Time, ranges: &mut RangeCache) {
         if now >= self.repeats_at {
             let interval = self.shared.retry_interval() / 2;
@@ -346,7 +349,7 @@ impl Coordinator {
         self.shared.outputs.pop_front()
     }
 
-    /// The commands that have needed several ranges since the last call.
+    /// Returns and resets the counts of commands that needed more than one range.
     pub(crate) fn take_cross_range_counts(&mut self) -> Traffic {
         self.shared.crossings.take()
     }
@@ -382,7 +385,8 @@ impl Coordinator {
         open
     }
 
-    /// Passes input to a transaction and the resulting events to its driver. Then reschedules the transaction, or removes it if ended.
+    /// Calls `input` on the transaction `name`, and handles the events that result. Then sets the transaction's next timer, or removes the
+    /// transaction if it has ended.
     fn drive_transaction(
         &mut self,
         now: Time,

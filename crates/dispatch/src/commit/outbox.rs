@@ -11,13 +11,13 @@ use dstore_wire::{Done, Hint, Outcome, Refused, Request, Told};
 use crate::cache::RangeCache;
 use crate::evaluation::EvaluationRequest;
 
-/// An action for the dispatcher. Outputs are carried out in order.
+/// An action that the transaction coordinator asks its caller to perform. The caller performs the actions in order.
 #[derive(Debug)]
 pub(crate) enum Output {
     /// Send a transaction message to the leader on a node, which may be the local node. The message may be lost.
     Step(NodeId, Step),
-    /// Ask a node's snapshot rate limiter for permission to block writers, or report that they are unblocked. The node
-    /// may be this one, and the message may be lost.
+    /// Send a message to the node that limits how often search snapshots block writers. The message asks for permission to take a snapshot,
+    /// or reports that the writers are no longer blocked. The node may be this one, and the message may be lost.
     Pause(NodeId, Pause),
     /// Execute a transaction's commands without committing them, then pass the result to
     /// [`Coordinator::handle_evaluated`](super::Coordinator::handle_evaluated).
@@ -31,7 +31,7 @@ pub(crate) enum Output {
     Outcome(Outcome),
     /// Return a blocked client to the range where it was waiting, because the batch that tried to pop an element for it has failed.
     Return(RangeId, Member),
-    /// Give the gateway a Pub/Sub message, or details that accompany the next result, such as a routing hint.
+    /// Pass a notice to the code that serves client connections: a Pub/Sub message, or details for the next result, such as a routing hint.
     Tell(Told),
 }
 
@@ -40,7 +40,7 @@ pub(super) struct Outbox<'a> {
     pub(super) ranges: &'a mut RangeCache,
     pub(super) last_id: &'a mut Id,
     pub(super) outputs: &'a mut VecDeque<Output>,
-    /// Whether all nodes support try-locks, and aborts of prepared transactions by their coordinator (feature level 11).
+    /// Whether every node runs a version that supports try-locks and lets a coordinator abort its prepared transactions (feature level 11).
     pub(super) has_isolation: bool,
 }
 
@@ -57,7 +57,7 @@ impl Outbox<'_> {
         self.outputs.push_back(Output::Step(self.ranges.leader(range).unwrap_or(self.last_id.node), step));
     }
 
-    /// Sends the result of a request to its gateway.
+    /// Sends the result of a request to the node that the client is connected to.
     pub(super) fn answer(&mut self, request: Request, result: Result<Vec<Done>, Refused>) {
         self.outputs.push_back(Output::Outcome(request.outcome(result)));
     }

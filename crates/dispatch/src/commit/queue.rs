@@ -21,7 +21,8 @@ use super::outbox::Outbox;
 pub(super) enum QueueId {
     /// The queue of the requests that contend for keys of this range.
     Home(RangeId),
-    /// The queue for this node's own writes while they meet many conflicts. Its batches reserve (try-lock) their keys in all ranges.
+    /// The queue that local clients' writes use as long as conflicts are frequent. Its batches try-lock their keys in all ranges before
+    /// they execute.
     Reserving,
 }
 
@@ -45,7 +46,7 @@ const SINGLE_RANGE_BATCH_STREAK_MAX: u32 = 4;
 #[derive(Debug, Default)]
 pub(super) struct BatchQueue {
     pub(super) waiting: VecDeque<BatchMember>,
-    /// The batch that the next one waits for.
+    /// This queue's running batch, which holds back the next batch.
     pub(super) running: Option<TransactionName>,
     /// Whether the last batch has met a conflict.
     pub(super) has_conflicted: bool,
@@ -58,7 +59,7 @@ pub(super) struct BatchQueue {
     contended: BTreeMap<Bytes, (Time, bool)>,
     /// The ranges of the last batch.
     ranges: Vec<RangeId>,
-    /// How many batches in a row had only one range.
+    /// How many consecutive batches from this queue have each used the keys of only one range.
     single_batches: u32,
     group_commit_delay: GroupCommitDelay,
 }
@@ -86,7 +87,7 @@ impl BatchQueue {
         self.group_commit_delay.record_batch_start(now, count_nonblocking_requests(members));
     }
 
-    /// Records that a batch has succeeded, and plans the group commit delay.
+    /// Records that a batch has succeeded, and decides whether the next batch should wait for more writers.
     pub(super) fn record_batch_success(&mut self, now: Time) {
         self.has_conflicted = false;
         self.group_commit_delay.record_batch_end(now, count_nonblocking_requests(&self.waiting));
@@ -178,7 +179,8 @@ impl BatchQueue {
     }
 }
 
-/// Counts the non-blocking requests, up to one more than the client limit of [`GroupCommitDelay`].
+/// Counts the requests that are not blocking pops. It stops once the count exceeds `DELAYED_WRITERS_MAX`, because [`GroupCommitDelay`]
+/// never delays more writers than that.
 fn count_nonblocking_requests<'a>(members: impl IntoIterator<Item = &'a BatchMember>) -> usize {
     members
         .into_iter()

@@ -19,19 +19,20 @@ use super::outbox::Outbox;
 use crate::cache::RangeCache;
 use crate::divide::{self, DividedCommand, ReplyMerge, split_read_by_range};
 
-/// After this many failed scatter-gather attempts, the coordinator executes a read itself. Several attempts are allowed because the first
-/// may use a long-outdated timestamp.
+/// After this many failed attempts to have the range leaders execute a read, the coordinator executes the read itself. One attempt is not
+/// enough, because this node's knowledge of the ranges' timestamps may be stale at first.
 const SCATTER_ATTEMPTS_MAX: u32 = 3;
 
 /// The outcome of one scatter-gather read.
 pub(super) enum ScatterOutcome {
     Done(BatchMember, Vec<Done>),
-    /// The request has no result. `BatchMember::rounds` decides whether it may be scattered again.
+    /// The read has failed and must be retried. It may use scatter-gather again unless `BatchMember::rounds` has reached
+    /// `SCATTER_ATTEMPTS_MAX`.
     Failed(BatchMember),
 }
 
 impl ScatterOutcome {
-    /// Notes that the request has waited for a leader's answer.
+    /// Records in the request's latency breakdown that it spent `period` waiting for `leader` to answer.
     pub(super) fn record_leader_wait(&self, period: Range<Time>, leader: Option<NodeId>) {
         let (ScatterOutcome::Done(member, _) | ScatterOutcome::Failed(member)) = self;
         member.inner.request.batch.stopwatch.note_answer(period, leader, &[]);
@@ -47,10 +48,11 @@ impl ScatterOutcome {
 #[derive(Debug)]
 struct PendingRead {
     member: BatchMember,
-    /// One entry for each command of the request. It holds the rule for merging the command's per-range replies, the positions of these
-    /// replies in [`PendingRead::shares`], and the order of the command's keys.
+    /// How to assemble the reply to each of the request's commands. An entry holds the rule for merging the ranges' replies, the positions
+    /// of those replies in [`PendingRead::shares`], and the order of the command's keys.
     items: Vec<(ReplyMerge, Range<usize>, Vec<usize>)>,
-    /// For each per-range command, the positions of its reply fragments in [`ScatterGatherRound::pieces`].
+    /// The request's commands are split into one subcommand for each range. This says where in [`ScatterGatherRound::pieces`] the reply to
+    /// each subcommand is.
     shares: Vec<Range<usize>>,
     missing: usize,
     is_outdated: bool,
@@ -63,7 +65,8 @@ struct RangeRequest {
 
     is_remote: bool,
     commands: Vec<Read>,
-    /// For each command, its positions in `ScatterGatherRound::readers` and in `PendingRead::shares`.
+    /// Where the reply to each command belongs: the request's index in `ScatterGatherRound::readers`, and an index into that request's
+    /// `PendingRead::shares`.
     senders: Vec<(usize, usize)>,
 }
 
@@ -100,8 +103,8 @@ impl ScatterGatherRound {
         }
     }
 
-    /// Adds a read-only request. Returns it instead if the coordinator should execute it: it has failed too often,
-    /// cannot be divided by range, or needs only local replicas.
+    /// Adds a read-only request to this scatter-gather round. Hands the request back, for the coordinator to execute, if it has failed too
+    /// often, cannot be divided by range, or needs only local replicas.
     pub(super) fn add(&mut self, member: BatchMember, cache: &RangeCache) -> Option<BatchMember> {
         if member.rounds >= SCATTER_ATTEMPTS_MAX {
             return Some(member);
@@ -132,7 +135,7 @@ impl ScatterGatherRound {
         None
     }
 
-    /// Sends each range its commands. The answers will carry `name`.
+    /// Sends each range's leader the read commands for that range. `name` identifies this scatter-gather round in the leaders' answers.
     pub(super) fn send(&mut self, name: TransactionName, outbox: &mut Outbox<'_>) {
         self.ranges.retain(|asked| !asked.commands.is_empty());
         for RangeRequest { participant, commands, .. } in &mut self.ranges {
@@ -169,8 +172,7 @@ impl ScatterGatherRound {
                 .extend(pieces.map_while(|len| (len as usize <= data.len()).then(|| data.split_to(len as usize))));
             let Some(waiting) = &mut self.readers[reader] else { continue };
             (waiting.shares[share], waiting.missing) = (first..self.pieces.len(), waiting.missing - 1);
-            // Retry an outdated read only after all its leaders have answered, so that the retry has fresh timestamps
-            // for all ranges.
+            // If the read used a stale timestamp, still wait for the other leaders, so that its retry has fresh timestamps for all ranges.
             waiting.is_outdated |= count == Some(OUTDATED);
             let is_refused = first == self.pieces.len() && count != Some(OUTDATED);
             if waiting.missing == 0 || is_refused {
@@ -180,7 +182,7 @@ impl ScatterGatherRound {
         ended
     }
 
-    /// Ends the requests that still wait.
+    /// Fails every read that is still waiting for a leader's reply.
     pub(super) fn abort_pending_reads(self) -> impl Iterator<Item = ScatterOutcome> {
         self.readers.into_iter().flatten().map(|reader| reader.into_outcome(true, &[]))
     }

@@ -14,7 +14,7 @@ use super::locking::TransactionLocks;
 use super::outbox::{Outbox, Output};
 use crate::evaluation::{Evaluation, StagedRecords};
 
-/// The chunks of a transaction's large values that are still to be logged.
+/// Tracks which chunks of a transaction's large values must still be written to the ranges' Raft logs.
 #[derive(Debug)]
 pub(super) struct LargeValueStaging {
     left: StagedRecords,
@@ -27,7 +27,7 @@ impl LargeValueStaging {
         LargeValueStaging { left, sends_at: Time::default() }
     }
 
-    /// The range of the current chunk; none if all are logged.
+    /// Returns the range that the current chunk of a large value goes to, or `None` once all chunks are in the Raft logs.
     pub(super) fn current_chunk_range(&self) -> Option<RangeId> {
         self.left.portions.range()
     }
@@ -69,8 +69,8 @@ impl LargeValueStaging {
         self.sends_at = until;
     }
 
-    /// Handles a range's report that it has logged `count` chunks. If the last of them is the current one, advances and
-    /// returns true.
+    /// Handles a range's report that its Raft log holds `count` chunks of the transaction's large values. If this acknowledges the chunk
+    /// being sent, moves on to the next chunk and returns true.
     pub(super) fn handle_chunks_logged(&mut self, range: RangeId, count: u64) -> bool {
         if self.current_chunk_range() != Some(range) || count != self.left.portions.number() + 1 {
             return false;

@@ -21,24 +21,24 @@ pub trait LocalRanges {
     /// The local replicas of client data that are recent enough to read. They include all ranges that this node leads.
     fn readable(&self) -> impl Iterator<Item = &Range<Self::Engine>> + Clone;
 
-    /// Whether a range was merged away.
+    /// Whether the range no longer exists because it was merged into another range.
     fn is_merged(&self, id: RangeId) -> bool;
 
     /// Whether this node is still a member of its cluster.
     fn is_member(&self) -> bool;
 
-    /// Whether the log or the engine lags too far behind the writes.
+    /// Whether this node's Raft log or storage engine has fallen too far behind the incoming writes.
     fn lags(&self) -> bool;
 }
 
-/// An action for the node's driver.
+/// A network message, RPC or background job that the dispatcher asks the event loop to send or start.
 #[derive(Debug)]
 pub enum Output {
     /// Send a one-way message to a peer. It may be lost.
     Send {
         /// The receiving node.
         to: NodeId,
-        /// The method number.
+        /// The number of the RPC method that handles the message.
         method: u32,
         /// The message.
         body: Bytes,
@@ -49,7 +49,7 @@ pub enum Output {
         to: NodeId,
         /// Identifies the call.
         token: u64,
-        /// The method number.
+        /// The number of the RPC method to call.
         method: u32,
         /// The request body.
         body: Bytes,
@@ -60,17 +60,18 @@ pub enum Output {
     Job(Job<JobDone>),
 }
 
-/// An event from the transactions to the rest of the node. The node handles each before it polls again.
+/// An event that the dispatcher reports to its node while running transactions. The node must handle each event before it polls the
+/// dispatcher again.
 #[derive(Debug)]
 pub enum Event {
     /// The result of a local or a forwarded request.
     Outcome(Outcome),
-    /// A Pub/Sub message, or details that accompany the next result, such as a routing hint.
+    /// A Pub/Sub message to publish, or extra information about the next `Outcome` event, such as a routing hint.
     Told(Told),
     /// A lock request was just passed to this local range. The node should process the range's outputs now.
     Asked(RangeId),
-    /// The dispatcher has just evaluated `KV.BACKUP POINT` for this local client. If the client is taking a backup, the node must snapshot
-    /// the storage engine now.
+    /// The dispatcher has just chosen a restore point (`KV.BACKUP POINT`) for this local client. If the client is taking a backup, the node
+    /// must snapshot the storage engine now.
     Point(Origin),
     /// The dispatcher has just read a range that this node leads, for a client's `KV.BACKUP POINT`. The client is connected to a node that
     /// has no replica of that range.

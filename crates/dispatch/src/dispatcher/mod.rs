@@ -43,15 +43,16 @@ pub struct Dispatcher {
     pacers: SnapshotRateLimiters,
     peer_buffers: PeerBuffers,
     me: Identity,
-    /// Answers from leaders. They are buffered until the log entries that arrived with them are applied.
+    /// The range leaders' answers to this node's transaction messages. The dispatcher holds them back until the node has applied the Raft
+    /// log entries that arrived with them.
     answers: VecDeque<Answer>,
     /// The responses to remote reads that are not sent yet.
     unsent: VecDeque<Page>,
 }
 
 impl Dispatcher {
-    /// Creates a node's dispatcher. Its range cache initially maps all keys to range `first`. The seed must differ at
-    /// every start.
+    /// Creates a node's dispatcher, which initially routes all keys to range `first`. The caller must pass a different random `seed` each
+    /// time the node starts.
     pub fn new(me: Identity, first: RangeId, limits: &NodeLimits, pool: &NodeResources, seed: u64) -> Dispatcher {
         let last_id = Id { node: me.node, incarnation: me.incarnation, number: 0 };
         Dispatcher {
@@ -91,14 +92,15 @@ impl Dispatcher {
         self.evaluations.advance_clock(stamp);
     }
 
-    /// Begins the batches of the queued requests; false if there are none. `supports_forwarding`: whether all nodes support
-    /// forwarding of contended requests.
+    /// Starts transactions for the queued client requests, which run in batches. Returns false if there is no batch to start.
+    /// `supports_forwarding` says whether all nodes are new enough to forward requests for contended keys.
     #[inline]
     pub fn begin_batches(&mut self, now: Time, supports_forwarding: bool) -> bool {
         self.coordinator.begin_batches(now, self.sender.ranges_mut(), supports_forwarding)
     }
 
-    /// Recovers a transaction whose record is overdue in a range that this node leads. `is_orphan` if its coordinator's process is gone for good.
+    /// Starts recovery of a transaction that has stayed unfinished for too long in a range that this node leads. `is_orphan` means that the
+    /// process which coordinated the transaction is permanently gone.
     pub fn recover_transaction(&mut self, now: Time, overdue: Overdue, is_orphan: bool) {
         self.coordinator.recover_transaction(now, self.sender.ranges_mut(), overdue, is_orphan);
     }
@@ -108,13 +110,14 @@ impl Dispatcher {
         self.coordinator.handle_client_half_close(id.first_lane().id());
     }
 
-    /// The range cache.
+    /// Returns this node's cache of each range's key span and leader.
     #[inline]
     pub fn ranges(&self) -> &RangeCache {
         self.sender.ranges()
     }
 
-    /// Sets the route to a range, and resends the sub-batches that went to an earlier leader. Returns the previous route.
+    /// Updates where this node sends a range's commands, and resends the commands in flight to a previous leader. Returns the previous
+    /// route.
     pub fn set_route(&mut self, now: Time, range: RangeId, route: Route) -> Route {
         let before = self.sender.set_route(now, range, route);
         if before.leader != route.leader {
@@ -138,8 +141,8 @@ impl Dispatcher {
         }
     }
 
-    /// Removes a range's read state from the range cache. Call it when this node has neither a replica of the range nor a known key span
-    /// for it.
+    /// Forgets the key span and applied timestamp that transactions assume for a range. Call it when this node has no replica of the range
+    /// and does not know which keys the range owns.
     pub fn forget_range(&mut self, now: Time, range: RangeId) {
         let cache = self.sender.ranges_mut();
         if cache.remove_read_state(range) {
@@ -147,8 +150,8 @@ impl Dispatcher {
         }
     }
 
-    /// Updates the coordinator's view of the cluster. `has_isolation` means that all nodes support working around unavailable ranges
-    /// (feature level 11). `hears_majority` means that this node is in contact with a majority of nodes.
+    /// Tells the transaction coordinator about the cluster. `has_isolation` means that all nodes are new enough (feature level 11) for
+    /// transactions to work around unavailable ranges. `hears_majority` means that this node can reach a majority of nodes.
     pub fn set_isolation_and_quorum(&mut self, has_isolation: bool, hears_majority: bool) {
         self.coordinator.set_isolation_and_quorum(has_isolation, hears_majority);
     }
@@ -160,7 +163,7 @@ impl Dispatcher {
         self.pacers.handle_timeout(now);
     }
 
-    /// Time until [`Dispatcher::handle_timeout`] or [`Dispatcher::poll`] has work.
+    /// Returns how long the node may wait before it must call [`Dispatcher::handle_timeout`] or [`Dispatcher::poll`].
     pub fn poll_timeout(&self, now: Time) -> Duration {
         self.coordinator
             .deadline()
@@ -181,12 +184,12 @@ impl Dispatcher {
         self.coordinator.open_transactions(self.ranges())
     }
 
-    /// The counters of transactions.
+    /// Returns statistics about the transactions that this node has coordinated.
     pub fn transaction_counts(&self) -> TransactionCounts {
         self.coordinator.transaction_counts()
     }
 
-    /// The commands that have needed several ranges since the last call.
+    /// Returns and resets the counts of commands that accessed more than one range.
     pub fn take_cross_range_counts(&mut self) -> Traffic {
         self.coordinator.take_cross_range_counts()
     }

@@ -19,7 +19,7 @@ use crate::evaluation::{EvaluationStatus, Regroup};
 use crate::send::{ClientNotice, SenderOutput, Target};
 
 impl Dispatcher {
-    /// Whether [`Dispatcher::flush_sender_output`] has work.
+    /// Whether the `Sender` has queued outputs for [`Dispatcher::flush_sender_output`] to deliver.
     #[inline]
     pub fn has_sender_output(&self) -> bool {
         self.sender.has_output()
@@ -112,7 +112,7 @@ impl Dispatcher {
             self.pacers.handle_writer_pause(now.mono, pause);
         }
         for step in envelope.steps {
-            // Without a replica, this node cannot vote. If the range was merged away, the coordinator's node infers the answer.
+            // Only a replica can vote. If the range was merged into another, the sending node works out the vote itself.
             if ranges.replica(step.subject.range).is_none() {
                 self.route_answer_to_coordinator(from, Answer::new(step.subject, Verdict::NotLeader(())), out);
             }
@@ -143,7 +143,8 @@ impl Dispatcher {
         Ok(())
     }
 
-    /// Gives the coordinator the result of an evaluation, and the blocked clients that it has served.
+    /// Passes the result of executing a transaction's commands to the coordinator, along with the blocked clients that those commands
+    /// served.
     fn deliver_evaluated(
         &mut self,
         now: Now,
@@ -178,8 +179,8 @@ impl Dispatcher {
         envelope.answers.push(answer);
     }
 
-    /// Gives the coordinator the leaders' buffered answers, and retries waiting remote reads. Call it after the ranges
-    /// have applied this iteration's entries.
+    /// Delivers the range leaders' buffered answers to the transaction coordinator, and retries waiting remote reads. Call it in each event
+    /// loop iteration, after the ranges have applied their Raft log entries.
     #[inline]
     pub fn deliver_buffered_answers(&mut self, now: Time) {
         self.pages.retry_waiting_fetches(now);
@@ -188,7 +189,7 @@ impl Dispatcher {
         }
     }
 
-    /// How many answers wait for [`Dispatcher::deliver_buffered_answers`].
+    /// Returns how many answers from range leaders [`Dispatcher::deliver_buffered_answers`] has yet to pass to the transaction coordinator.
     pub fn buffered_answer_count(&self) -> usize {
         self.answers.len()
     }
@@ -219,7 +220,8 @@ impl Dispatcher {
             && !self.pages.poll_timeout().is_zero()
     }
 
-    /// Carries out the coordinator's outputs and runs its evaluations, until there is an event for the rest of the node.
+    /// Advances this node's transactions by sending their messages and executing their commands. Returns as soon as there is an event for
+    /// the node to handle.
     pub fn poll(
         &mut self,
         now: Now,
@@ -261,8 +263,8 @@ impl Dispatcher {
             FromCoordinator::Outcome(outcome) => return Ok(Some(Event::Outcome(outcome))),
             FromCoordinator::Tell(told) => return Ok(Some(Event::Told(told))),
             FromCoordinator::Step(_, step) if ranges.is_merged(step.subject.range) => {
-                // Infer the merged range's answer only while this node is a cluster member: ranges may delete a removed node's transaction
-                // records.
+                // The range was merged into another, so answer for it. A node removed from the cluster must not: its transaction records
+                // may be deleted.
                 if ranges.is_member() {
                     self.coordinator.handle_answer(now.mono, self.sender.ranges_mut(), step.answer_of_gone_range());
                 }
@@ -270,7 +272,7 @@ impl Dispatcher {
             FromCoordinator::Step(to, step) if to == self.me.node => {
                 let (range, is_lock) = (step.subject.range, matches!(step.action, Some(Action::Lock(_))));
                 deliver_step_to_range(now, to, step, ranges)?;
-                // If the lock is granted immediately, this batch's Prepare shares a log entry with the previous batch's commit.
+                // Let the range grant the lock now, so that this Prepare can share a log entry with the previous transaction's commit.
                 return Ok(is_lock.then_some(Event::Asked(range)));
             }
             FromCoordinator::Step(to, step) => {
@@ -351,7 +353,7 @@ impl Dispatcher {
 }
 
 fn deliver_step_to_range(now: Now, from: NodeId, step: Step, ranges: &mut impl LocalRanges) -> Result<(), NodeError> {
-    // Only log or engine lag counts as overload. Requests queued in the `Sender` may be waiting for this message.
+    // Count only Raft log or storage lag as overload, not queued requests: those may be waiting for this very message.
     let is_congested = ranges.lags();
     ranges
         .replica(step.subject.range)

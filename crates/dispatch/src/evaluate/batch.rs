@@ -74,7 +74,8 @@ struct BatchPass<'a, 'b> {
 }
 
 impl EvaluationInputs {
-    /// Evaluates the first requests of a batch, as many as its budget allows. Adds their cost to `meter`.
+    /// Executes several clients' requests in order as one transaction, stopping early at the limits on bytes read and result size. Adds the
+    /// cost of the reads to `meter`.
     pub(super) fn evaluate_batch<'a>(
         &'a self,
         members: &BatchRequests,
@@ -133,7 +134,7 @@ impl EvaluationInputs {
         for key in reused {
             shares[self.owner_position(&key).expect(SOURCES_COVER_ALL_KEYS)].1.reused.push(key);
         }
-        // The range that queued the batch needs no `served` list: the evaluation saw all clients blocked there.
+        // Tell the other ranges which keys served blocked clients. Skip `home`: all clients blocked there were already considered.
         for (at, key) in served.into_iter().map(|key| (self.owner_position(&key).expect(SOURCES_COVER_ALL_KEYS), key)) {
             if self.all[at].range() != home {
                 shares[at].1.served.push(key);
@@ -357,7 +358,8 @@ impl<'a, 'b> BatchPass<'a, 'b> {
         Ok(())
     }
 
-    /// Serves the first blocking request that found no data earlier in this batch and finds some now. False if there is none.
+    /// Retries the batch's blocking commands that found no data, since a later command may have written their keys. Serves the first one
+    /// that now succeeds, and returns false if none does.
     fn serve_blocked_member(&mut self) -> Result<bool, ViewError> {
         for at in 0..self.blocked.len() {
             let batch = self.blocked[at].1.request.batch.clone();
@@ -373,7 +375,8 @@ impl<'a, 'b> BatchPass<'a, 'b> {
         Ok(false)
     }
 
-    /// Evaluates a blocked command again. None if this batch cannot serve it.
+    /// Retries a blocked command, such as BLPOP, against the batch's writes so far. Returns `None` if the batch cannot serve the command,
+    /// for example because it is full or another client must be served first.
     fn evaluate_blocked(&mut self, item: &Item) -> Result<Option<ItemResult>, ViewError> {
         let has_room =
             self.result_bytes() < BATCH_RESULT_BYTES_MAX && self.spent < self.sources.limits().read_bytes_max;

@@ -31,8 +31,8 @@ pub(super) struct ClusterView<'a> {
     local: &'a dyn View,
     sources: &'a EvaluationInputs,
     misses: RefCell<Misses>,
-    /// Set if the first read of an unfetched record was in an unreachable range. Later such reads are not recorded here, because the
-    /// commands may have made them only after treating an earlier unfetched record as absent.
+    /// The unreachable range that the commands need, if any. Only the first read of an unfetched record can set this field: such a record
+    /// reads as absent, so the commands may not really need what they read after it.
     lacking: Cell<Option<&'a RangeSource>>,
     /// The size of `misses` at the last call of [`ClusterView::should_continue`].
     seen: Cell<u64>,
@@ -40,13 +40,13 @@ pub(super) struct ClusterView<'a> {
     need: Cell<Need>,
     /// The memory budget, if the evaluation is long-running and so runs off the event loop.
     memory: Option<&'a SpillingMemoryBudget>,
-    /// The spans that were read through indexes.
+    /// The key spans that the commands have read through search indexes.
     pub(super) searched: RefCell<KeySet>,
-    /// The earliest expiry time that any shard request of a search has seen.
+    /// The earliest key expiry time that any remote range has reported in its search response.
     pub(super) shard_deadline_ms: Cell<Option<u64>>,
 }
 
-/// A view of one range's records, including its range-local ones.
+/// A view of one range's records, including the range's internal records, such as its `KV.WATCH` change logs.
 pub(super) struct SourceView<'b, 'a> {
     all: &'b ClusterView<'a>,
     source: &'a RangeSource,
@@ -110,8 +110,8 @@ impl<'a> ClusterView<'a> {
         !self.misses.borrow().is_empty()
     }
 
-    /// Whether the execution pass has needed an unreachable range since the last call. If so, the caller must discard
-    /// its results since that call.
+    /// Whether the commands have tried to read an unreachable range since the last call of this method. If so, the caller must discard the
+    /// results produced in that time.
     pub(super) fn take_hit_unreachable_range(&self) -> bool {
         self.lacking.take().is_some()
     }
@@ -251,9 +251,9 @@ impl RemoteRanges for ClusterView<'_> {
             .collect()
     }
 
-    /// Returns a remote range's response to a search request, or `None` if the response must still be fetched. Responses are keyed by the
-    /// encoded request, which must stay the same when the commands run again, so the request initially uses time 0, at which nothing has
-    /// expired. If the response shows that something has expired, the evaluation restarts on a snapshot with a fixed time.
+    /// Returns a remote range's response to a search request, or `None` if it is not fetched yet. A rerun of the commands finds the
+    /// response only if it makes an identical request, so the request uses time 0 instead of the current time. If the response shows that a
+    /// key has expired, the commands restart on a snapshot and use its fixed time.
     fn ask(&self, start: &[u8], shard_request: ShardRequest) -> Result<Option<ShardResponse>, ViewError> {
         let source = &self.sources.all[self.sources.owner_position(start).expect(SOURCES_COVER_ALL_KEYS)];
         let now_ms = Stamp::from_u64(self.sources.assumptions().stamp).ms();
@@ -301,7 +301,7 @@ impl SourceView<'_, '_> {
             let Some(stub) = Stub::decode(key, record) else { return visit(key, record) };
             match self.all.placeholder_for(stub).map_or_else(|| self.get(key), |record| Ok(Some(record))) {
                 Ok(Some(record)) => visit(key, &record),
-                // The value is not fetched yet. Visit the header alone, so that a scan with a limit stops at the right record.
+                // The value is not fetched yet. Pass just its header to `visit`, so that the record still counts toward the scan's limit.
                 Ok(None) => visit(key, stub.head),
                 Err(error) => {
                     result = Err(error);

@@ -25,7 +25,8 @@ const READ_AHEAD_BYTES_MAX: usize = 16 << 10;
 pub(super) struct MergedFeeds<'b, 'a> {
     data: &'b ClusterView<'a>,
     sources: &'a [RangeSource],
-    /// The FROM version of a standalone `KV.WATCH`. Such a read is not validated, so it sees changes only up to `resolved_version`.
+    /// The version after `FROM`, if the request is a single `KV.WATCH ... FROM` command. Range leaders do not validate such a read, so it
+    /// returns changes only up to `resolved_version`, below which no new change can appear.
     cursor: Option<u64>,
     /// The key prefixes whose change feeds the commands have looked up. This view presents a prefix's per-range feeds as one feed, whose id
     /// is the prefix's index in this list.
@@ -34,7 +35,8 @@ pub(super) struct MergedFeeds<'b, 'a> {
     planted: Option<dstore_wire::Planted>,
 }
 
-/// A read-ahead cursor over one range's change feed, as an input of the merge.
+/// A buffered cursor over one range's `KV.WATCH` change log. `MergedFeeds` uses one cursor per range to return all changes in version
+/// order.
 struct FeedCursor<'b, 'a> {
     data: SourceView<'b, 'a>,
     range: RangeId,
@@ -54,7 +56,7 @@ impl FeedCursor<'_, '_> {
                 &mut |key, record| {
                     let Some(version) = feed::version_of(key) else { return ControlFlow::Continue(()) };
                     let is_full = self.ahead.len() >= READ_AHEAD_CHANGES_MAX || bytes >= READ_AHEAD_BYTES_MAX;
-                    // Never stop between equal versions, which one range can have after a range merge.
+                    // Reading resumes by version, so keep changes of equal version (from a range merge) together.
                     if is_full && self.ahead.back().is_some_and(|(last, _)| *last < version) {
                         self.unread = version..versions.end;
                         return ControlFlow::Break(());
@@ -108,9 +110,10 @@ impl<'b, 'a> MergedFeeds<'b, 'a> {
         if dstore_wire::planted!(self, CursorPassesSlowRange) { each.max() } else { each.min() }.unwrap_or(0)
     }
 
-    /// The change feed of a prefix in each of its ranges; `None` if any of these ranges has no such feed.
+    /// Returns the `KV.WATCH` change log for `prefix` from each range that overlaps the prefix. Returns `None` if any of those ranges has
+    /// no such log.
     fn range_feeds(&self, prefix: &Bytes) -> Result<Option<Vec<(&'a RangeSource, Feed)>>, ViewError> {
-        // Look up the change feed in every range, so that one round fetches all missing records.
+        // Do not stop at the first missing feed, so that all remote ranges are fetched in parallel.
         let share = |source: &'a RangeSource| {
             Ok(self.load_feed(source, self.data.source_view(source).range()?, prefix)?.map(|feed| (source, feed)))
         };
@@ -124,7 +127,7 @@ impl<'b, 'a> MergedFeeds<'b, 'a> {
 
     fn scan_feeds(&self, span: Range<&[u8]>, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
         let mut all = BTreeMap::new();
-        // Skip unreachable ranges: the list of change feeds only serves to enforce limits.
+        // Unreachable ranges can be skipped: `KV.WATCH` lists the feeds only to check limits.
         for source in self.sources.iter().filter(|source| !matches!(source.location(), Location::Unreachable)) {
             let feeds =
                 LocalFeeds { view: &self.data.source_view(source), range: self.data.source_view(source).range()? };
@@ -138,7 +141,7 @@ impl<'b, 'a> MergedFeeds<'b, 'a> {
     }
 
     fn scan_changes(&self, id: u64, first: u64, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
-        // An unknown id is a feed this request created, still empty.
+        // An unknown id means this request just created the feed, so it is empty.
         let Some(prefix) = self.prefixes.borrow().get(id as usize).cloned() else { return Ok(()) };
         let end = if self.cursor.is_some() { self.resolved_version(&prefix) + 1 } else { u64::MAX };
         let input = |source, range, Feed { id, .. }| FeedCursor {

@@ -1,4 +1,4 @@
-//! The results of the jobs that evaluate, fetch and spill on other threads.
+//! The results of the dispatcher's background jobs, which execute commands, serve remote reads and spill records to disk.
 
 use dstore_kv::Cursors;
 use dstore_range::{Job, NodeError};
@@ -22,7 +22,7 @@ pub(crate) enum JobResult {
     Spilled(Id),
     /// A chunk of this transaction's large values was read from a temporary file.
     Loaded(TransactionName),
-    /// Memory or a file was freed.
+    /// A background job has finished freeing a large allocation or a temporary file.
     Freed,
 }
 
@@ -32,7 +32,8 @@ pub(crate) enum PassOutcome {
     Evaluated(EvaluationStatus),
     /// The commands stopped without a result, because they exceeded a limit, must wait for memory, or were cancelled.
     TooMuch,
-    /// The work needs these records of remote ranges. The number is the metered cost of this run of the commands.
+    /// The commands must run again once these records are fetched from remote ranges. The number is the read cost of the incomplete run,
+    /// which determines how much to prefetch.
     Missed(Misses, u64),
 }
 

@@ -1,4 +1,5 @@
-//! The locks for an evaluation's use of the metadata: users, settings and *code*, which means scripts, functions and indexes.
+//! Decides which locks a transaction needs to read or change cluster metadata: users, settings, scripts, functions and search indexes.
+//! Identifiers call the last three *code*.
 //!
 //! A metadata change involves every range. At Prepare it needs a lock on all keys, so that no older transaction is
 //! under way. Afterwards it locks only the keys that it uses, and the scripts, functions and indexes that it removes.
@@ -17,7 +18,8 @@ use dstore_storage::layout::tag;
 use dstore_transaction::messages::Part;
 use dstore_transaction::{KeySet, Locks};
 
-/// How much of the metadata range an evaluation locks. Its other metadata reads are validated by the metadata version, which any range can check.
+/// How much of the metadata range a transaction locks. Most metadata reads need no lock, because any range leader can validate them by
+/// checking that the metadata version is unchanged.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum MetadataLockScope {
     Nothing,
@@ -78,8 +80,8 @@ pub(super) fn needs_metadata_version(change: &Change) -> bool {
     key.first() == Some(&tag::LIBRARY) && (!is_script_key(key) || flushes_scripts())
 }
 
-/// Returns the keys of the scripts, functions and indexes that `changes` remove or replace. A range that did not learn of these changes
-/// would keep using the old definitions.
+/// Returns the keys of the scripts, functions and search indexes that `changes` remove or replace. Every range must take part in such a
+/// change, or it would keep using the old definitions.
 pub(super) fn removed_script_and_index_keys(changes: &[Change], view: &dyn View) -> Result<KeySet, ViewError> {
     let mut removed = KeySet::default();
     for change in changes.iter().filter(|change| needs_metadata_version(change)) {
@@ -96,8 +98,8 @@ pub(super) fn removed_script_and_index_keys(changes: &[Change], view: &dyn View)
 /// A view that derives from an evaluation's reads how much of the metadata range it must lock.
 pub(super) struct MetadataReadTracker<'a> {
     data: &'a dyn View,
-    /// How much of the metadata range must be locked for the reads so far. Only scans and lookups of absent records can need a lock,
-    /// because the metadata version cannot validate them.
+    /// How much of the metadata range the transaction must lock for its reads so far. Checking the metadata version validates reads of
+    /// existing records, so only scans and lookups that found nothing can need a lock.
     extent: Cell<MetadataLockScope>,
 }
 

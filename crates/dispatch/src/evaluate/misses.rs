@@ -17,7 +17,7 @@ const MISS_LIST_BYTES_MAX: u64 = 4 << 20;
 /// The minimum read-ahead of a scan: about twenty small records.
 const READ_AHEAD_BYTES_MIN: u64 = 2 << 10;
 
-/// The memory of a fetched record.
+/// Estimates the bytes of memory that a record fetched from another node occupies.
 pub(crate) fn record_bytes(key: &[u8], value: &[u8]) -> u64 {
     RECORD_OVERHEAD_BYTES + (key.len() + value.len()) as u64
 }
@@ -40,7 +40,7 @@ pub(crate) struct Misses {
     /// The range and key of the last unfetched record that was read, which has probably stopped execution. `None` if that read was a scan
     /// over several keys.
     last: Option<(RangeId, Bytes)>,
-    /// Whether the read in `last` needed only the header and the value's length.
+    /// Whether the command needed only the header and value length of the record named in `last`, rather than its value.
     last_takes_stub: bool,
 }
 

@@ -1,4 +1,4 @@
-//! [`Evaluations`]: evaluates the work of this node's transactions over all ranges, on the event loop or on another thread.
+//! [`Evaluations`]: executes the commands of the transactions that this node coordinates, on the event loop or on a background thread.
 //!
 //! ```text
 //!  on the loop ── not in memory ──> cold: another thread, with the loop's limit
@@ -51,7 +51,8 @@ use crate::cache::RangeCache;
 use crate::commit::Coordinator;
 use crate::evaluation::{Evaluation, EvaluationRequest, EvaluationStatus, Regroup, SnapshotUse};
 
-/// The most concurrent long evaluations. Fewer than there are reader threads, so that other reads still get through.
+/// The maximum number of long-running transactions that execute concurrently. It is below the number of reader threads, so that other reads
+/// still get a thread.
 const BACKGROUND_EVALUATIONS_MAX: usize = 3;
 
 /// A snapshot of the node's storage engine.
@@ -60,7 +61,8 @@ type EngineSnapshot = Arc<dyn Reader + Send + Sync>;
 /// An evaluation request, with the state that is kept when its commands run again.
 struct Task {
     request: EvaluationRequest,
-    /// The scan cursors at the start. Each run of the commands gets a copy, so that all runs draw the same random numbers.
+    /// The SCAN cursors and random state from before the transaction's commands first ran. Each rerun starts from a copy, so that it draws
+    /// the same random numbers.
     cursors: Option<Box<Cursors>>,
     long: Option<Box<BackgroundTaskState>>,
     has_begun: bool,
@@ -70,11 +72,11 @@ struct Task {
     sender: Option<NodeId>,
 }
 
-/// The extra state of a long evaluation: one that exceeds the event loop's limits.
+/// The extra state of a transaction that runs on a background thread because it is too expensive for the event loop.
 struct BackgroundTaskState {
-    /// The memory for the evaluation's reply, changes and messages.
+    /// The memory reserved for the transaction's reply, writes and Pub/Sub messages.
     claim: Claim,
-    /// The snapshot of the local data that every run of the commands reads.
+    /// A snapshot of this node's data, kept so that the transaction's commands read the same data each time they rerun.
     frozen: Option<(EvaluationInputs, EngineSnapshot)>,
     _slot: Arc<()>,
 }
@@ -82,7 +84,8 @@ struct BackgroundTaskState {
 /// The result of trying to run a transaction's commands on the event loop.
 enum PassStart {
     Ended(PassOutcome),
-    /// The commands must run on another thread. `is_first` is true if the evaluation is long-running and has just taken its snapshot.
+    /// The commands must run on a background thread. `is_first` is true for the first run of a long-running transaction, which has just
+    /// taken the snapshot that all its runs read.
     Elsewhere {
         sources: Box<EvaluationInputs>,
         data: EngineSnapshot,
@@ -90,27 +93,28 @@ enum PassStart {
     },
 }
 
-/// Evaluates the work of this node's transactions.
+/// Executes the commands of the transactions that this node coordinates, without committing their writes.
 pub(crate) struct Evaluations {
     pool: NodeResources,
     cursors: Cursors,
-    /// The runnable tasks. They wait while the work budget of this event loop iteration is spent.
+    /// The transactions that are ready to execute. Once an event loop iteration has used up its budget, the rest wait for the next
+    /// iteration.
     new: VecDeque<Task>,
-    /// The requests that wait until eviction has caught up with the writes.
+    /// The write requests that are delayed because key eviction is not freeing space fast enough.
     throttled: VecDeque<EvaluationRequest>,
-    /// The long requests that wait for a thread, or for memory.
+    /// The long-running requests that are waiting for a background thread or for memory.
     long: VecDeque<(EvaluationRequest, Claim)>,
     /// The tasks that wait for records from other nodes.
     fetching: BTreeMap<TransactionName, Task>,
     fetches: Fetches,
     shared_snapshots: FrozenSnapshots,
-    /// The tasks that are on other threads.
+    /// The transactions whose commands are running on background threads, by job token.
     jobs: BTreeMap<u64, (Task, CancelOnDrop)>,
     /// A semaphore that limits the number of long-running evaluations through its reference count. Each such evaluation holds a clone, and
     /// keeps it while the large values that it wrote are being replicated.
     slots: Arc<()>,
     last_token: u64,
-    /// An exclusive lower bound for the timestamps of new evaluations.
+    /// Every transaction that executes from now on gets a timestamp above this one.
     passed: u64,
 }
 
@@ -142,7 +146,7 @@ impl Task {
 }
 
 impl Evaluations {
-    /// Creates a node's evaluator. The seed must differ at every start.
+    /// Creates the executor for a node's transactions. The caller must pass a different random `seed` each time the node starts.
     pub(crate) fn new(last_id: Id, limits: &NodeLimits, pool: NodeResources, seed: u64) -> Evaluations {
         let (new, throttled, long, fetching, shared_snapshots, jobs, slots, last_token, passed) = Default::default();
         let fetches = Fetches::new(last_id, limits, pool.replies.clone(), pool.scratch.clone());
@@ -170,7 +174,7 @@ impl Evaluations {
         }
     }
 
-    /// Queues a request.
+    /// Queues a transaction's commands for execution.
     pub(crate) fn push(&mut self, request: EvaluationRequest) {
         // Never throttle an evaluation that holds locks, since others wait for them. Only such an evaluation has `date_ms`.
         let waits = request.date_ms.is_none() && is_throttled_by_eviction(&request, &self.pool);
@@ -192,19 +196,19 @@ impl Evaluations {
             task.record_disk_latency(now);
         }
         if let Some(task) = self.fetching.remove(&name) {
-            // Do not blame the wait on `sender`, the last node that did answer.
+            // Clear `sender`: that node has replied, so it did not cause this wait.
             Task { sender: None, ..task }.record_fetch_latency(now);
         }
         self.fetches.end_evaluation(name);
     }
 
-    /// The batches of the long evaluations that have begun.
+    /// Returns the commands of the long-running transactions that have started executing.
     pub(crate) fn background_batches(&self) -> impl Iterator<Item = &Batch> {
         let begun = self.jobs.values().map(|(task, _)| task).chain(self.fetching.values()).chain(&self.new);
         begun.filter(|task| task.long.is_some()).map(|task| &*task.request.batch)
     }
 
-    /// Takes a node's answer to a fetch.
+    /// Handles the response of node `from` to a remote read.
     pub(crate) fn handle_fetch_response(&mut self, from: NodeId, page: &Page) {
         if let Some(task) = self.fetching.get_mut(&page.subject.name) {
             task.sender = Some(from);
@@ -228,7 +232,7 @@ impl Evaluations {
         self.fetches.poll_output()
     }
 
-    /// Time until [`Evaluations::poll`] may have work.
+    /// Returns how long the node may wait before it must call [`Evaluations::poll`] again.
     #[inline]
     pub(crate) fn poll_timeout(&self, now: Time) -> Duration {
         match (self.new.is_empty(), self.long.is_empty() && self.throttled.is_empty()) {
@@ -238,7 +242,8 @@ impl Evaluations {
         }
     }
 
-    /// Runs evaluations until one has a result or has taken its snapshot, and returns that event. `spawn` takes the jobs for other threads.
+    /// Executes queued transactions until one finishes or a long-running one takes its snapshot, and returns that transaction's status.
+    /// Calls `spawn` to start background jobs.
     ///
     /// # Errors
     ///
@@ -344,7 +349,7 @@ impl Evaluations {
                 &self.fetches,
             )?));
         } else if let Some(long) = &mut task.long {
-            // Pin snapshots of the locked remote ranges first, because the locks may be released once the local snapshot is taken.
+            // The transaction may release its locks once it has the local snapshot, so pin the locked remote ranges' snapshots first.
             let sources = bare.clone().with_fetched(&task.request, &self.fetches);
             let unfetched_ranges = sources.unfetched_ranges(&task.request);
             if !unfetched_ranges.is_empty() {
@@ -389,7 +394,7 @@ impl Evaluations {
         let evaluated = match pass {
             PassOutcome::Evaluated(evaluated) => Some(evaluated),
             PassOutcome::TooMuch => {
-                // Make the retry pin these remote ranges before its local snapshot, so that a later split or move cannot fail the retry.
+                // Have the retry pin snapshots of these remote ranges up front, so that it survives if one of them later splits or moves.
                 for range in self.fetches.ranges(task.request.name) {
                     task.request.at_least.entry(range).or_default();
                 }
@@ -518,7 +523,7 @@ fn result_memory_bytes(evaluated: &EvaluationStatus) -> usize {
 fn evaluation_bytes(evaluation: &Evaluation) -> usize {
     let changes = evaluation.parts.values().flat_map(|(_, part)| &part.changes);
     let done = evaluation.done.iter().chain(evaluation.results.iter().flat_map(|result| &result.done));
-    // A payload counts twice, because publishing copies it.
+    // Count each Pub/Sub payload twice, because publishing copies it.
     let messages =
         evaluation.messages.iter().map(|it| size_of_val(it) + it.message.channel.len() + 2 * it.message.payload.len());
     done.map(Done::bytes).chain(messages).chain(changes.map(prost::Message::encoded_len)).sum()

@@ -23,7 +23,7 @@ struct FrozenSnapshot {
     users: Weak<SharedSnapshot>,
     /// The transaction whose fetches have pinned the remote ranges.
     name: TransactionName,
-    /// The range states of the snapshot, without fetched records.
+    /// The state of each range when the snapshot was taken. It includes no records fetched from other nodes.
     sources: EvaluationInputs,
     data: EngineSnapshot,
 }
@@ -37,7 +37,7 @@ impl FrozenSnapshots {
         self.0.is_empty()
     }
 
-    /// Whether this transaction has taken a snapshot for searches, so that the remote snapshots it pinned must outlive it.
+    /// Whether the snapshots that transaction `name` pinned on other nodes must stay pinned after it ends, because searches share them.
     pub(super) fn needs_snapshots_pinned_by(&self, name: TransactionName) -> bool {
         self.0.values().any(|frozen| frozen.name == name)
     }
@@ -54,7 +54,7 @@ impl FrozenSnapshots {
         let (sources, local) =
             (bare.clone().with_fetched(request, fetches), OverlayView::of_all_ranges(engine, IoMode::NonBlocking));
         let data = ClusterView::new(&local, &sources);
-        // Searches may treat keys as expired at the snapshot's time, so the leaders must log that time.
+        // Searches expire keys as of the snapshot's time, so range leaders must record it in the Raft log.
         let assumptions = Assumptions { needs_time: true, ..sources.assumptions().clone() };
         // Any search or script may use the snapshot, so all scripts, functions and indexes count as read.
         let mut reads = KeySet::code();
@@ -74,7 +74,7 @@ impl FrozenSnapshots {
         Ok(pass)
     }
 
-    /// The range states and the engine snapshot with which a search reads `snapshot`.
+    /// Prepares a search to read the shared `snapshot`. Returns the state of each range in that snapshot, and this node's storage snapshot.
     pub(super) fn open(
         &self,
         snapshot: &SharedSnapshot,

@@ -30,11 +30,11 @@ pub(crate) struct RangeSource {
 #[derive(Clone, Debug)]
 pub(crate) enum Location {
     Local(Arc<Ownership>, AppliedState),
-    /// On other nodes; nothing is fetched yet.
+    /// The range is on other nodes, and the transaction has not fetched any of its records yet.
     Unfetched,
-    /// On other nodes; these records are fetched.
+    /// The range is on other nodes, and the transaction has fetched these records so far.
     Fetched(Arc<FetchedRecords>),
-    /// On other nodes, but a fetch has failed or the range is unknown.
+    /// The transaction cannot read these keys, for example because a remote read failed or this node does not know which range owns them.
     Unreachable,
 }
 
@@ -111,7 +111,8 @@ impl RangeSource {
         self.applied_state_for_feed(None)
     }
 
-    /// The range's applied state. With `feed`, it also says up to which version that prefix's change feed is complete.
+    /// Returns the range's applied state. If `feed` names a `KV.WATCH` prefix, the state includes the version up to which the range has all
+    /// changes under that prefix.
     #[inline]
     pub(super) fn applied_state_for_feed(&self, feed: Option<&Bytes>) -> State {
         match &self.location {
@@ -168,8 +169,8 @@ pub(super) fn cover_key_space(all: &mut Vec<RangeSource>) {
         if end < start {
             all.insert(at, RangeSource::unknown(end.clone()..start.clone()));
         } else if end > start {
-            // Trim the earlier of two overlapping ranges. After a split, the trimmed span is right; after a merge, the leader refuses to
-            // serve it.
+            // Two ranges overlap, so shorten the first. That is correct after a split; after a merge, the leader rejects reads with these
+            // bounds.
             let (before, span) = (&all[at - 1], all[at - 1].span().start.clone()..start.clone());
             all[at - 1] = match before.range {
                 Some(range) if !before.is_local() => RangeSource::remote(range, span),

@@ -55,16 +55,17 @@ pub(super) struct EvaluationInputs {
     pub(super) are_frozen: bool,
     /// The requests, if several are evaluated as one transaction.
     pub(super) members: Option<Arc<BatchRequests>>,
-    /// For an unbatched request that a leader has forwarded: that leader's range, and the request.
+    /// If a range leader forwarded the request and it runs in a transaction of its own, this holds that leader's range and the request.
     forwarded: Option<(RangeId, Member)>,
-    /// The clients that are blocked at the range which queued the batch, by key.
+    /// The clients waiting in commands such as BLPOP, by key. It covers only clients of the range where this transaction's requests were
+    /// queued.
     pub(super) waiters: BTreeMap<Bytes, Waiters>,
     /// The number of further remote ranges that a scan prefetches when it reaches unfetched records.
     pub(super) ranges_ahead: usize,
     pub(super) settings: Arc<Settings>,
     assumptions: Assumptions,
     pub(super) has_locks: bool,
-    /// The ranges that are down and that a metadata change may leave out.
+    /// The unavailable ranges that a change to cluster metadata may commit without. They catch up later.
     skipped: Vec<RangeId>,
     #[cfg(feature = "planted")]
     pub(super) planted: Option<dstore_wire::Planted>,
@@ -103,7 +104,7 @@ impl EvaluationInputs {
         }
         let metadata = metadata?;
         cover_key_space(&mut all);
-        // A leaderless range would leave the whole batch undecided. Mark it unreachable, so that requests needing it leave the batch.
+        // A range without a leader would stall all batched requests. Mark it unreachable, to exclude just the requests that need it.
         let is_leaderless = |it: &&mut RangeSource| {
             it.range().is_some_and(|range| range != METADATA_RANGE && cache.leader(range).is_none())
         };
@@ -152,7 +153,7 @@ impl EvaluationInputs {
         self
     }
 
-    /// Returns the remote ranges in [`EvaluationRequest::at_least`] from which the evaluation has not fetched anything yet.
+    /// Returns the remote ranges that the transaction must read ([`EvaluationRequest::at_least`]) but has not fetched anything from yet.
     pub(super) fn unfetched_ranges(&self, request: &EvaluationRequest) -> Misses {
         let mut misses = Misses::default();
         for source in &self.all {
@@ -232,7 +233,7 @@ impl EvaluationInputs {
         let assumptions = Assumptions {
             versions: versions_used,
             expires_at_ms: read.earliest_expiry_ms().into_iter().chain(all_data.shard_deadline_ms.get()).min(),
-            // The leaders must log this timestamp, so that later changes never get a lower version than `KV.WATCH` has returned.
+            // Range leaders must persist this timestamp, so that no later write gets a version below one that `KV.WATCH` returned.
             needs_time: needs_time || !data.read_spans().is_empty(),
             shows_versions: meter.shown_version() >= self.assumptions.stamp,
             is_staged: !staged.is_empty(),
@@ -274,7 +275,8 @@ impl EvaluationInputs {
         Ok(self.with_participants(evaluation, shares, &assumptions, all.lock_scope(), all_data))
     }
 
-    /// Makes every range a participant of a metadata change. Ranges that are down are left out if they can catch up later.
+    /// Adds every range as a participant of a transaction that changes cluster metadata. Skips unavailable ranges if they can safely learn
+    /// of the change later.
     fn add_metadata_participants(&self, removed: &KeySet, assumptions: &Assumptions, shares: &mut [(Locks, Part)]) {
         let skipped = if removed.is_empty() && !assumptions.shows_versions { &self.skipped[..] } else { &[] };
         for (source, share) in self.all.iter().zip(shares) {
@@ -288,7 +290,8 @@ impl EvaluationInputs {
         }
     }
 
-    /// Adds each range that the evaluation uses as a participant. `shares` has the locks and changes for each entry of `all`.
+    /// Adds each range that the commands read or wrote as a participant of the transaction. `shares` holds each range's locks and writes,
+    /// in the order of `self.all`.
     pub(super) fn with_participants<'a>(
         &'a self,
         mut evaluation: Box<Evaluation>,
@@ -300,7 +303,7 @@ impl EvaluationInputs {
         let code = used_script_and_index_keys(&shares.last().expect(SOURCES_COVER_ALL_KEYS).0.reads);
         for (source, (mut locks, mut part)) in self.all.iter().zip(shares) {
             if source.range() == Some(METADATA_RANGE) {
-                // If no other range participates, the metadata range must validate the metadata version.
+                // Some range must check that the metadata is unchanged. If there is no other, use this one.
                 let least = match (evaluation.parts.is_empty(), code.is_empty()) {
                     (false, _) => MetadataLockScope::Nothing,
                     (true, false) => MetadataLockScope::Scripts,
@@ -336,8 +339,8 @@ impl EvaluationInputs {
         EvaluationStatus::Done(evaluation)
     }
 
-    /// Converts an outcome that exceeded a limit into an error reply with no writes. The leaders still validate the commands' reads,
-    /// because stale data may have caused the excess.
+    /// If the commands exceeded a read or write limit, replaces their outcome with an error reply and no writes. The range leaders still
+    /// validate the reads, because the commands may have hit the limit only by reading stale data.
     fn map_limit_error_to_reply(
         &self,
         outcome: Result<(Outcome, NewValueRecords), ViewError>,
@@ -396,8 +399,8 @@ impl EvaluationInputs {
         Some(shares)
     }
 
-    /// Adds the scripts' first declared key to the read set if the transaction accessed no key. At least one range leader must validate the
-    /// metadata version, and this key's leader then does so. Without this, the transaction would depend on the metadata range.
+    /// If the transaction accessed no key, adds the first key that its scripts declare to the read set. Some range leader must check that
+    /// the metadata is unchanged, and using this key's leader avoids depending on the metadata range.
     pub(super) fn add_fallback_read_key<'a>(
         &self,
         commands: impl Iterator<Item = &'a Command>,
@@ -441,15 +444,15 @@ fn remote_user_ranges(cache: &RangeCache) -> Vec<RangeSource> {
         .collect()
 }
 
-/// Builds the record that a forwarded request adds to the Prepare of the range that forwarded it. The record holds the request's commit
-/// permit (`ticket`) and any deduplication data. Returns `None` if the request was not forwarded.
+/// Builds the entry that a transaction's Prepare message carries back to the range that forwarded this request. It holds that range's
+/// permission to commit (`ticket`) and any dedup record. Returns `None` if the request was not forwarded.
 pub(super) fn forwarded_request_record(Member { request, ticket }: &Member, done: &[Done]) -> Option<ForwardedRequest> {
     let (batch, ticket) = (&request.batch, (*ticket)?);
     let record = (request.is_remembered && batch.writes()).then(|| encode_request_record(batch, done));
     Some(ForwardedRequest { origin: request.origin, ticket, end: batch.first + batch.items.len() as u64, record })
 }
 
-/// The result of work that exceeds a limit.
+/// Returns the status that rejects a request for exceeding a limit, with `why` as the error message.
 pub(super) fn limit_error_result(why: &str) -> EvaluationStatus {
     EvaluationStatus::Refused(Done::Reply(rejection_reply(why)))
 }

@@ -10,8 +10,8 @@ use super::sources::{EvaluationInputs, SOURCES_COVER_ALL_KEYS};
 use crate::evaluation::StagedRecords;
 
 impl EvaluationInputs {
-    /// Divides the records of large new values into chunks, and adds their keys and the chunk count to each range's
-    /// entry in `shares`.
+    /// Splits large new values into chunks that each fit in one Raft log entry. Adds the written keys and the number of chunks to each
+    /// range's entry in `shares`.
     pub(super) fn stage_large_values(
         &self,
         records: NewValueRecords,
@@ -19,7 +19,7 @@ impl EvaluationInputs {
         shares: &mut [(Locks, Part)],
     ) -> Result<StagedRecords, ViewError> {
         let mut owned = vec![NewValueRecords::default(); shares.len()];
-        // `shares` already has the main records of the values that were spilled to disk.
+        // Values spilled to disk need no new locks: `shares` already covers their keys.
         for name in records.spilled {
             owned[self.owner_position(&name).expect(SOURCES_COVER_ALL_KEYS)].spilled.push(name);
         }
@@ -30,7 +30,7 @@ impl EvaluationInputs {
             owned[at].changes.push(change);
         }
         let mut staged = StagedRecords::default();
-        // Without locks, no chunks are built: the evaluation only finds the keys that the next attempt must lock.
+        // An attempt that holds no locks builds no chunks: it only finds the keys that the next attempt must lock.
         for ((source, (_, part)), records) in self.all.iter().zip(shares).zip(owned).filter(|_| self.has_locks) {
             let portions = records.into_chunks(self.limits(), memory)?;
             part.portions += portions.len() as u64;

@@ -1,4 +1,4 @@
-//! Finds the blocked clients that a batch may have to serve.
+//! Finds the clients that are blocked, as in BLPOP, on keys that a batch of requests may write.
 
 use std::collections::BTreeMap;
 

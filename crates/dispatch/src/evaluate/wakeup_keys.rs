@@ -1,4 +1,5 @@
-//! [`WakeupKeys`]: tracks the lists, sorted sets and streams that a batch has written (*filled*), because blocked clients may wait for them.
+//! [`WakeupKeys`]: tracks the lists, sorted sets and streams that a batch of requests has written (*filled*), because clients may be
+//! blocked on those keys, as in BLPOP.
 //!
 //! A blocked client must get its element before the next command runs. A batch knows only the clients that wait at the
 //! range which queued it, for keys that its requests declare, and serves these itself. If any other key is written and
@@ -24,13 +25,14 @@ pub(super) struct WakeupKeys<'a> {
     keys: BTreeMap<Bytes, bool>,
     /// The keys with known blocked clients that were written since the last `take_ready_keys`.
     ready: Vec<Bytes>,
-    /// All keys that were ever in `ready`.
+    /// Every key that the batched requests wrote when a client was known to be blocked on it. Unlike `ready`, this set is never drained.
     served: BTreeSet<Bytes>,
     reused: RefCell<BTreeSet<Bytes>>,
     overtook_waiter: Cell<bool>,
 }
 
-/// A view that records the reads of keys which the batch has written and which could wake a blocked client.
+/// A view that detects when a command reads a list, sorted set or stream that an earlier command of the same batch wrote. A client blocked
+/// on that key may have to be served first.
 pub(super) struct WakeupKeysView<'a> {
     filled: &'a WakeupKeys<'a>,
     below: &'a dyn View,
@@ -46,7 +48,8 @@ impl<'a> WakeupKeys<'a> {
         WakeupKeysView { filled: self, below }
     }
 
-    /// Records that an item has written a key's main record, or has deleted the key if `record` is none.
+    /// Notes that a command or MULTI block wrote a key, which may wake clients blocked on it. `record` is the key's new main record, or
+    /// `None` if the key was deleted.
     pub(super) fn record_write(&mut self, data_key: &Bytes, record: Option<&[u8]>) {
         if may_serve_blocked_client(record) {
             self.keys.entry(data_key.clone()).or_default();
@@ -75,7 +78,7 @@ impl<'a> WakeupKeys<'a> {
         self.waiters.keys().any(|key| self.keys.get(key) == Some(&true))
     }
 
-    /// Whether, since the last call, an item has used a key from which a blocked client must be served first.
+    /// Whether, since the last call, a command has accessed a key ahead of a blocked client that must be served from that key first.
     pub(super) fn take_overtook_waiter(&self) -> bool {
         self.overtook_waiter.take()
     }

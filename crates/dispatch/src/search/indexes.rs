@@ -1,5 +1,5 @@
-//! [`IndexCache`]: a search names no keys, so it is routed by the spans that the last search of its index has read. An outdated entry only costs
-//! time.
+//! [`IndexCache`] helps to route searches, which name an index but no keys. It remembers the key spans that the last search of each index
+//! read. An outdated entry slows a search down, but does not change the result.
 
 use std::collections::BTreeMap;
 
@@ -13,8 +13,8 @@ const CACHE_BYTES_MAX: usize = 4 << 20;
 /// The memory overhead of an entry or a span, besides its name or keys.
 const ENTRY_OVERHEAD_BYTES: usize = 96;
 
-/// After an optimistic search conflicts with a write, this many searches of the index skip the optimistic attempt. If the index is written
-/// constantly, only one search in nine then wastes an evaluation.
+/// A search first tries to read without locks. If that attempt conflicts with a write, this many later searches of the index skip the
+/// attempt, so only one search in nine wastes it on an index that is written constantly.
 const PESSIMISTIC_SEARCHES_PER_CONFLICT: u32 = 8;
 const PESSIMISTIC_SEARCHES_MAX: u32 = 1024;
 
@@ -60,7 +60,8 @@ impl IndexCache {
         }
     }
 
-    /// Records an optimistic search: a conflict adds `PESSIMISTIC_SEARCHES_PER_CONFLICT` to the index's skip count, and a success resets it.
+    /// Records whether a search without locks conflicted with a write. After a conflict, `PESSIMISTIC_SEARCHES_PER_CONFLICT` more searches
+    /// of the index skip the attempt without locks, up to a limit. A success ends the skipping.
     pub(crate) fn record_optimistic_attempt(&mut self, name: &[u8], met_conflict: bool) {
         if let Some(known) = self.all.get_mut(name) {
             known.skips = if met_conflict {
@@ -71,7 +72,8 @@ impl IndexCache {
         }
     }
 
-    /// The spans of an index, if its next search should skip the optimistic attempt.
+    /// Returns the key spans of an index if, because of recent conflicts, its next search should skip the attempt to read without locks.
+    /// Each such call uses up one skip.
     pub(crate) fn take_optimistic_skip(&mut self, name: &[u8]) -> Option<KeySet> {
         let known = self.all.get_mut(name)?;
         known.skips = known.skips.checked_sub(1)?;

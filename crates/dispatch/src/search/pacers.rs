@@ -27,7 +27,8 @@ struct SnapshotRateLimiter {
     opens_at: Time,
 }
 
-/// This node's rate limiters for the cross-range snapshots that searches take, keyed by a checksum of the index's first key.
+/// Limits how often searches block writers in order to take a snapshot across ranges. An index's rate limiter is found by a checksum of the
+/// index's first key.
 pub(crate) struct SnapshotRateLimiters {
     shut: BTreeMap<u32, SnapshotRateLimiter>,
     admitted: VecDeque<Subject>,
@@ -59,7 +60,7 @@ impl SnapshotRateLimiters {
         self.handle_timeout(now);
     }
 
-    /// Admits the snapshots that wait at rate limiters whose cooldown has ended.
+    /// Lets the waiting snapshot requests proceed at each rate limiter whose pause between snapshots has ended.
     #[inline]
     pub(crate) fn handle_timeout(&mut self, now: Time) {
         if self.shut.is_empty() {
@@ -85,7 +86,7 @@ impl SnapshotRateLimiters {
         !self.admitted.is_empty()
     }
 
-    /// The next snapshot transaction that may pause the writers.
+    /// Takes the next transaction that a rate limiter has allowed to block writers and take a snapshot for searches.
     #[inline]
     pub(crate) fn poll_admitted(&mut self) -> Option<Subject> {
         self.admitted.pop_front()

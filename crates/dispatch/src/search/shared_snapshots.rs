@@ -1,4 +1,5 @@
-//! [`SharedSnapshots`]: groups the searches that wait for a [`SharedSnapshot`]. See `docs/internals/search-across-ranges.md`.
+//! [`SharedSnapshots`] lets concurrent searches read one [`SharedSnapshot`] of several ranges, instead of taking a snapshot each. See
+//! `docs/internals/search-across-ranges.md`.
 //!
 //! Invariant: a search joins a snapshot only before the snapshot requests a lock. So neither its data nor its timestamp is older than the search.
 
@@ -46,7 +47,7 @@ impl SharedSnapshots {
         self.count
     }
 
-    /// Whether [`SharedSnapshots::poll`] has work.
+    /// Whether searches wait for a snapshot that may be started now, in which case [`SharedSnapshots::poll`] returns that snapshot.
     #[inline]
     pub(crate) fn has_work(&self) -> bool {
         self.groups.last().is_some_and(|group| group.work.is_some())

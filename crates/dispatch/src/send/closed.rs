@@ -1,4 +1,5 @@
-//! [`ClosedConnections`]: tells leaders which connections have closed, so that they drop their deduplication records and blocked commands.
+//! [`ClosedConnections`] tells the leaders which client connections have closed. The leaders then drop the deduplication records and
+//! blocked commands of those connections.
 
 use std::collections::BTreeMap;
 

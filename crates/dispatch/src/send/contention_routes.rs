@@ -77,15 +77,16 @@ impl ContentionRoutes {
         }
     }
 
-    /// Records that clients are blocked on a key at range `home`. Writes of the key go there, so that a push and its pop commit together.
+    /// Records that clients wait for data on a key at the leader of range `home`. This node then sends writes of the key to that leader, so
+    /// that a push commits together with the pop that it unblocks.
     pub(super) fn record_blocked_key(&mut self, now: Time, data_key: &[u8], home: RangeId) {
         if self.awaited.len() < TRACKED_KEYS_MAX && data_key.len() <= TRACKED_KEY_BYTES_MAX {
             self.awaited.insert(data_key.into(), (home, now + ROUTE_TTL));
         }
     }
 
-    /// Records that a blocking command on a key was forwarded to the leader of the range `home`. Cross-range writes of the key then go to
-    /// the same leader, so that one batch serves all clients in order.
+    /// Records that this node forwarded a blocking command on a key to the leader of range `home`. Cross-range writes of the key then go to
+    /// the same leader, which can serve all the clients in order in one transaction.
     pub(super) fn record_forwarded_key(&mut self, now: Time, data_key: &[u8], home: RangeId) {
         if self.requested.len() < TRACKED_KEYS_MAX && data_key.len() <= TRACKED_KEY_BYTES_MAX {
             self.requested.insert(data_key.into(), (home, now + ROUTE_TTL));

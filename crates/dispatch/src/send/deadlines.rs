@@ -1,4 +1,5 @@
-//! The timeouts of sub-batches. A timeout is reported as "not executed" only if the sub-batch certainly has changed nothing.
+//! Timeouts for clients' commands in flight. After a timeout, a client is told "not executed" only if its commands have certainly changed
+//! nothing.
 //!
 //! A sub-batch fails `request_timeout` after the last sign of progress, and at once if its range is down. As a keepalive, the sender lists its slow
 //! sub-batches to their leader, which answers with the ones that it still works on. Each side gives a sub-batch up when the other falls silent.
@@ -14,13 +15,13 @@ use dstore_wire::{Done, SessionId, SessionLane, planted};
 use super::queue::SubBatchLocation;
 use super::{FinishedSubBatch, Sender, Target, send_unblock, sub_batches};
 
-/// If a sub-batch shows no progress for this long, the sender asks the leader whether it is still working on it. The sender asks after a
+/// If a client's commands show no progress for this long, this node asks the leader whether they are still being processed. It asks after a
 /// quarter of the request timeout if that is shorter.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(250);
 
 impl Sender {
-    /// Asks the leaders about slow sub-batches. Returns the request streams whose sub-batch is past its deadline, for
-    /// [`Sender::time_out_sub_batch`].
+    /// Asks the leaders whether slow commands are still being processed. Returns the ids of the client queues whose commands in flight are
+    /// overdue, which the caller passes to [`Sender::time_out_sub_batch`].
     pub fn check_deadlines(&mut self, now: Time, working_on: impl Fn(&Awaited) -> Awaited) -> Vec<SessionLane> {
         let interval = KEEPALIVE_INTERVAL.min(self.timeout / 4);
         self.router.homes.expire(now);
@@ -59,7 +60,7 @@ impl Sender {
         sub_batches(&mut self.queues).filter(|(_, sub_batch)| sub_batch.deadline <= now).map(|(id, _)| id).collect()
     }
 
-    /// Restarts the timeouts of the sub-batches that a leader reports to be working on.
+    /// Restarts the timeouts of the commands that a leader says it is still processing.
     pub fn extend_timeouts(&mut self, now: Time, working: &Awaited) {
         for (id, sub_batch) in sub_batches(&mut self.queues) {
             if working.incarnation == self.incarnation.0 && working.connections.binary_search(&id.id().encode()).is_ok()
@@ -81,7 +82,7 @@ impl Sender {
         }
     }
 
-    /// Ends a sub-batch that is past its deadline.
+    /// Fails a client's commands in flight because their deadline has passed. The error says whether they may have been executed.
     pub fn time_out_sub_batch(&mut self, now: Time, id: SessionLane) -> Option<FinishedSubBatch> {
         // If the next queued request is for another range, restart its timeout: that range may be healthy.
         let (target, queue) = (self.sub_batch(id)?.target, self.queues.get_mut(id)?);
@@ -110,7 +111,8 @@ impl Sender {
         }
     }
 
-    /// Gives up the next sub-batch whose range is down, or whose outcome can never be known.
+    /// Fails and returns the next group of commands that is not worth retrying, because its range is down or its outcome can never be
+    /// known.
     pub fn pop_failed(&mut self, now: Time) -> Option<FinishedSubBatch> {
         while let Some(id) = self.retries.range_down.pop_front() {
             if self.sub_batch(id).is_some_and(|sub_batch| sub_batch.deadline == Time::default()) {
@@ -132,8 +134,8 @@ impl Sender {
         self.fail_sub_batch(id, &format!("UNCERTAIN the leader's answer cannot be read: {why}"), true)
     }
 
-    /// Fails a sub-batch, giving each of its requests the error `text`. If the outcome is unknown (`is_uncertain`), only the first request
-    /// gets the error, because the connection then closes.
+    /// Fails each of a client's commands in flight with the error `text`. If their outcome is unknown (`is_uncertain`), only the first
+    /// command gets the error, because the connection then closes.
     pub(super) fn fail_sub_batch(
         &mut self,
         id: SessionLane,

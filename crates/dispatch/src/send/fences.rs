@@ -18,9 +18,10 @@ use super::router::Target;
 /// The node whose Pub/Sub messages for a connection may still be in flight.
 #[derive(Debug, Default)]
 pub(super) struct LastPublisher {
-    /// The node that has executed the connection's last sub-batch that may have published.
+    /// The last node to execute a command of this connection that may have published a Pub/Sub message.
     node: Option<NodeId>,
-    /// The id of the ordering barrier that the current sub-batch waits at, and the deadline of that wait.
+    /// Set when the connection's next commands wait for its earlier Pub/Sub messages to be delivered. It holds the id and the deadline of
+    /// that wait.
     fence: Option<(u64, Time)>,
 }
 
@@ -29,10 +30,10 @@ pub(super) struct LastPublisher {
 pub(super) struct PubSubFences {
     /// Whether Pub/Sub ordering needs barriers now: there are subscribers and several ranges.
     pub(super) are_needed: bool,
-    /// The enabled keyspace notifications; empty unless `are_needed`.
+    /// The enabled kinds of keyspace notification. The set is empty unless the cluster has subscribers and several ranges.
     pub(super) events: Events,
     last_number: u64,
-    /// The Pub/Sub ordering barriers that were requested from this node's own gateway.
+    /// Pending requests for this node to confirm that it has delivered its own earlier Pub/Sub messages.
     local: VecDeque<Fence>,
 }
 
@@ -52,7 +53,8 @@ impl Sender {
         self.fences.events = events.unwrap_or_default();
     }
 
-    /// Records which node has executed a sub-batch, if the sub-batch may have published messages.
+    /// Records which node executed a client's latest commands, if they may have published Pub/Sub messages. The client's later messages
+    /// must not overtake those messages.
     pub(super) fn record_publisher(&mut self, id: SessionLane) {
         let Some(sub_batch) = self.sub_batch(id).filter(|sub_batch| self.fences.may_publish(sub_batch)) else { return };
         let node = match sub_batch.place {
@@ -82,7 +84,8 @@ impl Sender {
         }
     }
 
-    /// Delays a sub-batch if its Pub/Sub messages could overtake the connection's earlier ones. True if it must wait.
+    /// Delays a client's next commands if their Pub/Sub messages could overtake the client's earlier messages. Returns true if the commands
+    /// must wait.
     pub(super) fn hold_for_pubsub_order(&mut self, now: Time, id: SessionLane) -> bool {
         let sub_batch = self
             .sub_batch(id)
@@ -139,7 +142,8 @@ impl Sender {
         self.fences.local.pop_front()
     }
 
-    /// Resumes the sub-batch that waited at barrier `number`, now that the earlier Pub/Sub messages are delivered.
+    /// Resumes a client's commands now that its earlier Pub/Sub messages are delivered. Does nothing unless `number` identifies the
+    /// client's current wait.
     pub fn resume_after_fence(&mut self, id: SessionLane, number: u64) {
         if let Some(queue) = self.queues.get_mut(id)
             && queue.last_publisher.fence.is_some_and(|(own, _)| own == number)

@@ -23,11 +23,11 @@ use dstore_wire::{Batch, Done, Item, LaneId, PerSession, SessionId, SessionLane}
 use super::queue::{Queue, SubBatchLocation, WatchedKeysByMulti};
 use super::{FinishedSubBatch, Sender};
 
-/// The maximum number of parallel request streams of a session; further ranges share streams. Each may buffer the
-/// replies of one batch.
+/// The maximum number of queues through which one session sends commands to different ranges in parallel. Further ranges share these
+/// queues. Each queue may buffer the replies to one batch of commands.
 const LANES_PER_SESSION_MAX: usize = 32;
 
-/// The queues of all sessions and of their request streams.
+/// The command queues of all sessions. Each session has a main queue, and may have extra queues for sending to several ranges in parallel.
 #[derive(Debug, Default)]
 pub(super) struct Queues {
     /// The main queue of each session.
@@ -37,27 +37,29 @@ pub(super) struct Queues {
     by_key_users: String,
 }
 
-/// The parallel request streams of one session. They last as long as the session, since their sequence numbers must not restart.
+/// The extra queues (lanes) through which one session sends commands to several ranges in parallel. They last as long as the session,
+/// because their sequence numbers must not restart.
 #[derive(Debug, Default)]
 struct Lanes {
     all: BTreeMap<u8, Lane>,
-    /// For each unanswered command that was sent in parallel, the stream that has it, in request order.
+    /// The queue number of each unanswered command that was sent in parallel, in the order in which the client issued the commands.
     parallel_run: VecDeque<u8>,
 }
 
 #[derive(Debug, Default)]
 struct Lane {
     queue: Queue,
-    /// Results that wait for earlier results of other streams. This stream sends nothing meanwhile.
+    /// Results that are held back until the client's earlier commands in other queues are answered. This queue sends no further commands
+    /// until then.
     answered: VecDeque<LaneOutcome>,
 }
 
-/// The outcome of one item of a request stream.
+/// The result of one command that was sent in parallel with other commands of the same client.
 #[derive(Debug)]
 pub struct LaneOutcome {
-    /// The batch of the item.
+    /// The batch of commands in which this command was sent.
     pub batch: Arc<Batch>,
-    /// The item's position in the batch.
+    /// The command's position in `batch`.
     pub at: usize,
     /// The item's result.
     pub outcome: Done,
@@ -97,14 +99,14 @@ impl Queues {
         self.own.iter_mut().map(|(id, queue)| (id.first_lane(), queue)).chain(lanes)
     }
 
-    /// The queues of all request streams of a session.
+    /// Returns a session's main command queue, followed by its queues for sending in parallel.
     pub(super) fn of_session(&mut self, id: SessionId) -> impl Iterator<Item = &mut Queue> {
         let lanes = self.lanes.get_mut(id).into_iter().flat_map(|lanes| lanes.all.values_mut());
         self.own.get_mut(id).into_iter().chain(lanes.map(|lane| &mut lane.queue))
     }
 
-    /// Drops the buffered results of a session's parallel commands. Returns its request streams, whose queues the
-    /// caller must clear.
+    /// Drops the buffered results of the commands that a session sent in parallel. Returns the ids of the session's parallel queues, which
+    /// the caller must clear.
     pub(super) fn end_parallel_run(&mut self, id: SessionId) -> Vec<SessionLane> {
         let Some(lanes) = self.lanes.get_mut(id) else { return Vec::new() };
         lanes.parallel_run.clear();
@@ -131,7 +133,8 @@ fn lane_mut(lanes: &mut PerSession<Lanes>, id: SessionLane) -> Option<&mut Lane>
 }
 
 impl Sender {
-    /// Sets whether a session's further commands keep their order only for each key; none to follow the default of its user.
+    /// Sets whether a session's future commands on different keys may run out of order. With `None`, the session follows its user's
+    /// default.
     pub fn set_per_key_ordering(&mut self, id: SessionId, is_on: Option<bool>) {
         let queue = self.queues.own.get_or_default(id);
         queue.has_own_order = is_on.is_some();
@@ -162,8 +165,8 @@ impl Sender {
         }
     }
 
-    /// [`Sender::form_sub_batch`] for a session with per-key ordering. Returns one request stream with a new sub-batch, and
-    /// queues the others as retries.
+    /// Prepares the next commands to send for a session whose commands on different ranges may run in parallel. Returns the id of one queue
+    /// that is ready to send. The caller gets the other ready queues from `pop_retry`.
     pub(super) fn form_parallel_sub_batches(
         &mut self,
         id: SessionId,
@@ -193,14 +196,15 @@ impl Sender {
         first
     }
 
-    /// Keeps the outcomes of a sub-batch for [`Sender::pop_outcome_in_order`].
+    /// Buffers the results of commands that ran in parallel, so that [`Sender::pop_outcome_in_order`] can return them in the client's
+    /// order.
     pub fn buffer_outcomes(&mut self, FinishedSubBatch { lane, batch, outcomes, is_uncertain }: FinishedSubBatch) {
         let Some(lane) = lane_mut(&mut self.queues.lanes, lane) else { return };
         let answered = |(at, outcome)| LaneOutcome { batch: batch.clone(), at, outcome, is_uncertain };
         lane.answered.extend(outcomes.into_iter().enumerate().map(answered));
     }
 
-    /// The session's next outcome in request order, if its request stream has it yet.
+    /// Takes the result of the oldest unanswered command that the session sent in parallel, if that result has arrived.
     pub fn pop_outcome_in_order(&mut self, now: Time, id: SessionId) -> Option<LaneOutcome> {
         let (queue, lanes) = self.queues.own.get_mut(id).zip(self.queues.lanes.get_mut(id))?;
         let lane = lanes.all.get_mut(lanes.parallel_run.front()?)?;
@@ -222,7 +226,7 @@ impl Sender {
         kept.map(|it| (&it.batch.items[it.at], (!it.is_uncertain).then_some(&it.outcome))).chain(in_flight)
     }
 
-    /// Memory of the replies that wait in a session's request streams.
+    /// The size in bytes of a session's replies that are buffered to restore the order of commands sent in parallel.
     pub fn buffered_reply_bytes(&self, id: SessionId) -> usize {
         let lanes = self.queues.lanes.get(id).into_iter().flat_map(|lanes| lanes.all.values());
         lanes.flat_map(|lane| &lane.answered).map(|answered| answered.outcome.bytes()).sum()

@@ -1,4 +1,4 @@
-//! [`LargeAnswers`]: the [large answers](dstore_wire::large_answer) that the sender fetches from leaders, chunk by chunk.
+//! [`LargeAnswers`] downloads, chunk by chunk, the leaders' responses that are [too large for one message](dstore_wire::large_answer).
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -19,13 +19,13 @@ const CHUNKS_IN_FLIGHT_MAX: usize = 4;
 /// The running and queued downloads of leaders' responses that are too large for one message.
 #[derive(Default)]
 pub(super) struct LargeAnswers {
-    /// Answers that wait for memory, or for room below `CHUNKS_IN_FLIGHT_MAX`.
+    /// The downloads that wait for memory, or until fewer than `CHUNKS_IN_FLIGHT_MAX` chunks are being fetched.
     waiting: Vec<LargeAnswer>,
-    /// The answers with a chunk in flight, by the token of its call.
+    /// The downloads that are fetching a chunk, keyed by the token of that RPC.
     running: BTreeMap<u64, LargeAnswer>,
 }
 
-/// An answer, and the chunks of it that have arrived.
+/// The download of a leader's response that is too large for one message, with the chunks received so far.
 pub(super) struct LargeAnswer {
     lane: SessionLane,
     answer: KeptAnswer,
@@ -37,7 +37,7 @@ pub(super) struct LargeAnswer {
 }
 
 impl LargeAnswers {
-    /// Queues the fetch of an answer that a leader keeps for a sub-batch.
+    /// Queues the download of a response that a leader has kept because it is too large for one message.
     pub(super) fn add(&mut self, lane: SessionLane, answer: KeptAnswer, executed: Executed, claim: Claim) {
         let (total_bytes, pieces) = (executed.kept_bytes(), VecDeque::new());
         self.waiting.push(LargeAnswer { lane, answer, executed, claim, pieces, fetched_bytes: 0, total_bytes });
@@ -47,14 +47,15 @@ impl LargeAnswers {
         !self.waiting.is_empty()
     }
 
-    /// Removes the fetch that a call belongs to.
+    /// Removes and returns the download whose next chunk was requested by the RPC with this token.
     pub(super) fn take_in_flight_fetch(&mut self, token: u64) -> Option<LargeAnswer> {
         self.running.remove(&token)
     }
 }
 
 impl Sender {
-    /// Resumes the downloads of large answers that waited for memory or a free slot. Returns the sub-batches that this completes.
+    /// Resumes the downloads of large responses that waited for memory or for other downloads. Returns the commands that are now complete,
+    /// with their results.
     #[inline]
     pub fn resume_fetches(&mut self, now: Time) -> Vec<FinishedSubBatch> {
         let mut finished = Vec::new();
@@ -66,14 +67,15 @@ impl Sender {
         finished
     }
 
-    /// Asks for the next chunk if there is memory for the answer, or completes the sub-batch.
+    /// Requests the next chunk of a leader's large response, or queues the download if memory is short or too many chunks are in flight.
+    /// Once all chunks have arrived, returns the commands with their results.
     fn fetch_next_chunk(&mut self, now: Time, fetching: LargeAnswer) -> Option<FinishedSubBatch> {
         let (timeout, answer) = (self.timeout, fetching.answer);
         let Some(sub_batch) = self.sub_batch_of(&fetching) else {
             self.out.send(NodeId(answer.node), DISCARD.number, &answer);
             return None;
         };
-        // Allow twice the RPC's timeout, so that the sub-batch can still be resent if the RPC times out.
+        // Allow twice the RPC's timeout, so that the commands can still be resent if the RPC times out.
         sub_batch.deadline = now + 2 * timeout;
         if self.large_answers.running.len() >= CHUNKS_IN_FLIGHT_MAX || !fetching.claim.hold(fetching.total_bytes) {
             mark!(FetchWaitsForMemory);
@@ -93,7 +95,8 @@ impl Sender {
         None
     }
 
-    /// The call for a chunk has ended. An empty chunk means that the leader no longer has the answer.
+    /// Handles the result of an RPC that fetched one chunk of a large response. An empty chunk means that the leader no longer has the
+    /// response.
     pub(super) fn handle_fetched_chunk(
         &mut self,
         now: Time,
@@ -116,7 +119,7 @@ impl Sender {
         None
     }
 
-    /// Returns the sub-batch that waits for the response being fetched, or `None` if the sub-batch no longer waits for it.
+    /// Returns the commands whose response is being downloaded, or `None` if they no longer wait for that response.
     fn sub_batch_of(&mut self, fetching: &LargeAnswer) -> Option<&mut SubBatch> {
         self.queues
             .get_mut(fetching.lane)?

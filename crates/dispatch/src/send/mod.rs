@@ -55,33 +55,34 @@ use self::router::Router;
 pub(crate) use self::router::Target;
 use crate::cache::{RangeCache, Route};
 
-/// Delay before a sub-batch without a leader is retried, unless an event triggers it earlier.
+/// The delay before this node retries commands that found no leader. An event such as a leader change triggers the retry earlier.
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
-/// The timeout of an RPC to a leader, after which the sub-batch is resent. It is separate from the sub-batch's deadline, which may be
-/// extended while the RPC runs.
+/// The timeout of an RPC that carries commands to a leader, after which this node resends them. It is separate from the commands' own
+/// deadline, which may be extended during the RPC.
 const CALL_TIMEOUT: Duration = Duration::from_secs(3600);
-/// A completed sub-batch, with the results for its session.
+/// Commands of one client that were sent together and have finished, with their results.
 pub struct FinishedSubBatch {
-    /// The request stream of the sub-batch.
+    /// Identifies the session, and which of its queues sent the commands.
     pub lane: SessionLane,
-    /// The requests that the sub-batch contained.
+    /// The commands that were sent together.
     pub batch: Arc<Batch>,
-    /// The outcomes of the first items of the batch.
+    /// The results of the commands in `batch`, in order. The last commands may have no result here.
     pub outcomes: Vec<Done>,
-    /// Set if it is unknown whether the sub-batch was executed. The connection must then close, so that its commands are never retried.
+    /// Whether it is unknown if the commands were executed. The client's connection must then close, so that the commands are never
+    /// retried.
     pub is_uncertain: bool,
 }
 
-/// The sub-batches that came back without a result, grouped by whether and when they can be retried.
+/// The client queues whose commands got no result, grouped by whether and when the commands can be retried.
 #[derive(Default)]
 struct Retries {
-    /// The sub-batches that wait for a leader. They are retried at `next_at`.
+    /// The client queues whose commands wait for a leader. The commands are retried at `next_at`.
     held: Vec<SessionLane>,
     next_at: Time,
     due: VecDeque<SessionLane>,
-    /// The sub-batches whose outcome can no longer be known, so that a retry is not safe.
+    /// The client queues whose commands may or may not have been executed. There is no way left to find out, so a retry is not safe.
     in_doubt: VecDeque<SessionLane>,
-    /// The sub-batches whose range is down.
+    /// The client queues whose commands are for a range that is down.
     range_down: VecDeque<SessionLane>,
 }
 
@@ -101,20 +102,21 @@ pub struct Sender {
     /// The highest timestamp of any range that this node knows; 0 if the key space is not split.
     stamp: u64,
     timeout: Duration,
-    /// A batch counts as [late](dstore_wire::waits::Stopwatch::is_late) this long after its first request has arrived.
+    /// A batch of commands counts as [late](dstore_wire::waits::Stopwatch::is_late) this many nanoseconds after its first command arrived.
+    /// The value is half of the threshold for slow requests.
     late_after_ns: u64,
     follower_reads: bool,
     router: Router,
     queues: Queues,
-    /// The bytes of all queues.
+    /// The total size in bytes of all clients' commands that are queued or in flight.
     waiting_bytes: usize,
-    /// The sub-batches in flight to other nodes, by the token of their RPC.
+    /// Maps the token of each RPC that carries commands to another node to the client queue that sent them.
     calls: BTreeMap<u64, SessionLane>,
     retries: Retries,
     large_answers: LargeAnswers,
     fences: PubSubFences,
-    /// The Redis commands that scripts called while another node executed a sub-batch, with that sub-batch's request stream. Only the
-    /// report in the latest response is kept.
+    /// The Redis commands that a client's scripts called on another node, with the id of that client's queue. Only the report in the latest
+    /// response is kept.
     called: Option<(SessionLane, Box<ScriptCalls>)>,
     closed: ClosedConnections,
     out: Outputs,
@@ -174,7 +176,8 @@ impl Sender {
         self.out.queue.pop_front()
     }
 
-    /// Queues an item whose arguments have `bytes` bytes. True if the session has no sub-batch in flight.
+    /// Queues a command or MULTI block whose arguments take `bytes` bytes. Returns true if the session's main queue has no commands in
+    /// flight.
     #[inline]
     pub fn submit(&mut self, id: SessionId, item: Item, transaction: Option<u64>, bytes: usize) -> bool {
         let queue = self.queues.own.get_or_default(id);
@@ -183,7 +186,8 @@ impl Sender {
         queue.sub_batch().is_none()
     }
 
-    /// Builds a session's next sub-batch, if there is one. Returns its request stream, which the caller must then route.
+    /// Groups a session's next commands for sending, if any can be sent now. Returns the id of their queue, which the caller must pass to
+    /// `route_sub_batch`.
     #[inline]
     pub fn form_sub_batch(&mut self, id: SessionId, watches: &mut WatchedKeysByMulti) -> Option<SessionLane> {
         let queue = self.queues.own.get_mut(id)?;
@@ -193,7 +197,8 @@ impl Sender {
         queue.form_sub_batch(&self.router, self.timeout, self.late_after_ns, watches).then_some(id.first_lane())
     }
 
-    /// Sends a sub-batch to its leader, or holds it until a leader is known. Returns the request instead if this node executes it.
+    /// Sends a client's next commands to their range's leader, or holds them until a leader is known. If this node should execute the
+    /// commands, returns them as a request instead.
     #[inline]
     pub(crate) fn route_sub_batch(&mut self, now: Time, id: SessionLane) -> Option<(Target, Request)> {
         if self.fences.are_needed && self.hold_for_pubsub_order(now, id) {
@@ -215,7 +220,7 @@ impl Sender {
         if is_served_here || (may_follow && sub_batch.batch.only_reads() && !sub_batch.batch.watches()) {
             return Some(local_request(id, origin, sub_batch));
         }
-        // A sub-batch past its deadline is not sent: `check_deadlines` will time it out.
+        // Do not send commands that are past their deadline: `check_deadlines` reports them.
         let is_earlier = |term| sub_batch.sent_to.is_some_and(|(to, last)| to == range && term < last);
         let leader = leader.filter(|(leader, term)| *leader != self.node && !is_earlier(*term));
         let Some((leader, term)) = leader.filter(|_| sub_batch.deadline > now) else {
@@ -248,7 +253,8 @@ impl Sender {
         None
     }
 
-    /// Completes the sub-batch that begins with sequence number `first`. Items beyond `outcomes` are queued again.
+    /// Completes a client's commands in flight, provided that they begin at sequence number `first`. Commands that have no result in
+    /// `outcomes` are queued again.
     #[inline]
     pub fn complete_sub_batch(
         &mut self,
@@ -264,7 +270,7 @@ impl Sender {
         Some(FinishedSubBatch { lane: id, batch, outcomes, is_uncertain: false })
     }
 
-    /// A sub-batch was refused or its outcome is unknown: retries it if that is safe.
+    /// Handles commands that their receiver refused, or whose outcome is unknown. Schedules a retry if that is safe.
     pub fn handle_refusal(&mut self, now: Time, id: SessionLane, first: u64, why: RefusalCode) {
         let sub_batch = self.queues.get_mut(id).and_then(Queue::sub_batch_mut);
         let Some(sub_batch) = sub_batch.filter(|sub_batch| sub_batch.batch.first == first) else { return };
@@ -301,7 +307,7 @@ impl Sender {
         let waiting = self.calls.remove(&token).and_then(|id| Some((id, self.queues.get_mut(id)?.sub_batch_mut()?)));
         let is_current = |place| matches!(place, SubBatchLocation::Sent { token: current, .. } if current == token);
         let Some((id, sub_batch)) = waiting.filter(|(_, sub_batch)| is_current(sub_batch.place)) else {
-            // No one awaits this reply: the client left, or the sub-batch was abandoned or resent.
+            // No one awaits this reply: the client left, or its commands were abandoned or resent.
             if let Ok(Ok(Executed { kept: Some(answer), .. })) = result {
                 self.out.send(NodeId(answer.node), DISCARD.number, &answer);
             }
@@ -327,7 +333,7 @@ impl Sender {
                 self.handle_refusal(now, id, first, executed.refused());
             }
             Ok(Err(error)) => return self.fail_on_unreadable_answer(id, &error.to_string()),
-            // Resending the sub-batch would not help.
+            // Resending the commands would fail the same way.
             Err(status @ Status { code: Code::InvalidRequest | Code::InvalidReply, .. }) => {
                 if status.execution != Execution::NotExecuted {
                     return self.fail_on_unreadable_answer(id, &status.message);
@@ -352,19 +358,20 @@ impl Sender {
         None
     }
 
-    /// Takes the commands that scripts have called, as reported in the last answer of another node.
+    /// Takes the latest report from another node of the Redis commands that a client's scripts called there.
     #[inline]
     pub fn take_script_calls(&mut self) -> Option<(SessionLane, Box<ScriptCalls>)> {
         self.called.take()
     }
 
-    /// Queues the last item of a finished sub-batch again, before all others.
+    /// Puts a command that has just finished back at the front of its session's queue, so that it runs again.
     pub fn resubmit(&mut self, id: SessionId, item: Item) {
         self.waiting_bytes += item.work.bytes();
         self.queues.own.get_or_default(id).requeue(item);
     }
 
-    /// Completes a sub-batch with the outcomes from another node; `None` if they cannot be read.
+    /// Completes a client's commands in flight with the results from another node. `done` is `None` if the results could not be decoded,
+    /// and the commands then fail.
     fn complete_with_remote_outcomes(
         &mut self,
         now: Time,
@@ -381,8 +388,8 @@ impl Sender {
         }
     }
 
-    /// Reroutes the sub-batches whose target range no longer exists. They go to the range that has inherited the removed range's first key
-    /// and deduplication records.
+    /// Reroutes the commands in flight to ranges that no longer exist. The commands go to the range that inherited the removed range's
+    /// first key and deduplication records.
     pub fn reroute_removed_ranges(&mut self, now: Time) {
         let successors = self.router.ranges.take_successors();
         for (id, sub_batch) in sub_batches(&mut self.queues) {
@@ -399,7 +406,8 @@ impl Sender {
         self.retry_pending(now);
     }
 
-    /// Sets the route to a range, and resends the sub-batches that went to an earlier leader. Returns the previous route.
+    /// Updates a range's route, which names its leader, and schedules a resend of the commands in flight to an earlier leader. Returns the
+    /// previous route.
     pub(crate) fn set_route(&mut self, now: Time, range: RangeId, route: Route) -> Route {
         let before = self.router.ranges.set_route(range, route);
         if route.leader != before.leader {
@@ -424,12 +432,13 @@ impl Sender {
         before
     }
 
-    /// Advances the connection epoch. Call it when a connection to a peer is established.
+    /// Counts a newly established connection to a peer. Requests carry this count, so that leaders can refuse delayed requests from an
+    /// earlier connection.
     pub fn advance_connection_epoch(&mut self) {
         self.epoch += 1;
     }
 
-    /// Retries the sub-batches that wait for a leader, if the retry timer is due.
+    /// Retries the commands that wait for a leader, if the retry timer is due.
     #[inline]
     pub(crate) fn handle_timeout(&mut self, now: Time) {
         if !self.retries.held.is_empty() && now >= self.retries.next_at {
@@ -437,7 +446,7 @@ impl Sender {
         }
     }
 
-    /// When a retry or a fetch is due.
+    /// Returns when this node should next retry commands that wait for a leader, or resume the download of a large response.
     #[inline]
     pub(crate) fn next_due(&self, now: Time) -> Time {
         let retry = if self.retries.held.is_empty() { Time::FAR_FUTURE } else { self.retries.next_at };
@@ -462,20 +471,20 @@ impl Sender {
         self.retries.due.extend(held);
     }
 
-    /// The next request stream whose sub-batch must be routed again.
+    /// Takes the id of the next client queue whose commands must be routed again.
     #[inline]
     pub fn pop_retry(&mut self) -> Option<SessionLane> {
         self.retries.due.pop_front()
     }
 
-    /// Cancels a sub-batch at the local range or coordinator, if one of them has it.
+    /// Cancels a client's commands in flight if they are at a range or the transaction coordinator on this node.
     fn cancel_local_sub_batch(&mut self, id: SessionLane, sub_batch: &SubBatch) {
         if sub_batch.place == SubBatchLocation::Here {
             self.out.notify(sub_batch.target, ClientNotice::Leave(self.origin(id)));
         }
     }
 
-    /// Drops a session's work. Its sub-batches in flight may still take effect.
+    /// Drops all unanswered commands of a session. Commands that are already in flight may still take effect.
     pub fn cancel_session_work(&mut self, session: SessionId) {
         for id in self.queues.end_parallel_run(session).into_iter().chain([session.first_lane()]) {
             let Some(sub_batch) = self.update_queue(id, Queue::clear) else { continue };
@@ -490,13 +499,14 @@ impl Sender {
         }
     }
 
-    /// Drops a closed session, and queues its request streams for cleanup at the leaders.
+    /// Drops a closed session, and schedules a notice that lets the leaders delete their state for it.
     pub fn remove_session(&mut self, id: SessionId) {
         self.cancel_session_work(id);
         self.closed.new.extend(self.queues.remove(id));
     }
 
-    /// Tells the leaders at once of blocked clients that have left.
+    /// Reports closed connections to the leaders immediately if one was in a blocking command, so that no leader pops data for a client
+    /// that has left.
     #[inline]
     pub fn report_closed_blocked_clients(&mut self) {
         if self.closed.is_urgent {
@@ -527,7 +537,7 @@ impl Sender {
         self.queues.get(id)?.sub_batch()
     }
 
-    /// Applies the routing hint that came with the refusal of a sub-batch.
+    /// Records the routing advice, such as a contended key, that came with the refusal of a client's commands.
     pub fn apply_routing_hint(&mut self, now: Time, id: SessionLane, hint: &Hint) {
         if let Some(sub_batch) = self.queues.get_mut(id).and_then(Queue::sub_batch_mut) {
             sub_batch.apply_routing_hint(now, hint, &mut self.router);
@@ -544,13 +554,13 @@ impl Sender {
         self.stamp
     }
 
-    /// The cluster-wide id of a request stream, under which ranges deduplicate its requests.
+    /// Returns the cluster-wide id of a client's command queue. Ranges use this id to recognize resent commands.
     pub fn origin(&self, id: SessionLane) -> Origin {
         Origin { node: self.node, incarnation: self.incarnation, lane: id.id() }
     }
 
-    /// Whether `form_sub_batch` may yield a sub-batch: the session has unsent work and nothing in flight, or has items in parallel request
-    /// streams.
+    /// Whether a session may have commands to send now. That is the case if it has queued commands and none in flight, or if it is sending
+    /// to several ranges in parallel.
     #[inline]
     pub fn can_form_sub_batch(&self, id: SessionId) -> bool {
         self.queues.own.get(id).is_some_and(|queue| {
@@ -575,33 +585,33 @@ impl Sender {
         is_here.then_some(&item.work)
     }
 
-    /// Whether a session's transaction with this number is still to be sent.
+    /// Whether the session's MULTI block with the number `transaction` is still queued and unsent.
     pub fn is_transaction_unsent(&self, id: SessionId, transaction: u64) -> bool {
         self.queues.own.get(id).is_some_and(|queue| queue.unsent().iter().any(|(_, of)| *of == Some(transaction)))
     }
 
-    /// The number of a session's items that are in no sub-batch yet.
+    /// The number of commands and MULTI blocks that wait unsent in a session's main queue.
     pub fn unsent_len(&self, id: SessionId) -> usize {
         self.queues.own.get(id).map_or(0, |queue| queue.unsent().len())
     }
 
-    /// Whether sub-batches must be routed again.
+    /// Whether any client's commands are due to be routed again.
     pub fn has_retries(&self) -> bool {
         !self.retries.due.is_empty()
     }
 
-    /// The number of sub-batches that wait for a leader.
+    /// The number of client queues whose commands wait for a leader.
     pub fn awaiting_leader_len(&self) -> usize {
         self.retries.held.len()
     }
 
-    /// The bytes of all unanswered items.
+    /// The total size in bytes of all clients' commands that are queued or in flight.
     pub fn unanswered_bytes(&self) -> usize {
         self.waiting_bytes
     }
 }
 
-/// The request for a sub-batch that this node executes.
+/// Marks a client's commands as executing on this node, and returns their receiver and the request to hand to it.
 #[inline]
 fn local_request(id: SessionLane, origin: Origin, sub_batch: &mut SubBatch) -> (Target, Request) {
     sub_batch.place = SubBatchLocation::Here;
@@ -617,7 +627,7 @@ fn local_request(id: SessionLane, origin: Origin, sub_batch: &mut SubBatch) -> (
     )
 }
 
-/// Passes a pending CLIENT UNBLOCK to the sub-batch's leader or coordinator.
+/// Passes a pending CLIENT UNBLOCK to the leader or transaction coordinator at which the client's command is blocked.
 fn send_unblock((node, id): (NodeId, SessionLane), sub_batch: &SubBatch, ranges: &RangeCache, out: &mut Outputs) {
     let Some(with_error) = sub_batch.unblocked else { return };
     match sub_batch.target {
@@ -629,7 +639,7 @@ fn send_unblock((node, id): (NodeId, SessionLane), sub_batch: &SubBatch, ranges:
     }
 }
 
-/// All sub-batches in flight.
+/// Iterates over the commands in flight of every client queue, together with the queue's id.
 fn sub_batches(queues: &mut Queues) -> impl Iterator<Item = (SessionLane, &mut SubBatch)> {
     queues.iter_mut().filter_map(|(id, queue)| Some((id, queue.sub_batch_mut()?)))
 }

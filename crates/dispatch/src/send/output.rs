@@ -17,9 +17,9 @@ pub enum ClientNotice {
     Leave(Origin),
     /// End a client's wait early.
     Unblock {
-        /// The request stream of the client's blocking command.
+        /// Identifies the client's connection, and the queue that sent the blocking command.
         lane: LaneId,
-        /// Whether the reply is an error.
+        /// Whether the unblocked client gets an error instead of its timeout reply.
         with_error: bool,
     },
     /// Delete the deduplication records of closed connections.
@@ -32,11 +32,11 @@ pub(crate) enum SenderOutput {
     Message { to: NodeId, method: u32, body: Bytes },
     /// A call to a peer.
     Call { to: NodeId, token: u64, method: u32, body: Bytes, timeout: Duration },
-    /// A notice to a receiver on this node.
+    /// A notice about clients, for a range or the transaction coordinator on this node.
     Notice(Target, ClientNotice),
 }
 
-/// The outputs that the dispatcher has not taken yet.
+/// The outgoing messages, RPCs and local notices that the sender has queued for delivery.
 pub(super) struct Outputs {
     pub(super) queue: VecDeque<SenderOutput>,
     pub(super) budget: ReplyBudget,

@@ -1,5 +1,5 @@
-//! [`Queue`] groups a session's commands into [sub-batches](SubBatch), according to the destination that the [`Router`] chooses for each
-//! command.
+//! [`Queue`] holds a session's pending commands. Consecutive commands for which the [`Router`] chooses the same destination are sent
+//! together, as a [sub-batch](SubBatch).
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -18,49 +18,51 @@ use super::fences::LastPublisher;
 use super::router::{Router, Target};
 use crate::search::indexes::searched_index;
 
-/// Maximum bytes of arguments and items in a batch; a single larger item is allowed. The rest goes into the next batch.
+/// Limits on the commands that are sent together: the bytes of their arguments, and their number. A single command may exceed the byte
+/// limit. Commands that do not fit are sent later.
 const BATCH_BYTES_MAX: usize = 1 << 20;
 const BATCH_ITEMS_MAX: usize = 1024;
 
 /// The keys that a session watches, each with the sequence number of the MULTI that checks it.
 pub type WatchedKeysByMulti = Vec<(u64, Watched)>;
 
-/// The items of a session that are in flight to one range.
+/// Consecutive commands of one session that are sent together to one range, or to the transaction coordinator.
 #[derive(Debug)]
 pub(super) struct SubBatch {
-    /// The sub-batch stays with this receiver until its outcome is known, even if the range cache changes.
+    /// The receiver of the commands. A change in the range cache does not redirect them as long as their outcome is unknown.
     pub(super) target: Target,
     pub(super) routing: Routing,
     pub(super) batch: Arc<Batch>,
     pub(super) place: SubBatchLocation,
     /// The client gets an error at this time if there is no outcome.
     pub(super) deadline: Time,
-    /// When the sub-batch's leader was last asked about it.
+    /// When this node last asked the leader whether it is still processing these commands.
     pub(super) asked_at: Time,
-    /// When the sub-batch was last sent to another node.
+    /// When these commands were last sent to another node.
     pub(super) sent_at: Time,
-    /// Whether a leader that never answered may have executed the sub-batch.
+    /// Whether a leader that never responded may have executed these commands.
     pub(super) maybe_executed: bool,
     /// The range to which the sub-batch was sent, and the highest Raft term in which it was sent. The sender never resends it to the leader
     /// of an earlier term, which would not know that the sub-batch has already run.
     pub(super) sent_to: Option<(RangeId, Term)>,
-    /// Whether a deduplication record may exist for the sub-batch. That is the case once a sub-batch with writes has been sent to another
-    /// node.
+    /// Whether a range may have a deduplication record for these commands. This is set when commands that include a write are sent to
+    /// another node.
     pub(super) is_recorded: bool,
-    /// Whether the sub-batch needs the leader because a follower could not answer it.
+    /// Whether these commands must go to the leader because this node's replica could not serve them.
     pub(super) needs_leader: bool,
-    /// Set if CLIENT UNBLOCK has ended the sub-batch's wait; true if the reply must be an error.
+    /// Set if CLIENT UNBLOCK was called for this blocking command. The value is true if the client must get an error reply.
     pub(super) unblocked: Option<bool>,
-    /// The range to forward the sub-batch to, as suggested by its last conflict.
+    /// After these commands conflicted with other requests, the range whose leader is suggested to coordinate the retry.
     contended: Option<RangeId>,
     bytes: usize,
-    /// The original XREAD, while this sub-batch resolves its `$` ids: see [`substitute_last_id_lookup`].
+    /// The client's blocking XREAD, set aside until a lookup has replaced each `$` with the stream's last id: see
+    /// [`substitute_last_id_lookup`].
     xread: Option<Box<Item>>,
 }
 
 impl SubBatch {
-    /// Applies the routing hint of a refusal: records the contended key, the range to forward to, and whether a
-    /// blocking command has already waited.
+    /// Records the routing advice that came with the refusal of these commands. The advice names the contended key and the range to forward
+    /// to, and says whether a blocking command has already waited.
     pub(super) fn apply_routing_hint(&mut self, now: Time, hint: &Hint, router: &mut Router) {
         if hint.has_waited && self.batch.waiting_command().is_some() {
             let items = vec![Item { has_waited: true, ..self.batch.items[0].clone() }];
@@ -78,16 +80,16 @@ impl SubBatch {
     }
 }
 
-/// The location of a sub-batch.
+/// Where a client's commands in flight currently are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SubBatchLocation {
-    /// Waits to be routed: the sub-batch is new, or no leader accepts it at the moment.
+    /// The commands wait to be routed, because they are new or no leader accepts them at the moment.
     Held,
-    /// At a range or the coordinator on this node.
+    /// The commands were handed to a range or to the transaction coordinator on this node.
     Here,
     /// The sub-batch was sent to another node, the range's leader in `term`. `token` identifies the RPC.
     Sent { token: u64, leader: NodeId, term: Term },
-    /// Another node has executed the sub-batch, but the response is too large for one message. That node keeps the response until this node
+    /// Another node has executed the commands, but the response is too large for one message. That node keeps the response until this node
     /// fetches it.
     Kept(KeptAnswer),
 }
@@ -100,20 +102,21 @@ pub(super) struct Queue {
     /// `WatchedKeysByMulti`.
     unsent: VecDeque<(Item, Option<u64>)>,
     sub_batch: Option<SubBatch>,
-    /// Bytes of the arguments of the unsent items and of the sub-batch.
+    /// The total bytes of the arguments of this queue's commands, both unsent and in flight.
     bytes: usize,
-    /// The number of the last item that was finished or given up.
+    /// The sequence number of the last command that was completed, abandoned or moved to a parallel queue.
     last_number: u64,
     /// Commands up to this sequence number must not be combined into a cross-range transaction. Either a range may already have a
     /// deduplication record for them, or they were excluded from such a transaction before.
     by_runs_until: u64,
-    /// When the last sub-batch finished: the timeout of the items behind it starts then.
+    /// When this queue last received results. The timeout of the commands still queued starts no earlier than this.
     pub(super) answered: Time,
-    /// The items after this sequence number keep their order only for each key. None if the session has never used order by key.
+    /// After this sequence number, commands on different keys may run out of order. It is `None` if the session has never enabled per-key
+    /// ordering.
     by_key_after: Option<u64>,
     /// A pending CLIENT UNBLOCK for a blocking command that is not sent yet; true if the reply must be an error.
     unblocked: Option<bool>,
-    /// Whether the session has sent KV.ORDER.
+    /// Whether the client has chosen its command ordering with KV.ORDER, which overrides the user's default.
     pub(super) has_own_order: bool,
     /// Whether a leader on another node may have a deduplication record or a blocked command of this session.
     pub(super) has_remote_state: bool,
@@ -169,7 +172,7 @@ impl Queue {
         }
     }
 
-    /// Sets whether the items that are pushed from now on keep their order only for each key.
+    /// Sets whether the commands queued from now on may run out of order if they use different keys.
     pub(super) fn set_per_key_ordering(&mut self, is_on: bool) {
         let waiting = self.unsent.len() + self.sub_batch.as_ref().map_or(0, |sub_batch| sub_batch.batch.items.len());
         self.by_key_after = match is_on {
@@ -185,7 +188,7 @@ impl Queue {
     /// Finds the commands at the head of the queue that may be sent in parallel, and returns the position of each command's range in the
     /// range cache. The result is empty unless the commands go to at least two ranges.
     pub(super) fn next_parallel_run(&self, router: &Router) -> Vec<usize> {
-        // Keep commands up to `by_runs_until` in this request stream, because ranges look up deduplication records by the stream's id.
+        // Commands up to `by_runs_until` may have deduplication records under this queue's id, so they must stay in this queue.
         let behind = self.by_key_after.unwrap_or(u64::MAX).max(self.by_runs_until);
         if router.ranges.ids_in_key_order().len() == 1 || self.sub_batch.is_some() || self.last_number < behind {
             return Vec::new();
@@ -198,7 +201,7 @@ impl Queue {
         if places.iter().all(|at| *at == places[0]) { Vec::new() } else { places }
     }
 
-    /// Moves the next command to the queue of a parallel request stream.
+    /// Moves the next unsent command to `lane`, one of the queues through which the session sends to several ranges in parallel.
     pub(super) fn move_to_lane(&mut self, lane: &mut Queue) {
         let (item, _) = self.unsent.pop_front().expect("it is in the wave");
         let bytes = item.work.bytes();
@@ -206,8 +209,8 @@ impl Queue {
         lane.push(item, None, bytes);
     }
 
-    /// Builds the next sub-batch from as many consecutive requests as can be sent together to one destination. Returns false if no request
-    /// is queued, or if a sub-batch is already in flight.
+    /// Groups as many of the next commands as can be sent together to one destination. Returns false if no command is queued, or if earlier
+    /// commands are still in flight.
     pub(super) fn form_sub_batch(
         &mut self,
         router: &Router,
@@ -225,7 +228,7 @@ impl Queue {
             let more = work.bytes();
             let wait = blocking_timeout(work);
             let is_full = items.len() >= BATCH_ITEMS_MAX || (bytes > 0 && bytes + more > BATCH_BYTES_MAX);
-            // A MULTI must carry the key versions that WATCH returns, so it goes in a later sub-batch.
+            // A MULTI must carry the key versions that WATCH returns, so it waits for WATCH's reply.
             let needs_versions = has_watch && transaction.is_some();
             let is_apart =
                 || if target == Target::Coordinator { items.len() >= joined } else { router.target_of(work) != target };
@@ -245,7 +248,7 @@ impl Queue {
             }
             items.push(item);
             if let Some(wait) = wait {
-                // A blocking command gets its own sub-batch. Its timeout starts once all earlier requests are answered.
+                // A blocking command is sent alone. Its timeout starts once all earlier commands are answered.
                 (items[0].arrived, deadline) = (start, deadline + wait);
                 xread = substitute_last_id_lookup(&mut items[0]);
                 break;
@@ -290,8 +293,8 @@ impl Queue {
         router.cross_range_prefix_len(unwatched.map(|(item, _)| item))
     }
 
-    /// Reroutes a sub-batch that went to [the wrong range](dstore_wire::RefusalCode::Elsewhere). Its first command is
-    /// routed anew, and the rest is queued again.
+    /// Reroutes commands that went to [the wrong range](dstore_wire::RefusalCode::Elsewhere). The first command gets a new destination, and
+    /// the others return to the queue.
     pub(super) fn redirect(&mut self, now: Time, router: &Router, timeout: Duration) {
         let Some(sub_batch) = self.sub_batch.take() else { return };
         let (items, rest) = sub_batch.batch.items.split_at(1);
@@ -301,8 +304,7 @@ impl Queue {
             *target != Target::Coordinator && (*target != sub_batch.target || sub_batch.routing == Routing::ToHome)
         };
         let target = Some(router.target_of(&items[0].work)).filter(is_new);
-        // A blocking command whose keys now lie in several ranges is forwarded to the range at which the other clients
-        // of these keys wait.
+        // If a blocking pop's keys now span several ranges, forward the command to the range where other clients wait for those keys.
         let is_parted = sub_batch.routing == Routing::Direct
             && sub_batch.batch.blocking_pop().is_some()
             && router.target_of(&items[0].work) == Target::Coordinator;
@@ -325,8 +327,8 @@ impl Queue {
         });
     }
 
-    /// Reroutes a sub-batch that was [refused because of a conflict](dstore_wire::RefusalCode::Contended). It goes to the leader that
-    /// combines the competing requests for the key into one transaction. If there is no such leader, it goes to this node's coordinator.
+    /// Reroutes commands that were [refused because of a conflict](dstore_wire::RefusalCode::Contended). They go to the leader that
+    /// combines the competing requests for the key into one transaction. If there is no such leader, they go to this node's coordinator.
     pub(super) fn forward_to_contended_range(&mut self, router: &Router) {
         let Some(sub_batch) = &mut self.sub_batch else { return };
         let home = router.forward_target(&sub_batch.batch, sub_batch.contended.take());
@@ -335,8 +337,8 @@ impl Queue {
         (sub_batch.place, sub_batch.maybe_executed, sub_batch.is_recorded) = (SubBatchLocation::Held, false, false);
     }
 
-    /// Completes the sub-batch that begins with sequence number `first`. Returns the commands that `outcomes` answer,
-    /// and requeues the rest.
+    /// Completes and returns the commands in flight, provided that they begin at sequence number `first`. Commands that have no result in
+    /// `outcomes` are queued again.
     pub(super) fn complete_sub_batch(&mut self, now: Time, first: u64, outcomes: &mut Vec<Done>) -> Option<Arc<Batch>> {
         let SubBatch { mut batch, bytes, xread, unblocked, .. } =
             self.sub_batch.take_if(|sub_batch| sub_batch.batch.first == first)?;
@@ -364,8 +366,8 @@ impl Queue {
         self.unsent.push_front((item, None));
     }
 
-    /// Abandons the sub-batch in flight. Its sequence numbers are skipped, so that a late result is not mistaken for
-    /// the next sub-batch's.
+    /// Stops waiting for the commands in flight, and returns them. If `uses_numbers` is set, their sequence numbers are skipped, so that a
+    /// late result is not attributed to later commands.
     pub(super) fn abandon_sub_batch(&mut self, uses_numbers: bool) -> Option<SubBatch> {
         let sub_batch = self.sub_batch.take()?;
         self.bytes -= sub_batch.bytes;
@@ -373,7 +375,7 @@ impl Queue {
         Some(sub_batch)
     }
 
-    /// Drops all work. Returns the sub-batch that was in flight.
+    /// Drops all of this queue's commands, and returns those that were in flight.
     pub(super) fn clear(&mut self) -> Option<SubBatch> {
         self.bytes -= self.unsent.drain(..).map(|(item, _)| item.work.bytes()).sum::<usize>();
         self.unblocked = None;
@@ -387,7 +389,7 @@ fn blocking_timeout(work: &Work) -> Option<Duration> {
     command.may_wait().then(|| Wait::of(command.spec, &command.args).map_or(Duration::ZERO, |wait| wait.timeout))
 }
 
-/// Whether the work is a single command that does not block, and whose arguments show all its keys.
+/// Whether `work` is a single command that does not block and that names all its keys in its arguments.
 fn is_nonblocking_with_known_keys(work: &Work) -> bool {
     // Exclude these commands: only the key's replicas have its access statistics.
     let asks_for_uses = |id| matches!(id, CommandId::ObjectFreq | CommandId::ObjectIdleTime);
@@ -398,8 +400,8 @@ fn is_nonblocking_with_known_keys(work: &Work) -> bool {
         && searched_index(command).is_none()
 }
 
-/// Replaces a blocking XREAD with `$` by a lookup of the last ids, and returns the XREAD. A blocked request may be resent
-/// to another leader, where `$` would mean a later entry.
+/// If `item` is a blocking XREAD that uses `$`, replaces it with a lookup of the streams' last ids, and returns the XREAD. The ids must be
+/// fixed first because the XREAD may be resent to another leader, where `$` could mean a later entry.
 ///
 /// ```text
 ///  XREAD BLOCK 0 STREAMS key $ ── KV.LASTID key ──> 7-0 ──> XREAD BLOCK 0 STREAMS key 7-0 ──> waits

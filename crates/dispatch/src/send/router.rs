@@ -12,8 +12,8 @@ use super::contention_routes::ContentionRoutes;
 use crate::cache::RangeCache;
 use crate::search::indexes::searched_index;
 
-/// A pipeline with this many runs (consecutive commands for one range) joins a cross-range batch: one transaction with the requests of many
-/// clients. That takes one commit instead of one for each run.
+/// A pipeline normally needs one commit for each run of consecutive commands on one range. With at least this many runs, it instead joins a
+/// cross-range transaction shared by many clients, which commits only once.
 const RANGE_RUNS_FOR_BATCHING_MIN: usize = 3;
 
 /// The receiver of a sub-batch: the commands of one connection that are sent together.
@@ -55,7 +55,7 @@ impl Router {
         if runs >= RANGE_RUNS_FOR_BATCHING_MIN { count } else { 0 }
     }
 
-    /// Whether the work is a MULTI that watches a key outside of this range.
+    /// Whether `work` is a MULTI block that watches a key outside `range`.
     pub(super) fn watches_other_range(&self, work: &Work, range: RangeId) -> bool {
         matches!(work, Work::Block { watched, .. } if watched.iter().any(|it| self.ranges.target_range_for_key(&key::encode_buf(it.db, &it.key)) != range))
     }
@@ -102,7 +102,7 @@ impl Router {
                 .or_else(|| self.homes.is_hot(data_key).then(|| self.ranges.target_range_for_key(data_key)))
         };
         let keys = || (!self.homes.is_empty()).then(|| batch.data_keys()).into_iter().flatten();
-        // Prefer a hot key's range, which all nodes agree on. Only some nodes may have detected widespread contention.
+        // Use this only if no key is hot: all nodes agree on a hot key's range, but not on which ranges are contended.
         let crowded = || {
             keys()
                 .filter(|_| writes)

@@ -10,12 +10,12 @@ use super::queue::{SubBatch, SubBatchLocation};
 use super::{Sender, Target};
 
 impl SubBatch {
-    /// Adds the time since the sub-batch was sent or delayed to its latency breakdown. `told` is the leader's own
-    /// breakdown of that time.
+    /// Records what these commands have waited for since they were sent or delayed, to explain their latency. `told` holds the waits that
+    /// the leader measured during that time.
     pub(super) fn record_wait_time(&self, now: Time, told: &[Wait]) {
         let stopwatch = &self.batch.stopwatch;
         match self.place {
-            // Count this as waiting for a leader: a local leader that has a quorum records its own wait times.
+            // Count this time as waiting for a leader, because a working leader on this node records its waits itself.
             SubBatchLocation::Held | SubBatchLocation::Here => stopwatch.note_until(now, Cause::Leader, None),
             SubBatchLocation::Sent { leader, .. } => stopwatch.note_answer(self.sent_at..now, Some(leader), told),
             SubBatchLocation::Kept(answer) => stopwatch.note_answer(self.sent_at..now, Some(NodeId(answer.node)), told),
@@ -37,7 +37,8 @@ impl Sender {
         held.map(|batch| if batch.waiting_command().is_some() { now } else { batch.items[0].arrived }).min()
     }
 
-    /// Records the waits of the sub-batches sent to a range whose leader has changed: they waited for the old leader, or for an election.
+    /// After a range's leader changes, records how long the commands in flight to that range have waited. The time is attributed to the old
+    /// leader if there was one, and otherwise to the election.
     pub(super) fn record_leader_change_waits(&self, now: Time, range: RangeId, had_leader: bool) {
         let sent = self.calls.values().filter_map(|id| self.sub_batch(*id));
         for sub_batch in sent.filter(|sub_batch| sub_batch.target == Target::Range(range)) {

@@ -45,7 +45,8 @@ pub(crate) struct BlockedClients {
     keys: BTreeMap<Bytes, BTreeSet<QueuePosition>>,
     /// The deadlines of the clients that have one.
     deadlines: BTreeSet<(Time, QueuePosition)>,
-    /// The clients of XREADGROUP CLAIM, by their [`claim_interval`]. One timer serves them all.
+    /// The clients blocked in XREADGROUP CLAIM, ordered by how often their command must be retried ([`claim_interval`]). They all share one
+    /// timer.
     claimers: BTreeSet<(Duration, Token)>,
     /// When the timer that re-evaluates the XREADGROUP CLAIM clients last fired.
     claimed_at: Time,
@@ -75,7 +76,7 @@ struct BlockedClient {
     claim_interval: Option<Duration>,
     /// The reply after a timeout.
     nothing: Reply,
-    /// Caches why the client stayed blocked at its last evaluation. The cached reason is valid while `BlockedClients::changes` equals the
+    /// Why the client stayed blocked when its command last ran. This cached reason is valid as long as `BlockedClients::changes` equals the
     /// stored number.
     found: Option<(u64, StillBlockedReason)>,
     /// If the client waits at a coordinator instead of here: the identity of its transaction, and the kind of key that it needs.
@@ -90,7 +91,7 @@ pub(crate) struct RemoteWait {
     pub(crate) kind: WakeCondition,
     /// Set if the client's request reached the transaction coordinator through a range's leader. The value is that range's id.
     pub(crate) home: Option<RangeId>,
-    /// How often to re-evaluate an XREADGROUP CLAIM: see [`claim_interval`].
+    /// How often to retry a blocked XREADGROUP CLAIM, since entries become claimable without any write: see [`claim_interval`].
     pub(crate) claim_interval: Option<Duration>,
 }
 
@@ -107,8 +108,8 @@ impl BlockedClients {
     /// Records a change to a key, or to all keys of a database.
     pub(super) fn record_change(&mut self, change: &Change) {
         match change {
-            // Only XREADGROUP needs to wake on a deletion. A cross-range batch that pushes and pops an element also deletes the key, and
-            // waking clients then would delay readers until the commit is applied.
+            // Only XREADGROUP needs to wake on a deletion. Waking other clients has a cost: when a cross-range transaction pushes and pops
+            // an element, readers would have to wait until its commit is applied.
             Change::Key { record: None, .. } if self.of_groups == 0 => {}
             Change::Key { key, .. } => self.signal_key_ready(key),
             Change::Emptied { db } => {
@@ -124,7 +125,7 @@ impl BlockedClients {
         }
     }
 
-    /// Marks a key as ready, if clients wait for it.
+    /// Queues a key so that the leader retries the commands that are blocked on it. Does nothing if no client waits for the key.
     pub(crate) fn signal_key_ready(&mut self, data_key: &Bytes) {
         if self.keys.contains_key(data_key) {
             self.changes += 1;
@@ -170,13 +171,13 @@ impl BlockedClients {
         &mut self.prefetches
     }
 
-    /// Whether there are clients to evaluate now.
+    /// Whether the leader should retry blocked commands now: one of their keys was written, and no disk read for them is running.
     pub(crate) fn can_wake(&self) -> bool {
         self.has_ready_keys() && !self.prefetches.is_running()
     }
 
-    /// Blocks a batch whose first command found no data, until data arrives or it times out. Returns the batch and its timeout reply
-    /// `nothing` if the timeout has already passed.
+    /// Blocks a client whose command found no data, until data arrives or the command times out. If the timeout has already passed, returns
+    /// the task with its timeout reply, `nothing`.
     pub(crate) fn block(
         &mut self,
         now: Time,
@@ -193,7 +194,7 @@ impl BlockedClients {
         let keys: Vec<Bytes> = wait.keys.iter().map(|name| key::encode(command.db, name)).collect();
         let (deadline, is_group_read) = (arrived + wait.timeout, is_consumer_group_read(command));
         let (interval, has_waited) = (claim_interval(command.spec, &command.args), task.batch().items[0].has_waited);
-        // A resent batch replaces its earlier copy.
+        // A resent command replaces its blocked copy.
         scheduler
             .parked_by_connection(task.origin())
             .into_iter()
@@ -221,7 +222,8 @@ impl BlockedClients {
         None
     }
 
-    /// Queues a client that is blocked at a coordinator. The client has no batch here, and has just found no data.
+    /// Adds a client that has just found no data to the wait queues of its keys. The client's command waits at a transaction coordinator,
+    /// so this leader does not hold it.
     pub(super) fn block_remote(&mut self, (arrived, token): QueuePosition, subject: Subject, wait: RemoteWait) {
         let RemoteWait { keys, kind, home, .. } = wait;
         let (found, remote) = (Some((self.changes, StillBlockedReason::NothingForItself)), Some((subject, kind)));
@@ -288,7 +290,7 @@ impl BlockedClients {
         self.clients.insert(token, client);
     }
 
-    /// Removes a blocked client. Returns its batch and its timeout reply.
+    /// Removes a blocked client. Returns the task with its command, and the reply to send if the command has timed out.
     pub(crate) fn take(&mut self, token: Token, scheduler: &mut Scheduler) -> Option<(Task, Reply)> {
         let client = self.remove(token)?;
         Some((
@@ -331,13 +333,13 @@ impl BlockedClients {
             .copied()
     }
 
-    /// The cached result of a client's last evaluation, if no awaited key has changed since.
+    /// Returns why a client stayed blocked when its command last ran, unless a key that any client waits for has changed since then.
     pub(crate) fn cached_empty_result(&self, token: Token) -> Option<StillBlockedReason> {
         let (changes, found) = self.clients.get(&token)?.found?;
         (changes == self.changes).then_some(found)
     }
 
-    /// Caches the result of a client's evaluation.
+    /// Remembers why a client stayed blocked, so that its command need not run again until an awaited key changes.
     pub(crate) fn cache_empty_result(&mut self, token: Token, found: StillBlockedReason) {
         if let Some(client) = self.clients.get_mut(&token) {
             client.found = Some((self.changes, found));
@@ -358,7 +360,7 @@ impl BlockedClients {
         }
     }
 
-    /// Sets a ready key aside until locks are released.
+    /// Postpones serving the clients that are blocked on this key until some locks are released.
     pub(crate) fn defer_key_until_unlocked(&mut self, data_key: Bytes) {
         self.behind_locks.push(data_key);
     }

@@ -21,9 +21,10 @@ pub(crate) struct KeyChangeHistory {
     begins: Stamp,
     changes: VecDeque<KeyChange>,
     bytes: usize,
-    /// The cross-range batch whose commit is being logged, if any.
+    /// The id of the cross-range transaction whose writes are being logged, if that transaction combines the requests of many clients.
     batch: Option<Arc<Id>>,
-    /// Whether changes are recorded even while the history is not pinned.
+    /// Whether changes are always recorded. If false, they are recorded only as long as a background write needs them to validate its
+    /// reads.
     is_permanent: bool,
     /// Lets a background write validate its reads even after old entries are evicted from `changes`. It holds the write's read timestamp,
     /// and the keys of the evicted changes that are newer than that timestamp.
@@ -88,12 +89,13 @@ impl KeyChangeHistory {
         }
     }
 
-    /// Attributes the next operations to the commit of this cross-range batch. `None` ends the attribution.
+    /// Tags the writes recorded from now on with `batch`, the id of a cross-range transaction shared by many clients. Transactions that
+    /// have already seen these writes can then ignore them during validation. `None` ends the tagging.
     pub(super) fn set_committing_batch(&mut self, batch: Option<Id>) {
         self.batch = batch.map(Arc::new);
     }
 
-    /// Records an operation of the entry with this timestamp.
+    /// Records the key or span that `op` changes. `stamp` is the timestamp of the log entry that contains `op`.
     pub(super) fn record_write(&mut self, stamp: Stamp, op: &WriteOp) {
         let (start, end) = match op {
             WriteOp::DeleteRange { start, end } => (start[..].into(), end[..].into()),
@@ -131,15 +133,16 @@ impl KeyChangeHistory {
             && !self.changes_after(since, |batch| after.contains(batch)).any(|changed| changed.overlaps(keys))
     }
 
-    /// A timestamp, at least `since`, after which none of these keys has changed. Ignores the batches for which
-    /// `is_known` is true.
+    /// Returns a timestamp, at least `since`, after which none of these keys has changed. Ignores the writes of the cross-range
+    /// transactions for which `is_known` returns true.
     pub(super) fn last_change_timestamp(&self, keys: &KeySet, since: Stamp, is_known: impl Fn(&Id) -> bool) -> Stamp {
         self.changes_after(since, is_known)
             .find(|changed| changed.overlaps(keys))
             .map_or(since.max(self.begins), |changed| changed.stamp)
     }
 
-    /// The keys that have changed after `since`, ignoring the batches in `after`. None if the history does not reach back that far.
+    /// Returns the keys that changed after `since`, ignoring the writes of the cross-range transactions in `after`. Returns `None` if the
+    /// history does not reach back to `since`.
     pub(super) fn changed_keys(&self, since: Stamp, after: &[Id]) -> Option<ChangedKeys<'_>> {
         let mut keys = (self.begins <= since).then(ChangedKeys::default)?;
         for KeyChange { start, end, .. } in self.changes_after(since, |batch| after.contains(batch)) {
@@ -148,7 +151,8 @@ impl KeyChangeHistory {
         Some(keys)
     }
 
-    /// The changes after `since`, newest first, without those of the batches for which `is_known` is true.
+    /// Returns the key changes after `since`, newest first. Skips the writes of the cross-range transactions for which `is_known` returns
+    /// true.
     fn changes_after(&self, since: Stamp, is_known: impl Fn(&Id) -> bool) -> impl Iterator<Item = &KeyChange> {
         let later = self.changes.iter().rev().take_while(move |changed| changed.stamp > since);
         later.filter(move |changed| !changed.batch.as_deref().is_some_and(&is_known))
@@ -156,7 +160,7 @@ impl KeyChangeHistory {
 }
 
 impl ChangedKeys<'_> {
-    /// Whether the key that a record belongs to has changed.
+    /// Whether the Redis key that owns the storage key `data_key` has changed.
     pub(crate) fn contains(&self, data_key: &[u8]) -> bool {
         (!self.heads.is_empty() && name_of(data_key).is_some_and(|head| self.heads.contains(head)))
             || (!self.spans.is_empty() && self.spans.has(data_key))

@@ -11,7 +11,7 @@ use crate::job::Token;
 /// The transaction or background write that holds an unreplicated (in-memory) lock, or waits for one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum LockHolder {
-    /// A background write of this leader, by the token of its batch.
+    /// A write that this leader evaluates in the background, identified by the token of its request.
     LongWrite(Token),
     /// A transaction at some node's coordinator.
     Transaction(Id),
@@ -26,7 +26,7 @@ impl From<Id> for LockHolder {
 /// The owner of some locks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum LockOwner {
-    /// An unreplicated lock.
+    /// A transaction or background write whose locks exist only in the leader's memory.
     Unreplicated(LockHolder),
     /// A prepared transaction. It is the only kind of owner whose locks are also stored in the Raft log.
     Prepared(Id),
@@ -36,7 +36,8 @@ pub(crate) enum LockOwner {
     Turn(LockHolder),
 }
 
-/// The granted locks in the memory of a range's leader, including those of unapplied Prepares.
+/// The locks that a range's leader has granted, kept in memory. They include the locks of transactions whose Prepare is in the log but not
+/// yet applied.
 #[derive(Debug, Default)]
 pub(super) struct LockTable {
     owners: BTreeMap<LockOwner, Locks>,
@@ -122,7 +123,7 @@ impl LockTable {
         self.in_doubt = in_doubt;
     }
 
-    /// Whether a change of the cluster metadata holds locks, and is not in doubt.
+    /// Whether a transaction that changes the cluster metadata holds locks. A prepared transaction whose outcome is overdue does not count.
     pub(super) fn awaits_metadata_change(&self) -> bool {
         let is_in_doubt = |owner: &LockOwner| matches!(owner, LockOwner::Prepared(id) if self.in_doubt.contains(id));
         self.owners.iter().any(|(owner, held)| held.change_metadata() && !is_in_doubt(owner))
@@ -138,7 +139,7 @@ impl LockTable {
         self.all.forbids(data_key, locks) || self.turns.forbids(data_key, locks)
     }
 
-    /// Whether the key that a record belongs to is locked.
+    /// Whether the Redis key that owns the storage key `data_key` is locked, or reserved for a client woken from a blocking command.
     pub(super) fn is_locked(&self, data_key: &[u8]) -> bool {
         self.all.has(data_key) || self.is_reserved_for_woken(data_key)
     }
@@ -161,12 +162,13 @@ impl LockTable {
         self.has_released
     }
 
-    /// Whether locks were released since the last call. The caller then tries the waiting work again.
+    /// Returns whether locks were released since the last call. If so, the caller must retry the requests that wait for locks.
     pub(super) fn take_released_flag(&mut self) -> bool {
         std::mem::take(&mut self.has_released)
     }
 
-    /// Requests a retry of the waiting work, because a lock request ahead of it has ended or may now be overtaken.
+    /// Makes the leader retry the requests that wait for locks. This is needed when a queued lock request ends, or starts to let others
+    /// overtake it.
     pub(super) fn request_waiter_retry(&mut self) {
         self.has_released = true;
     }

@@ -47,7 +47,7 @@ pub(crate) struct ConcurrencyManager {
     blocked: BlockedClients,
 }
 
-/// The result of [`ConcurrencyManager::validate_reads_and_unlock`].
+/// The result of checking that the keys read by a transaction or background write have not changed since the read.
 pub(crate) struct Validation {
     /// Whether every key that the transaction or background write read is unchanged since that read.
     pub(crate) is_unchanged: bool,
@@ -94,7 +94,7 @@ impl ConcurrencyManager {
         self.locks.blocks_changes(changes)
     }
 
-    /// Whether the key that a record belongs to is locked.
+    /// Whether the Redis key that owns the storage key `data_key` is locked, or reserved for a client woken from a blocking command.
     pub(crate) fn is_locked(&self, data_key: &[u8]) -> bool {
         self.locks.is_locked(data_key)
     }
@@ -156,7 +156,8 @@ impl ConcurrencyManager {
         }
     }
 
-    /// Attributes the next writes to the commit of this cross-range batch. `None` ends the attribution.
+    /// Tags the writes recorded from now on with `batch`, the id of a cross-range transaction shared by many clients. Transactions that
+    /// have already seen these writes can then ignore them during validation. `None` ends the tagging.
     pub(crate) fn set_committing_batch(&mut self, batch: Option<Id>) {
         self.history.set_committing_batch(batch);
     }
@@ -208,13 +209,14 @@ impl ConcurrencyManager {
         self.locks.conflicts_on(data_key, locks) || self.unreplicated.conflicts_with_queued_on(data_key, locks)
     }
 
-    /// The keys that have changed after `since`, ignoring the batches in `after`. None if the history does not reach back that far.
+    /// Returns the keys that changed after `since`, ignoring the writes of the cross-range transactions in `after`. Returns `None` if the
+    /// change history does not reach back to `since`.
     pub(crate) fn changed_keys(&self, since: Stamp, after: &[Id]) -> Option<ChangedKeys<'_>> {
         self.history.changed_keys(since, after)
     }
 
-    /// Keeps the history back to `last`, the log's last timestamp, at which a background write will read. The pin ends with
-    /// the write's attempt.
+    /// Keeps track of all key changes after `last`, the log's last timestamp, so that a background write that reads at `last` can validate
+    /// its reads. This lasts until that attempt of the write ends.
     pub(crate) fn pin_history(&mut self, last: Stamp) {
         self.history.pin(last);
     }
@@ -235,7 +237,8 @@ impl ConcurrencyManager {
         self.unreplicated.can_accept_lock_request(id)
     }
 
-    /// The in-doubt transaction or long-running work that these locks would wait for, if any.
+    /// Returns an owner that would keep a request for `locks` waiting for long, if any. That is a prepared transaction whose outcome is
+    /// overdue, a background write or a long-running transaction.
     pub(crate) fn blocker(&self, locks: &Locks) -> Option<Blocker> {
         if !self.locks.conflicts_with(locks) {
             return None;
@@ -261,7 +264,7 @@ impl ConcurrencyManager {
         writes_wait: impl FnOnce() -> bool,
     ) -> Option<Locks> {
         self.unreplicated.add_transaction_lock(now, subject, is_for_batch);
-        // Let waiting single-range writes run between two cross-range batches. Otherwise these writes could starve.
+        // Let waiting single-range writes go first, or back-to-back cross-range transactions could starve them.
         let yields = is_for_batch && self.locks.has_released_locks() && writes_wait();
         self.enqueue_unless_free(subject.id.into(), locks, yields)
     }
@@ -307,7 +310,7 @@ impl ConcurrencyManager {
     /// of the keys' last change.
     pub(crate) fn grant(&mut self, id: Id, locks: Locks, applied: Stamp, fixed: Option<Stamp>) -> Stamp {
         let changed_at = fixed.unwrap_or_else(|| self.history.last_change_timestamp(&locks.reads, applied, |_| false));
-        // A coordinator already knows the writes of its own batches, so it need not wait until they are applied.
+        // A coordinator knows what its own batched transactions wrote, so it need not wait for those writes to apply.
         let needs = match fixed.is_none() && changed_at > applied && self.unreplicated.is_for_batch(id) {
             true => self.history.last_change_timestamp(&locks.reads, applied, |batch| batch.node == id.node),
             false => changed_at,
@@ -318,8 +321,8 @@ impl ConcurrencyManager {
         needs
     }
 
-    /// Grants free locks to a background write. The write needs no timestamp, because each attempt first waits until the
-    /// whole log is applied.
+    /// Grants `locks`, which must be available, to a background write. The grant needs no read timestamp, because the write waits until the
+    /// whole log is applied before each attempt.
     pub(crate) fn grant_to_background_write(&mut self, token: Token, locks: Locks) {
         self.locks.lock(LockOwner::Unreplicated(LockHolder::LongWrite(token)), locks);
         self.unreplicated.set_state(LockHolder::LongWrite(token), LockState::Granted(Stamp::ZERO));
@@ -347,7 +350,8 @@ impl ConcurrencyManager {
         }
     }
 
-    /// Renews a transaction's unreplicated lock. If the lock is queued behind long-running work, later requests may overtake it from now on.
+    /// Keeps a transaction's in-memory lock from expiring. If the lock is still queued behind a background write or a long-running
+    /// transaction, later requests may overtake it from now on.
     pub(crate) fn renew_lock(&mut self, now: Time, id: Id) -> LockStatus {
         self.unreplicated.renew(now, id);
         self.unreplicated.park_if_behind_long_running(id, &mut self.locks);
@@ -373,7 +377,8 @@ impl ConcurrencyManager {
         self.locks.set_in_doubt(in_doubt);
     }
 
-    /// The number of chunks of large values that were logged under an unreplicated lock; 0 once the lock has ended.
+    /// Returns how many chunks of large values the transaction has written to the Raft log under its in-memory lock. Returns 0 once the
+    /// lock is released.
     pub(crate) fn logged_chunk_count(&self, id: Id) -> u64 {
         self.unreplicated.logged_chunk_count(id)
     }
@@ -442,7 +447,8 @@ impl ConcurrencyManager {
         are_free
     }
 
-    /// Keeps a woken client first in the queues of these keys between its attempts: see [`LockOwner::Turn`].
+    /// Reserves `keys` for a client woken from a blocking command, so that the client stays first in line if its transaction must retry:
+    /// see [`LockOwner::Turn`].
     pub(crate) fn keep_wait_queue_priority(&mut self, now: Time, subject: Subject, keys: KeySet) {
         if self.unreplicated.can_accept_lock_request(subject.id) {
             self.locks.lock(LockOwner::Turn(subject.id.into()), Locks::shared(keys));

@@ -102,7 +102,7 @@ impl UnreplicatedLocks {
         self.all.get(&id.into()).is_some_and(|lock| lock.is_for_batch)
     }
 
-    /// Records that a lock's holder can be evaluated only once the log is applied up to this timestamp.
+    /// Records that the commands of transaction `id` may run only after the log is applied up to `stamp`.
     pub(super) fn set_required_timestamp(&mut self, id: Id, stamp: Stamp) {
         self.all.entry(id.into()).and_modify(|lock| lock.needs = stamp);
     }

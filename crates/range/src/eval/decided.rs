@@ -37,8 +37,8 @@ pub struct UndecidedLocks<'a> {
 }
 
 impl DecidedTransactions {
-    /// Collects the prepared transactions for which `outcome` returns true (committed) or false (aborted). Only transactions that batch
-    /// many clients' cross-range requests are considered, because the range keeps no other transaction's changes in memory.
+    /// Collects the prepared transactions for which `outcome` returns true (committed) or false (aborted). Considers only transactions that
+    /// commit many clients' cross-range requests together, because only their changes are kept in memory.
     pub(crate) fn from_prepared(ownership: &Ownership, outcome: impl Fn(Id) -> Option<bool>) -> DecidedTransactions {
         let batches = ownership.prepared().iter().filter(|(_, part)| part.changes.is_some());
         DecidedTransactions {
@@ -46,7 +46,8 @@ impl DecidedTransactions {
         }
     }
 
-    /// Wraps a committed change to the cluster metadata, so that this node can read the change before applying it.
+    /// Builds a set with a single committed transaction, which changes the cluster metadata (such as users or settings). This node can then
+    /// read the new metadata before it has applied the change.
     pub(crate) fn from_unfinished_metadata(
         UnappliedMetadataChange { id, part }: &UnappliedMetadataChange,
     ) -> DecidedTransactions {

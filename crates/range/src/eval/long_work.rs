@@ -1,5 +1,5 @@
-//! [`BackgroundEvaluation`]: the read limit, memory reservation and cancellation of an evaluation that runs on a background thread,
-//! because it would stall the event loop.
+//! [`BackgroundEvaluation`]: controls a command that runs on a background thread because it would stall the event loop. Limits the
+//! command's reads and memory, and lets the range cancel it.
 //!
 //! Background reads, background writes and long cross-range transactions all use it, over an [engine snapshot](snapshot_for). The
 //! caller only schedules the evaluation.
@@ -19,15 +19,15 @@ use crate::pool::NodeResources;
 /// temporary file.
 const WRITE_COMMAND_READ_BYTES_MAX: u64 = 2 << 30;
 
-/// The execution budget of a script that may write. Script execution is metered as bytes read, and this budget equals a few seconds of
-/// script execution in Redis. A script in an infinite loop delays other background writes until its budget runs out.
+/// Limits how long a script that may write can run, since an endless script would block other background writes. Running time is counted as
+/// if it were bytes read. This amount corresponds to a few seconds of script execution in Redis.
 const WRITE_SCRIPT_BUDGET_BYTES: u64 = 8 << 30;
 
-/// On the event loop, a script that may write can read this many times as much as a read-only command (`portion_bytes_max`). Its limit is
-/// higher because restarting such a script on a background thread costs more than restarting a read.
+/// On the event loop, a script that may write can read `portion_bytes_max` (the limit of a read-only command) times this factor. The script
+/// gets a higher limit because restarting it on a background thread costs more than restarting a read.
 const SCRIPT_READ_LIMIT_FACTOR: u64 = 4;
 
-/// The execution budget of a read-only script, in the meter's unit (bytes read): about ten seconds.
+/// Limits a read-only script to about ten seconds. Running time is counted as if it were bytes read.
 const READ_ONLY_SCRIPT_BUDGET_BYTES: u64 = 10 << 30;
 
 /// Cancels a [`BackgroundEvaluation`] when dropped. The evaluation checks for cancellation each time it has read another
@@ -35,16 +35,17 @@ const READ_ONLY_SCRIPT_BUDGET_BYTES: u64 = 10 << 30;
 #[derive(Debug, Default)]
 pub struct CancelOnDrop(Arc<()>);
 
-/// The read limit, memory reservation and cancellation flag of one evaluation on another thread.
+/// The read limit, memory reservation and cancellation flag of a command or MULTI block that runs on a background thread.
 pub struct BackgroundEvaluation {
     cancel_handle: Weak<()>,
-    /// The memory reservation for the reply, the changes and the messages.
+    /// The memory reserved for the command's reply, writes and Pub/Sub messages.
     claim: Claim,
     read_bytes_max: u64,
 }
 
 impl BackgroundEvaluation {
-    /// Prepares an evaluation of `work`. The memory reservation `claim` must be granted already.
+    /// Sets up the limits for running the commands in `work` on a background thread. The memory reservation `claim` must already have been
+    /// granted.
     pub fn new(work: &Work, claim: Claim, handle: &CancelOnDrop) -> BackgroundEvaluation {
         let loads_functions = |id| matches!(id, CommandId::FunctionLoad | CommandId::FunctionRestore);
         let read_bytes_max = match (work.writes(), work.runs_script()) {
@@ -58,8 +59,8 @@ impl BackgroundEvaluation {
         BackgroundEvaluation { cancel_handle: Arc::downgrade(&handle.0), claim, read_bytes_max }
     }
 
-    /// Applies the read limit of write commands if the evaluation has no limit yet. This bounds how long a read-only evaluation can delay
-    /// the background writes queued behind it.
+    /// Gives a command that has no read limit the same limit as a write command. Otherwise a read-only command could hold up the background
+    /// writes queued behind it for too long.
     pub(crate) fn with_write_command_read_limit(self) -> BackgroundEvaluation {
         BackgroundEvaluation {
             read_bytes_max: if self.read_bytes_max == u64::MAX {
@@ -75,12 +76,12 @@ impl BackgroundEvaluation {
         self.read_bytes_max = read_bytes_max;
     }
 
-    /// The memory reservation that must cover the result.
+    /// The memory reserved for the command's reply, writes and Pub/Sub messages.
     pub fn memory_reservation(&self) -> &Claim {
         &self.claim
     }
 
-    /// Creates the evaluation's memory budget, which spills large new values to a temporary file.
+    /// Creates the memory budget of this background command. The budget spills large new values to a temporary file.
     pub fn new_memory_budget(&self, pool: NodeResources, limits: &NodeLimits) -> SpillingMemoryBudget {
         SpillingMemoryBudget::new(self.claim.clone(), pool, limits)
     }
@@ -105,14 +106,14 @@ impl BackgroundEvaluation {
     }
 }
 
-/// Takes an engine snapshot for evaluating the commands in `work` on another thread. If one of them is a scan, reads from the snapshot do
-/// not fill the cache, because a scan's many keys are not worth caching.
+/// Takes an engine snapshot for running the commands in `work` on another thread. If any command is a scan, reads from the snapshot are not
+/// cached, since a scan reads many keys that are not worth caching.
 pub fn snapshot_for(work: &Work, engine: &impl Engine) -> Box<dyn Reader + Send + Sync> {
     let is_scan = work.commands().iter().any(|command| command.spec.walks());
     engine.freeze(if is_scan { Caching::Pass } else { Caching::Keep })
 }
 
-/// The meter that limits how much `work` may read on the event loop.
+/// Returns a counter of bytes read, which stops the commands in `work` once they have read too much for the event loop.
 #[inline]
 pub fn event_loop_read_meter(limits: &NodeLimits, work: &Work) -> Meter<'static> {
     Meter::new(match work.writes() {

@@ -37,7 +37,7 @@ use crate::pool::absent_keys::{AbsentKeyVersions, UNKNOWN_VERSION, is_absent};
 /// A background job encodes replies above this size as RESP itself, because encoding them would stall the event loop.
 const UNENCODED_REPLY_BYTES_MAX: usize = 64 << 10;
 
-/// The limits and the state that the commands of a range run under.
+/// The configuration for a range's commands: the node's limits, the cluster settings and the enabled features.
 #[derive(Clone, Debug)]
 pub struct Settings {
     /// The limits of the node.
@@ -66,7 +66,7 @@ impl Settings {
 /// The outcome of one attempt to run a command, MULTI block or WATCH on the event loop: its result, or the reason to
 /// retry it.
 pub(crate) enum Attempt {
-    /// The attempt has finished. Holds its result, and whether it changed any data.
+    /// The command has finished. Holds its result, and whether it changed any data.
     Done(Done, bool),
     /// A key has expired by the wall clock, but not yet by the applied log timestamp. Retry through the Raft log, which
     /// advances that timestamp.
@@ -90,7 +90,7 @@ pub struct Evaluator<'a> {
     cursors: &'a mut dyn CursorTable,
     /// Counts the bytes that commands read, and stops them at the read limit.
     meter: &'a Meter<'a>,
-    /// An empty list of changes whose allocation is reused; see [`Context::spare`].
+    /// An empty list in which the next command collects its changes, to save an allocation; see [`Context::spare`].
     pub(crate) spare: Changes,
     /// Whether to keep evaluating a MULTI block when one of its commands needs records from another node. A single pass can then discover
     /// all the records that must be fetched.
@@ -179,8 +179,8 @@ impl<'a> Evaluator<'a> {
         Ok(outcome)
     }
 
-    /// Evaluates the commands of a MULTI as one: each sees the changes of those before it. Returns an array of their
-    /// replies, or one error if the replies are too large; then nothing changes.
+    /// Evaluates the commands of a MULTI block in order, so that each sees the changes of the earlier ones. Returns an array of their
+    /// replies. If the replies are too large, returns one error and discards all changes.
     pub(crate) fn evaluate_multi(
         &mut self,
         commands: &[Command],
@@ -222,7 +222,7 @@ impl<'a> Evaluator<'a> {
             if reply_bytes > self.settings.limits.commands.reply_bytes_max {
                 return Ok(Outcome::unchanged(rejection_reply(REPLIES_TOO_LARGE)));
             }
-            // A script has already charged its changes and Pub/Sub messages to the meter.
+            // A script has already counted the memory of its changes and Pub/Sub messages.
             let growth = block.take_growth();
             self.meter.keep(bytes + if command.spec.group == Group::Scripting { 0 } else { growth })?;
             if block.has_too_many_events() {
@@ -235,7 +235,8 @@ impl<'a> Evaluator<'a> {
         Ok(block.into_outcome(Reply::Array(replies)))
     }
 
-    /// Evaluates `work` without checking the versions of watched keys. These keys are still read, so that they enter the read set.
+    /// Evaluates the commands in `work` without checking whether any key has changed since WATCH. Still reads the watched keys, so that
+    /// they are in the read set that is later checked for conflicts.
     pub fn evaluate_without_watch_check(
         &mut self,
         work: &Work,
@@ -260,8 +261,9 @@ impl<'a> Evaluator<'a> {
         }
     }
 
-    /// Evaluates `work` optimistically at timestamp `stamp`, while other writes go on. Returns the outcome, the records of large new values
-    /// (to be logged before the outcome's changes), and the read set. The outcome may commit only if the leader validates the read set.
+    /// Evaluates the commands in `work` at timestamp `stamp` without blocking other writes. Returns their reply and changes, the records of
+    /// large new values (which must be logged before those changes), and the read set. The changes may commit only if the leader finds that
+    /// nothing in the read set has changed.
     pub fn evaluate_optimistically(
         &mut self,
         work: &Work,
@@ -279,7 +281,7 @@ impl<'a> Evaluator<'a> {
         (result, recorder.finish())
     }
 
-    /// Evaluates a read-only batch item on a background thread, encodes large replies, and adds keyspace events to
+    /// Evaluates a read-only command or MULTI block on a background thread. Encodes large replies as RESP, and adds keyspace events to
     /// `events`.
     ///
     /// Returns `None` if a key has expired by the wall clock but not as of the log timestamp `applied`. The caller must
@@ -347,7 +349,7 @@ fn injects_stale_read(bug: dstore_wire::Planted, command: &Command) -> bool {
 /// Looks up the versions of keys in a view. WATCH records these versions, and EXEC compares them.
 pub(crate) struct KeyVersions<'a> {
     pub(crate) view: &'a dyn View,
-    /// Supplies versions for keys that do not exist. `None` on a follower.
+    /// Supplies the versions that WATCH uses for keys that do not exist. `None` on a follower.
     pub(crate) absent: Option<&'a AbsentKeyVersions>,
     /// The timestamp against which key expiry is checked.
     pub(crate) at: Stamp,
@@ -380,7 +382,8 @@ impl KeyVersions<'_> {
     }
 }
 
-/// Converts the evaluator's `reply` to the result of `work`. For a MULTI block, an array holds one reply per command.
+/// Wraps `reply` as the result of a command or MULTI block. If `work` is a MULTI block, an array reply is unpacked into one reply per
+/// command.
 #[inline]
 pub fn to_item_result(work: &Work, reply: Reply) -> Done {
     match reply {
@@ -389,7 +392,7 @@ pub fn to_item_result(work: &Work, reply: Reply) -> Done {
     }
 }
 
-/// A meter without a limit, for the range's internal reads, which have bounds of their own.
+/// Returns a counter of bytes read that enforces no limit. The range uses it for internal reads, which are bounded in other ways.
 pub(crate) fn unlimited_meter() -> Meter<'static> {
     Meter::new(u64::MAX)
 }
@@ -412,8 +415,8 @@ fn encode_if_large(reply: Reply, version: ProtocolVersion) -> Reply {
     Reply::Pieces(PieceEncoder::encode(reply, version))
 }
 
-/// Finalizes the statistics of the commands that scripts have called. An error that a script returns to the client is removed from these
-/// statistics, so that it is not counted twice.
+/// Finalizes the statistics of the commands that scripts have called. If a script passes a command's error on to the client, removes the
+/// error from these statistics, since it would otherwise be counted twice.
 ///
 /// If a script stopped at a command that only the gateway can answer, replaces `done` with that command
 /// ([`Done::Question`]) and returns empty statistics.

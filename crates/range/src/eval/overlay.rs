@@ -9,8 +9,8 @@ use dstore_cache::KeyMap;
 use dstore_kv::{Bounds, Layer};
 use dstore_storage::{Direction, LogIndex, WriteOp};
 
-/// With each proposed log entry, `keys_peak` shrinks by `keys_peak / KEYS_PEAK_DECAY_DIVISOR`. The division rounds down, so
-/// the decay stops just below this many keys.
+/// Sets how fast the table of unapplied writes forgets its peak size. With each proposed log entry, `keys_peak` drops by its own value
+/// divided by this number. The division rounds down, so the decay stops just below this many keys.
 const PEAK_KEY_COUNT_DECAY_ENTRIES: usize = 32;
 
 /// The newest unapplied write to each key, and the unapplied range deletions.
@@ -20,7 +20,7 @@ pub(crate) struct Overlay {
     keys: KeyMap<UnappliedWrite>,
     /// Deleted key ranges: they hide the engine's records.
     range_tombstones: Vec<RangeTombstone>,
-    /// The recent peak of `keys.len()`, decaying with each log entry. Decides how far the table shrinks.
+    /// The recent peak of `keys.len()`, which decays with each log entry. Determines how much capacity `keys` keeps when it is shrunk.
     keys_peak: usize,
 }
 
@@ -85,8 +85,9 @@ impl Overlay {
         }
     }
 
-    /// Records `op` as the operation at `position` in log entry `index`. If the entry already writes the same key, and no range deletion
-    /// has covered the key since, returns the position of that earlier write. The caller then replaces the earlier write with `op`.
+    /// Records `op` as the operation at `position` in log entry `index`. If that entry already writes the same key, returns the position of
+    /// the earlier write, which the caller must replace with `op`. An earlier write does not count if a range deletion has since covered
+    /// the key.
     pub(crate) fn add(&mut self, op: &WriteOp, index: LogIndex, position: usize) -> Option<usize> {
         let (key, value) = match op {
             WriteOp::Put { key, value } => (key, Some(value.clone())),
@@ -102,8 +103,7 @@ impl Overlay {
         if write.index != index {
             (write.index, write.position) = (index, position);
         }
-        // Replacing the earlier operation is safe: a range deletion between the two would have removed the key from
-        // `keys`.
+        // The earlier write can be replaced: no range deletion has covered it since, or the key would not be in `keys`.
         (write.position != position).then_some(write.position)
     }
 

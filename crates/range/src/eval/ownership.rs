@@ -32,12 +32,12 @@ use crate::format::transaction_record;
 pub struct Ownership {
     shape: LocalDescriptor,
     metadata_version: u64,
-    /// The prepared transaction that changes the metadata. There is at most one.
+    /// The prepared transaction that changes the cluster metadata, such as users or settings. There is at most one.
     metadata_change: Option<Id>,
     prepared: BTreeMap<Id, Arc<PreparedWrites>>,
     locked: KeyBag,
-    /// The first change feed version that each prepared transaction has reserved. Lists only the transactions that write keys watched with
-    /// KV.WATCH.
+    /// For each prepared transaction that writes keys watched with KV.WATCH: the first version number that it has reserved for its change
+    /// events.
     feed_versions: BTreeMap<Id, u64>,
 }
 
@@ -45,8 +45,7 @@ pub struct Ownership {
 #[derive(Debug)]
 pub(crate) struct PreparedWrites {
     pub(super) keys: KeySet,
-    /// The changes in key order. Kept only if the transaction is a cross-range batch, which commits the requests of
-    /// many clients together.
+    /// The transaction's changes in key order. `None` unless the transaction commits the cross-range requests of many clients together.
     pub(super) changes: Option<Vec<WireChange>>,
 }
 
@@ -69,8 +68,8 @@ impl ReadBarrier for KeyBag {
     }
 }
 
-/// A view that rejects reads of locked keys and of keys outside the range. It looks up locks in `barrier` instead of in the range's own
-/// lock set.
+/// A view that rejects reads of locked keys and of keys outside the range. The caller supplies the set of locked keys (`barrier`), which is
+/// used in place of the range's own locks.
 pub(crate) struct LockCheckedView<'a, B> {
     pub(crate) below: &'a dyn View,
     pub(crate) ownership: &'a Ownership,
@@ -137,13 +136,14 @@ pub(crate) fn decode_metadata_version(stored: Option<&[u8]>) -> u64 {
     stored.and_then(local::decode_count).unwrap_or(0)
 }
 
-/// Whether a cluster metadata key belongs to a script. Adding a script does not raise the metadata version.
+/// Whether `key` is the engine key of a stored script. Scripts are part of the cluster metadata, but adding one does not raise that
+/// metadata's version number.
 pub fn is_script_key(key: &[u8]) -> bool {
     matches!(key, [tag::LIBRARY, table, ..] if *table <= Table::Texts as u8)
 }
 
-/// Whether a cluster metadata key belongs to a script, function, search index or dictionary. Such an object may exist even if this node's
-/// copy of the metadata lacks it, because creating one need not raise every range's metadata version.
+/// Whether `key` is the engine key of a script, function, search index definition or dictionary. If this node's copy of the cluster
+/// metadata lacks such a key, the object may still exist: a range is not always told of a new metadata version when one is created.
 pub fn is_code_or_index_key(key: &[u8]) -> bool {
     matches!(key, [tag::LIBRARY, table, ..] if *table <= Table::Functions as u8)
         || library::catalog::name(key).is_some()
@@ -200,7 +200,7 @@ impl Ownership {
         self.prepared.get(&id).map(|part| &part.keys)
     }
 
-    /// The lowest change feed version reserved by a prepared transaction that writes in `span`.
+    /// Returns the lowest version number that any prepared transaction with writes in `span` has reserved for its KV.WATCH change events.
     pub fn min_prepared_feed_version(&self, span: Range<Bytes>) -> Option<u64> {
         let keys = KeySet::from(span);
         self.feed_versions
@@ -216,7 +216,8 @@ impl Ownership {
         op.key().is_some_and(|key| local::is_library_version(key) || transaction_record::id_of(key).is_some())
     }
 
-    /// Applies an operation on a transaction record or on the metadata version. Must be called in log order.
+    /// Updates this in-memory state after `op` has changed a transaction record or the version of the cluster metadata. The caller must
+    /// pass operations in log order.
     pub(crate) fn apply_op(&mut self, op: &WriteOp) {
         let stored = if let WriteOp::Put { value, .. } = op { Some(value.clone()) } else { None };
         match op.key().and_then(|key| transaction_record::id_of(key)) {
@@ -271,7 +272,8 @@ impl Ownership {
         data_key: &[u8],
     ) -> Result<Option<Bytes>, ViewError> {
         match data_key {
-            // No lock check: range-local records have no locks, and a search checks the indexed key span before it reads the index.
+            // Needs no lock check: a range's internal records are never locked, and a search has already checked the keys that its index
+            // covers.
             [tag::RANGE_LOCAL | tag::INDEX, ..] => node_view.get(data_key),
             _ if locked.has(data_key) => Err(ViewError::Locked),
             [tag::USER, ..] if self.contains_key(data_key) => node_view.get(data_key),
@@ -342,7 +344,7 @@ pub(super) fn scan_until_break(
     Ok(stopped_at)
 }
 
-/// The part of `span` that a scan has read, given the result of `scan_until_break`.
+/// Returns the part of `span` that a scan has read. `stopped_at` is the last key read, or `None` if the scan covered the whole span.
 pub(super) fn scanned_span(span: Range<&[u8]>, direction: Direction, stopped_at: Option<Vec<u8>>) -> Range<Vec<u8>> {
     match (stopped_at, direction) {
         (None, _) => span.start.to_vec()..span.end.to_vec(),

@@ -1,4 +1,5 @@
-//! [`RecordingView`]: a view that records the [`ReadSet`] of a background evaluation, for optimistic concurrency control.
+//! [`RecordingView`]: records the [`ReadSet`] of a command on a background thread, so that conflicts with concurrent writes can be
+//! detected.
 //!
 //! The evaluation reads an engine snapshot. Its result is valid if nothing in its read set has changed since the
 //! snapshot.
@@ -16,7 +17,8 @@ use dstore_transaction::KeySet;
 
 use super::ownership::{scan_until_break, scanned_span};
 
-/// The unit in which reads are recorded. A scan is recorded up to the key at which it stopped.
+/// Whether a read set tracks single engine records or whole Redis keys. In both cases, a scan counts as reading only up to the key at which
+/// it stopped.
 #[derive(Clone, Copy, Debug)]
 pub enum Granularity {
     /// Tracks each engine record that is read, whether or not it exists. Includes the internal records of the given
@@ -27,7 +29,7 @@ pub enum Granularity {
     Key(Stamp),
 }
 
-/// The keys and spans that an evaluation has read.
+/// The keys and key spans that a command or MULTI block has read.
 #[derive(Debug)]
 pub struct ReadSet {
     keys: KeySet,
@@ -126,7 +128,7 @@ impl View for RecordingView<'_> {
     }
 
     fn read_indexed(&self, span: Range<&[u8]>, changed: &mut dyn FnMut(&[u8])) -> Result<bool, ViewError> {
-        // A write to any key in the span may change the index, so the whole span counts as read.
+        // Counts the whole span as read, since a write to any key in it may change the search index.
         if let Granularity::Key(_) = self.granularity {
             self.read.borrow_mut().keys.add_span(span.start, span.end);
         }

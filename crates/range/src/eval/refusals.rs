@@ -22,13 +22,13 @@ pub(crate) const SCRIPT_RUNS_TOO_LONG: &str = "the script runs too long";
 /// The error for a function library whose code runs too long in FUNCTION LOAD.
 pub(crate) const FUNCTION_LOAD_TIMED_OUT: &str = "FUNCTION LOAD timeout: the library runs too long";
 
-/// The error for a command that failed validation on every attempt, because a key that it had read expired meanwhile.
+/// The error for a command that could never commit, because on every attempt a key that it had read expired before it finished.
 pub(crate) const READ_KEYS_EXPIRE_TOO_FAST: &str = "keys that it reads expire faster than it can be done";
 
 /// The error for a command or transaction whose writes to one range exceed the maximum size of a log entry.
 pub const CHANGES_TOO_LARGE: &str = "the changes are too large for one log entry";
 
-/// The reply for [`CHANGES_TOO_LARGE`].
+/// Builds the error reply for writes that do not fit into one log entry.
 pub(crate) fn changes_too_large() -> Reply {
     rejection_reply(CHANGES_TOO_LARGE)
 }

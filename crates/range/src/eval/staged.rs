@@ -40,7 +40,7 @@ fn new_value_prefix(change: &Change, stamp: Stamp) -> Option<&[u8]> {
 pub struct NewValueRecords {
     /// The key prefixes of the values whose records have spilled to the temporary file.
     pub spilled: Vec<Bytes>,
-    /// The records in memory. They may replace or remove spilled ones.
+    /// The new values' records that are still in memory. They may overwrite or delete records in the temporary file.
     pub changes: Changes,
 }
 
@@ -61,7 +61,7 @@ impl NewValueRecords {
         memory: Option<&SpillingMemoryBudget>,
     ) -> Result<NewValueRecords, ViewError> {
         let changes = &mut outcome.changes;
-        // Stages nothing: a FLUSHDB or FLUSHALL in the final entry would delete the staged records.
+        // Keeps all changes in one log entry: FLUSHDB or FLUSHALL would delete any chunks logged before it.
         if changes.iter().any(|change| matches!(change, Change::Emptied { .. })) {
             if !memory.map_or(Ok(true), |memory| memory.read_back_into(changes, limits.entry_bytes_max))? {
                 *outcome = Outcome::unchanged(changes_too_large());
@@ -76,7 +76,7 @@ impl NewValueRecords {
         Ok(NewValueRecords { spilled, changes: std::mem::replace(changes, others) })
     }
 
-    /// Whether there is nothing to stage.
+    /// Whether there are no records, either in memory or in the temporary file.
     pub fn is_empty(&self) -> bool {
         self.spilled.is_empty() && self.changes.is_empty()
     }
@@ -106,8 +106,8 @@ impl NewValueRecords {
     }
 }
 
-/// The key prefixes of the values whose elements `changes` write. Returns `None` unless every change is an element of a
-/// value created at `stamp` or later.
+/// Returns the key prefixes of the new collections that `changes` write to. Returns `None` unless every change writes an element of a
+/// collection created at `stamp` or later.
 pub(crate) fn new_value_prefixes(changes: &Changes, stamp: Stamp) -> Option<Vec<Bytes>> {
     let mut prefixes: Vec<Bytes> = Vec::new();
     for change in changes {
@@ -119,8 +119,8 @@ pub(crate) fn new_value_prefixes(changes: &Changes, stamp: Stamp) -> Option<Vec<
     Some(prefixes)
 }
 
-/// Builds the expiry index entries that garbage-collect partly written values. From `due_ms` on, the expiry sweep
-/// deletes these values unless their keys are locked.
+/// Schedules the deletion of partly written values, in case their write never completes. The values are listed in the expiry index, so that
+/// the expiry sweep deletes them from `due_ms` on, unless their keys are locked.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct OrphanCleanup {
     pub(crate) range: RangeId,
@@ -137,22 +137,23 @@ impl OrphanCleanup {
     }
 }
 
-/// The large values that a background write logs in chunks, before the final entry that makes them visible.
+/// The large values that a background write adds to the Raft log in chunks. They stay invisible to readers until the write's last log
+/// entry.
 #[derive(Debug, Default)]
 pub(crate) struct StagedValues {
     pub(crate) portions: PortionQueue,
     generations: BTreeSet<Bytes>,
-    /// The key prefixes of the staged values that the final entry makes visible. The expiry sweep deletes the other
-    /// staged values.
+    /// The key prefixes of the values that the write's last log entry makes visible. Any other value whose chunks were logged is garbage,
+    /// which the expiry sweep deletes.
     referenced: BTreeSet<Bytes>,
-    /// The range and deadline under which the expiry index lists the staged values for cleanup. `None` until the first
-    /// chunk is logged.
+    /// When, and in which range, the expiry sweep deletes the logged chunks if the write never completes. `None` until the first chunk is
+    /// logged.
     cleanup: Option<OrphanCleanup>,
 }
 
 impl StagedValues {
-    /// Splits `new` into chunks, one per log entry, and loads the first chunk, which may block on the disk.
-    /// `final_changes` are the changes of the final entry.
+    /// Splits the records in `new` into chunks, one per log entry. Also loads the first chunk, and so may block on the disk.
+    /// `final_changes` go into the write's last log entry, which makes the new values visible.
     pub(crate) fn new(
         range: RangeId,
         new: NewValueRecords,
@@ -173,13 +174,13 @@ impl StagedValues {
         Ok(staged)
     }
 
-    /// Whether the cleanup deadline has passed, so that the expiry sweep may have deleted staged records.
+    /// Whether the write has missed its deadline, so that the expiry sweep may have deleted the chunks logged so far.
     pub(crate) fn is_cleanup_due(&self, now_ms: u64) -> bool {
         self.cleanup.is_some_and(|cleanup| cleanup.due_ms <= now_ms)
     }
 
-    /// Returns the expiry index updates that move the cleanup deadline of the staged values to `timeout` from now.
-    /// Returns nothing while more than half of `timeout` remains.
+    /// Keeps the expiry sweep from deleting the chunks of a write that is still in progress. Returns the operations that postpone their
+    /// deletion to `timeout` from now, or none if more than half of `timeout` is still left.
     pub(crate) fn postpone_cleanup(&mut self, range: RangeId, now_ms: u64, timeout: Duration) -> Vec<WriteOp> {
         let timeout_ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
         if self.cleanup.is_some_and(|cleanup| cleanup.due_ms > now_ms.saturating_add(timeout_ms / 2)) {
@@ -191,7 +192,8 @@ impl StagedValues {
         withdrawn.chain(self.generations.iter().map(|prefix| next.schedule_op(prefix))).collect()
     }
 
-    /// The operations for the final log entry that cancel the cleanup of the values that it makes visible.
+    /// Returns the operations that cancel the scheduled deletion of the completed values. They belong in the write's last log entry, which
+    /// makes those values visible.
     pub(crate) fn cancel_cleanup_ops(&self) -> impl Iterator<Item = WriteOp> {
         self.generations.intersection(&self.referenced).filter_map(|prefix| Some(self.cleanup?.cancel_op(prefix)))
     }

@@ -99,7 +99,8 @@ impl<'a, E: Reader + ?Sized> OverlayView<'a, E> {
         OverlayView { range: None, engine, overlay: None, io, ownership: None }
     }
 
-    /// A copy of the view whose reads are restricted by `ownership`.
+    /// Returns a copy of the view that can read only the range's own unlocked keys, as given by `ownership`. `None` removes the
+    /// restriction.
     #[inline]
     pub(crate) fn restricted_to(&self, ownership: Option<&'a Ownership>) -> Self {
         OverlayView { ownership, ..*self }

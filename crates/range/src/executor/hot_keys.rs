@@ -8,7 +8,7 @@ use bytes::Bytes;
 use dstore_raft::Time;
 use dstore_wire::overview::KeyFigure;
 
-/// On average, one of this many commands is counted.
+/// On average, one in this many commands is sampled for the hot-key and load statistics.
 pub(super) const COMMANDS_PER_SAMPLE: u32 = 16;
 /// The length of one counting window. Hot keys are reported from the last complete window.
 const COUNTING_WINDOW: Duration = Duration::from_secs(10);

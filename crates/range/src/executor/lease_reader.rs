@@ -18,8 +18,8 @@ use crate::eval::view::OverlayView;
 use crate::pool::NodeResources;
 use crate::replica::leases::{Lease, Leases};
 
-/// Maximum bytes that one command may read on an I/O thread. Kept small, because the read blocks the event loop from
-/// applying log entries.
+/// Maximum bytes that one command may read on an I/O thread. The limit is small, because the event loop cannot apply log entries until the
+/// read ends.
 const READ_BYTES_MAX: u64 = 128 << 10;
 
 /// Maximum arguments of a command served on an I/O thread. Kept small, because the read blocks the event loop from
@@ -53,8 +53,8 @@ impl<E: Engine> LeaseReader<E> {
         LeaseReader { engine, leases, pool, cursors: Cursors::new(0), sampler: HotKeySampler::default() }
     }
 
-    /// Serves a [simple read](is_simple_read), which must have arrived before `now`, or returns `None` if the event loop must serve it. If
-    /// the read is sampled for the load statistics, the result includes its range's id. The caller must then pass the command to that
+    /// Serves a [simple read](is_simple_read), or returns `None` if the event loop must serve it. The command must have arrived before
+    /// `now`. A range id in the result means that the read was sampled for the load statistics: the caller must pass the command to that
     /// range's [`record_lease_read`](crate::Range::record_lease_read).
     pub fn read(&mut self, now: Now, command: &Command) -> Option<(Reply, Option<RangeId>)> {
         let first_key =

@@ -14,7 +14,7 @@ use super::hot_keys::COMMANDS_PER_SAMPLE;
 
 /// Rates are averaged over this many complete seconds.
 const RATE_WINDOW_SECONDS: usize = 5;
-/// Minimum time between two samples in one buffer, so that a full buffer covers at least two seconds.
+/// Minimum time between two samples of requested keys, so that a full buffer of samples covers at least two seconds of traffic.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(8);
 /// The capacity of a sample buffer. With this many sampled keys, the sample's median is within about 3 percentiles of the true median.
 const KEY_SAMPLES_MAX: usize = 256;
@@ -23,7 +23,7 @@ const SAMPLE_AGE_MAX: Duration = Duration::from_secs(60);
 /// Sampled keys are truncated to this length.
 const SAMPLED_KEY_BYTES_MAX: usize = 256;
 
-/// A range's generation and Raft term. Load counts restart when either changes.
+/// A range's generation, which changes with each split or merge, and its Raft term. The load statistics restart when either changes.
 pub(crate) type GenerationAndTerm = (u64, u64);
 
 /// The lowest and the highest key that a request accesses, encoded as engine keys.
@@ -75,8 +75,8 @@ impl LoadMeter {
         }
     }
 
-    /// Adds a sampled cross-range transaction to this range's load. Each key that it writes here counts as one command; if it writes
-    /// nothing here, each key that it reads does.
+    /// Adds a sampled cross-range transaction to this range's load statistics. Each key written in this range counts as one write command.
+    /// If the transaction only reads from this range, each key read counts as one read command.
     pub(super) fn record_transaction(&mut self, now: Time, epoch: GenerationAndTerm, part: &Part) {
         let writes = !part.changes.is_empty();
         let keys = if writes { &part.locks.writes.keys } else { &part.locks.reads.keys };

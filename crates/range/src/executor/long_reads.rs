@@ -40,8 +40,8 @@ use crate::pool::absent_keys::AbsentKeyVersions;
 use crate::replica::Replica;
 use crate::scheduler::{ResumeAction, Scheduler, Task, WaitReason};
 
-/// Maximum concurrent reads per queue, except for searches. The total stays below the number of reader threads, so that
-/// other disk reads still get a thread.
+/// Maximum number of background reads from one queue that run at the same time; the queue of searches has its own limit. The limit is low
+/// enough to leave some reader threads free for other disk reads.
 const RUNNING_READS_PER_QUEUE_MAX: usize = 2;
 
 /// Maximum concurrent searches. High enough that each core's search thread finds its next job without waiting for the
@@ -51,7 +51,8 @@ const SEARCHES_RUNNING_MAX: usize = 16;
 /// The read limit of a first attempt on a background thread, as a multiple of the event loop's read limit.
 const FIRST_TRY_READ_LIMIT_FACTOR: u64 = 128;
 
-/// The queued and running reads that are too long for the event loop. Their batches wait in the scheduler with [`WaitReason::LongRead`].
+/// The reads that are queued for or running on background threads, because they would stall the event loop. Meanwhile, the clients'
+/// requests wait in the scheduler with [`WaitReason::LongRead`].
 #[derive(Default)]
 pub(crate) struct BackgroundReads {
     running: Vec<RunningRead>,
@@ -79,7 +80,8 @@ struct BackgroundRead {
     /// The time at which the read is cancelled. The node that the client is connected to can extend this deadline. `None` if the client is
     /// connected to this node.
     deadline: Option<Time>,
-    /// If set, the read waits until the applied log timestamp reaches this time, and then runs as of this time.
+    /// If set, the read waits until the range has applied a log entry with at least this timestamp. The read then uses this timestamp as
+    /// its current time.
     as_of_ms: Option<u64>,
 }
 
@@ -107,11 +109,11 @@ impl BackgroundReads {
         !may_be_locked && self.search_costs.should_offload(search, is_busy, limits)
     }
 
-    /// Queues the first item of a batch to be read on a background thread. The caller must have confirmed that the replica's applied state
-    /// is up to date.
+    /// Queues the first command or MULTI block of `task` to run as a read on a background thread. The caller must have confirmed that the
+    /// replica's applied state is up to date.
     pub(crate) fn push(&mut self, now: Time, task: Task, executor: &Executor, scheduler: &mut Scheduler) {
-        // Adds a blocking command's timeout to the deadline: until that timeout, the client's node sends no keepalive, though it does
-        // report a disconnect.
+        // Extends the deadline by a blocking command's timeout. During that time the client's node reports a disconnect, but sends no
+        // keepalives.
         let blocking_timeout = task
             .batch()
             .waiting_command()
@@ -183,7 +185,7 @@ impl BackgroundReads {
             self.queued.push_front(read);
             return false;
         }
-        // Releases this read's memory, so that it does not hold up other large replies if it is queued again.
+        // Releases the read's reserved memory, so that other large replies can use it if this read is queued again.
         read.claim = executor.pool.replies.claim();
         let Some(BackgroundReadResult { spent, done, events, script_calls, cursors }) = answer else {
             mark!(LongReadEndless);
@@ -208,7 +210,7 @@ impl BackgroundReads {
         false
     }
 
-    /// The batches whose reads are running on background threads.
+    /// The batches of client commands that have a read running on a background thread.
     pub(crate) fn running_batches(&self) -> impl Iterator<Item = &Batch> {
         self.running.iter().map(|running| &*running.read.batch)
     }
@@ -227,8 +229,8 @@ impl BackgroundReads {
         self.queued.iter().any(|read| read.claim.waits())
     }
 
-    /// Extends to `until` the deadline of each read from another node whose client still waits, according to
-    /// `is_awaited`.
+    /// Keeps alive the reads that other nodes have sent: moves a read's deadline to `until` if `is_awaited` says that its client is still
+    /// waiting.
     pub(crate) fn extend_deadlines(&mut self, until: Time, is_awaited: impl Fn(Origin) -> bool) {
         let running_and_queued = self.running.iter_mut().map(|running| &mut running.read).chain(&mut self.queued);
         running_and_queued
@@ -243,7 +245,7 @@ impl BackgroundReads {
         scheduler.cancel(WaitReason::LongRead, token, reason);
     }
 
-    /// Cancels the reads whose deadline has passed without a keepalive from their gateway node.
+    /// Cancels the reads whose deadline has passed because the client's node has sent no keepalive.
     pub(crate) fn cancel_overdue(&mut self, now: Time, scheduler: &mut Scheduler) {
         let mut keep_or_cancel = |token, deadline: Option<Time>| {
             let is_overdue = deadline.is_some_and(|deadline| deadline <= now);
@@ -257,8 +259,8 @@ impl BackgroundReads {
         self.queued.retain(|read| keep_or_cancel(read.token, read.deadline));
     }
 
-    /// Cancels the reads that are waiting for the log to reach a later timestamp. Once the leader has stepped down, such a read could wait
-    /// forever.
+    /// Cancels the reads that are waiting for a log entry with a later timestamp. Once the leader has stepped down, that entry may never
+    /// come.
     pub(crate) fn cancel_timestamp_waits(&mut self, scheduler: &mut Scheduler) {
         for read in self.queued.iter().filter(|read| read.as_of_ms.is_some()) {
             scheduler.cancel(WaitReason::LongRead, read.token, Refused::NotLeader);

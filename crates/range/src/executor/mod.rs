@@ -52,9 +52,10 @@ const REPLIES_BYTES_MAX: usize = 1 << 20;
 
 /// Runs a range's commands on the event loop. Owns the range's settings, cursors and load statistics.
 pub(crate) struct Executor {
-    /// Copied on write, so that background jobs keep the settings that they started with.
+    /// The settings for the range's commands. They are copied on write, so that background jobs keep the settings that they started with.
     settings: Arc<Settings>,
-    /// The metadata version that `settings` were read from, if the key space is split.
+    /// The version of the cluster metadata (users and settings) from which `settings` were loaded. Used only if the key space is split into
+    /// ranges.
     metadata_version: u64,
     /// The range's feature level, which gates new features during a rolling upgrade. Set only on the leader.
     level: u32,
@@ -68,7 +69,7 @@ pub(crate) struct Executor {
     next_access_report_at: Time,
     /// The commands that the current batch's scripts have called.
     script_calls: Option<Box<ScriptCalls>>,
-    /// The keyspace events, such as key misses, raised by the current batch's reads of the applied state.
+    /// The keyspace events, such as key misses, that reads of the applied state have raised in the current batch of commands.
     read_events: Vec<Message>,
     /// An empty list of changes, whose allocation the next command reuses.
     spare_changes: Changes,
@@ -105,7 +106,7 @@ impl Executor {
         Arc::make_mut(&mut self.settings)
     }
 
-    /// Sets the range's feature level, on the leader.
+    /// Sets the feature level, which keeps new features off until all nodes are upgraded. Only the leader calls this.
     pub(crate) fn set_feature_level(&mut self, level: u32) {
         self.level = level;
     }
@@ -134,8 +135,8 @@ impl Executor {
         &self.load
     }
 
-    /// Samples the keys of a pipeline, to help choose a split key. `KV.ORDER KEY` divides a connection into several request streams
-    /// (lanes), which preserve order only per key. Only requests in a connection's first lane are sampled.
+    /// Samples the keys of a client's pipeline, to help choose a split key. With `KV.ORDER KEY`, a connection's commands are spread by key
+    /// over several independent queues (lanes); only the first lane is sampled.
     #[inline]
     pub(crate) fn sample_pipeline_bounds(&mut self, now: Now, request: &Request) {
         if request.batch.items.len() > 1 && request.origin.lane == request.origin.lane.first() {
@@ -143,7 +144,8 @@ impl Executor {
         }
     }
 
-    /// Samples the Validate and Prepare steps of transactions for the load statistics.
+    /// Adds a random sample of cross-range transactions to the load statistics. A transaction can be sampled when it validates its reads or
+    /// prepares its writes in this range.
     pub(crate) fn sample_transaction_step(&mut self, now: Now, step: &Step, replica: &Replica<impl Engine>) {
         if let Some(Action::Validate(part) | Action::Prepare(part)) = &step.action
             && self.hot_keys.should_sample()
@@ -152,7 +154,7 @@ impl Executor {
         }
     }
 
-    /// Sets the databases in which commands must not grow the data.
+    /// Sets which databases are over their size limit. These databases reject commands that may add data.
     #[inline]
     pub(crate) fn set_full_databases(&mut self, full: DatabaseSet) {
         if self.settings.state.full != full {
@@ -176,11 +178,11 @@ impl Executor {
         if replica.state_mut().take_settings_changed_flag() && !replica.is_system() {
             self.reload_cluster_settings(replica)?;
             let state = &mut self.settings_mut().state;
-            // Followers need this feature flag too: with `follower_reads`, they return SCAN cursors.
+            // Followers enable short cursors too, since with `follower_reads` they serve SCAN.
             let applied = level::read_applied_level(replica.id(), replica.state().engine())?;
             state.features.has_short_cursors |=
                 level::features(applied).has_short_cursors || replica.state().span().is_some();
-            // Followers need this flag too: a transaction coordinator may evaluate writes with a follower's settings.
+            // Followers enable this format too, since a transaction coordinator may run writes with a follower's settings.
             state.features.has_member_pages |= level::features(applied).has_member_pages;
         }
         replica
@@ -201,8 +203,8 @@ impl Executor {
         state.shared = Shared::read(&state.shared, &changes.overlay_on(&replica.state().view(IoMode::Blocking)))?;
         self.metadata_reads += 1;
         state.shared.tuning.apply(&mut limits.commands);
-        // The metadata range's settings serve every retry of a cross-range transaction, so they must not count its key accesses. The
-        // participants' leaders count them instead.
+        // Cross-range transactions run with the metadata range's settings. Counting key accesses there would count every retry, so the
+        // participants' leaders count them.
         let recorder = || UseRecorder::new(self.pool.uses.clone(), &limits.commands, replica.id() != METADATA_RANGE);
         state.uses = state.shared.records_uses().then(|| recorder().into());
         Ok(())
@@ -237,8 +239,8 @@ impl Executor {
         self.metadata_version
     }
 
-    /// Resets the per-batch state, and preloads the batch's records into the CPU caches. A batch with a single command needs no preload
-    /// here, because the node has already preloaded its records.
+    /// Prepares to run a batch of client commands: clears the previous batch's events and script statistics, and preloads records into the
+    /// CPU caches. Skips the preload for a single command, whose records the node has already preloaded.
     pub(crate) fn begin_batch(&mut self, batch: &Batch, replica: &Replica<impl Engine>) {
         self.script_calls = None;
         self.read_events.clear();
@@ -247,26 +249,26 @@ impl Executor {
         }
     }
 
-    /// Whether a batch must stop after `bytes` of replies: the event loop iteration has used up its budget, or the
-    /// replies need too much memory.
+    /// Whether to stop running a client's batch of commands, whose replies so far take `bytes`. True if this event loop iteration has used
+    /// up its budget, or if the replies need too much memory.
     #[inline]
     pub(crate) fn must_end_batch(&self, bytes: usize) -> bool {
         self.pool.turn.is_spent() || bytes > REPLIES_BYTES_MAX || !self.pool.replies.admits(|| bytes)
     }
 
-    /// Takes the record of the commands that the batch's scripts have called.
+    /// Takes the statistics of the commands that scripts have called during the current batch of client commands.
     pub(crate) fn take_script_calls(&mut self) -> Option<Box<ScriptCalls>> {
         self.script_calls.take()
     }
 
-    /// Takes the keyspace events that the current batch's [reads](Executor::read) have raised, if any.
+    /// Takes the keyspace events, if any, that [reads](Executor::read) have raised in the current batch of client commands.
     #[inline]
     pub(crate) fn take_read_events(&mut self) -> Option<Vec<Message>> {
         (!self.read_events.is_empty()).then(|| std::mem::take(&mut self.read_events))
     }
 
-    /// Calls `run` with the read limit for `work`, and charges the bytes read to this event loop iteration. Returns an
-    /// OOM reply instead if `work` may grow the data while the disks or its database are full.
+    /// Calls `run` with a limit on the bytes that the commands in `work` may read, and counts those bytes against this event loop
+    /// iteration's budget. Returns an OOM reply instead if a command may add data and the disks or its database are full.
     #[inline]
     pub(crate) fn run_with_read_limit<E: Engine>(
         &mut self,
@@ -303,7 +305,7 @@ impl Executor {
         evaluator
     }
 
-    /// Keeps the allocation of an empty list of changes for the next evaluation.
+    /// Keeps the empty list `changes`, so that the next command can reuse its allocation.
     #[inline]
     pub(crate) fn recycle_changes(&mut self, changes: Changes) {
         self.spare_changes = changes;
@@ -361,7 +363,7 @@ impl Executor {
         })
     }
 
-    /// Runs read-only `work` over `view`, which must be based on the applied state.
+    /// Runs a read-only command, MULTI block or WATCH over `view`, which must be based on the replica's applied state.
     #[inline]
     pub(crate) fn read_from_view(
         &mut self,
@@ -408,8 +410,8 @@ impl Executor {
         })
     }
 
-    /// Passes a random fraction of its calls on to [`Executor::sample_load`]. Call it for every command or MULTI block, so
-    /// that the estimated rates are right.
+    /// Adds a random sample of commands to the load and hot-key statistics. Call it for every command or MULTI block, or the estimated
+    /// rates will be too low.
     #[inline(always)]
     pub(crate) fn maybe_sample_load(&mut self, now: Now, work: &Work, replica: &Replica<impl Engine>) {
         if self.hot_keys.should_sample() {

@@ -37,7 +37,7 @@ use crate::scheduler::{ResumeAction, Scheduler, Task, WaitReason};
 /// running.
 #[derive(Debug, Default)]
 pub(crate) struct PrefetchState {
-    /// The number of prefetches since the task last succeeded.
+    /// The number of prefetches since the internal task, such as the expiry sweep, last managed to read its data.
     count: u8,
     running: Option<Token>,
 }
@@ -75,7 +75,7 @@ impl PrefetchState {
     }
 }
 
-/// Starts a prefetch for the batch, and suspends the batch in the scheduler until the prefetch ends.
+/// Starts loading the records that the commands of `task` need from disk, and suspends the task until the load ends.
 pub(crate) fn prefetch_and_park(
     now: Now,
     mut task: Task,
@@ -104,7 +104,7 @@ pub(crate) fn prefetch_and_park(
     spawn(token, data, replica, scheduler, |view| read(view).map(|()| result));
 }
 
-/// Returns the prefetch of a batch: a dry run that reads the records that the batch will need.
+/// Returns a closure that prefetches the records for a batch of client commands, by running the commands and discarding their results.
 pub(crate) fn batch_dry_run<E: Engine>(
     now: Now,
     task: &Task,
@@ -138,8 +138,8 @@ pub(crate) fn batch_dry_run<E: Engine>(
     }
 }
 
-/// Returns the prefetch job for a single read command. The job returns the reply and the read set, so that the event
-/// loop need not evaluate the command again.
+/// Returns a job that prefetches the records of a single read command by running it. The job also returns the reply and the read set, so
+/// that the event loop need not run the command again.
 fn single_read_job<E: Engine>(
     now: Now,
     task: &Task,
@@ -161,7 +161,7 @@ fn single_read_job<E: Engine>(
             None,
             &mut events,
         )?;
-        // Discards the reply if the command used a cursor or the random generator, since the job has advanced only copies of them.
+        // Discards the reply if the command used a cursor or the random generator: this job cannot update the range's own copies.
         let Some(done) = done.filter(|_| uses_before == Some(cursors.uses())) else { return Ok(JobOutput::Nothing) };
         Ok(JobOutput::Prefetched(Box::new(PrefetchedReply { done, events, read: view.finish(), frozen_at })))
     }
@@ -181,7 +181,7 @@ fn spawn(
     scheduler.spawn_job(range, token, move || {
         match read(&OverlayView::of_snapshot(range, &*data).restricted_to(ownership.as_deref())) {
             Err(ViewError::TooMuch | ViewError::NotHere | ViewError::Locked) => Ok(JobOutput::Nothing),
-            // Just after a split, the snapshot may lack key counts that are still in the write buffer. The event loop detects real
+            // May be a false alarm: after a split, the snapshot can lack key counts that are not yet flushed. The event loop detects real
             // corruption.
             Err(ViewError::Corrupt { .. }) => Ok(JobOutput::Nothing),
             read => Ok(read?),

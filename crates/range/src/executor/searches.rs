@@ -4,17 +4,18 @@
 use dstore_resp::CommandId;
 use dstore_wire::{NodeLimits, Work};
 
-/// A search counts as costly once it reads the event loop's read limit divided by this number. Reading that much costs about twice as much
-/// as handing the search to another thread.
+/// A search counts as costly if this many such searches would use up the event loop's limit on bytes read. Running such a search costs
+/// about twice as much as handing it to another thread.
 const COSTLY_SEARCHES_PER_READ_LIMIT: u64 = 8;
-/// A search is first tried on the event loop if a recent similar search has cost more than this multiple of the loop's read limit. If the
-/// new search is expensive too, the wasted attempt adds comparatively little. If it is cheap, it avoids queueing behind long searches.
+/// Keeps cheap searches from queueing behind very expensive ones that look similar. If a recent similar search read more than this multiple
+/// of the event loop's read limit, the next one is tried on the event loop first. If it proves expensive too, the wasted attempt is small
+/// in comparison.
 const COST_TO_READ_LIMIT_RATIO_MAX: u64 = 4;
 const RECENT_SEARCH_COST_BUCKETS: usize = 16;
 /// On average, a search on another thread adds at most this many records to the cache.
 const RECORDS_CACHED_PER_SEARCH: usize = 8;
 
-/// Whether `work` contains a query of a search index or a vector set.
+/// Whether any command in `work` is FT.SEARCH, FT.AGGREGATE, FT.HYBRID or VSIM.
 #[inline]
 pub(crate) fn is_search(work: &Work) -> bool {
     use CommandId::{FtAggregate, FtHybrid, FtSearch, VSim};
@@ -52,14 +53,15 @@ impl SearchCosts {
     }
 }
 
-/// Hashes a search's index or key and its argument count. Searches that agree in both probably come from the same application code.
+/// Groups similar searches, by hashing the name of the index or vector set and the number of arguments. Searches that agree in both
+/// probably come from the same application code.
 fn cost_bucket_of(search: &Work) -> usize {
     let args = search.commands().first().map_or(&[][..], |command| &command.args[..]);
     (args.get(1).map_or(0, |name| crc32c::crc32c(name) as usize) + args.len()) % RECENT_SEARCH_COST_BUCKETS
 }
 
-/// Limits how many records background searches add to the record cache. If most lookups miss the cache, only some searches may fill it.
-/// This sampling favours popular documents, and keeps the cost to the event loop low.
+/// Limits how many records background searches add to the record cache, since each addition costs time on the event loop. If most lookups
+/// miss the cache, only some searches may add their records. Popular documents are the most likely to be among those records.
 #[derive(Default)]
 pub(crate) struct CacheFillLimiter {
     /// The number of records cached beyond the allowance of `RECORDS_CACHED_PER_SEARCH` per search.
@@ -67,8 +69,8 @@ pub(crate) struct CacheFillLimiter {
 }
 
 impl CacheFillLimiter {
-    /// Returns whether the next search may add records to the record cache. Each call first deducts one search's allowance,
-    /// `RECORDS_CACHED_PER_SEARCH`, from `excess_records`.
+    /// Returns whether the next search may add records to the record cache, which it may once `excess_records` is back at zero. Each call
+    /// first lowers that count by `RECORDS_CACHED_PER_SEARCH`.
     pub(crate) fn admit_search_fills(&mut self) -> bool {
         self.excess_records = self.excess_records.saturating_sub(RECORDS_CACHED_PER_SEARCH);
         self.excess_records == 0

@@ -1,4 +1,5 @@
-//! Records key accesses (*uses*) and sends them to the other replicas, so that any new leader has the statistics for LRU and LFU eviction.
+//! Records when and how often keys are accessed, for LRU and LFU eviction. Sends these access stats to the other replicas, so that a new
+//! leader has them too.
 
 use std::time::Duration;
 
@@ -20,7 +21,8 @@ use crate::scheduler::Scheduler;
 pub(crate) const ACCESS_STATS_KEYS_MAX: usize = 1 << 14;
 
 impl Executor {
-    /// Records a batch's key accesses once, on arrival, since the batch may be evaluated several times.
+    /// Records which keys a batch of client commands accesses, for LRU and LFU eviction. Call it once when the batch arrives, because the
+    /// commands may be retried.
     #[inline]
     pub(crate) fn record_batch_accesses(&self, now: Now, batch: &Batch, replica: &Replica<impl Engine>) {
         let Some(uses) = &self.settings.state.uses else { return };
@@ -37,8 +39,8 @@ impl Executor {
         let Some(uses) = &self.settings.state.uses else { return };
         let (part, date_ms) = match action {
             Action::Validate(part) => (part, replica.corrected_wall_clock_ms(now)),
-            // Uses the time at which the write was evaluated. With a later access time, the key would seem to have been
-            // read after the write.
+            // Dates the reads no later than the transaction's writes. Otherwise a key would seem to have been read again after it was
+            // written.
             Action::Prepare(part) => {
                 (part, replica.corrected_wall_clock_ms(now).min(Stamp::from_u64(part.assumptions.stamp).ms()))
             }
@@ -47,7 +49,8 @@ impl Executor {
         part.locks.reads.keys.iter().for_each(|data_key| uses.note(date_ms, data_key));
     }
 
-    /// Periodically sends recent key accesses to the other members. A lost message only makes eviction slightly less accurate.
+    /// Periodically sends the access stats of recently used keys to the range's other replicas. A lost message only makes eviction slightly
+    /// less accurate.
     #[inline]
     pub(crate) fn maybe_send_access_stats(
         &mut self,
@@ -67,7 +70,7 @@ impl Executor {
         }
     }
 
-    /// Merges the key access statistics of another node's replica, of any range, into this node's table.
+    /// Merges key access stats from another node into this node's own. The keys may belong to any range.
     pub(crate) fn merge_access_stats(&self, now: Now, received: &Uses, replica: &Replica<impl Engine>) {
         let (Some(uses), now_ms) = (&self.settings.state.uses, replica.corrected_wall_clock_ms(now)) else { return };
         for ((key, idle_ms), count) in

@@ -1,4 +1,4 @@
-//! The payload of a log entry: a timestamp and the effects of the commands that share it.
+//! The payload of a Raft log entry: the writes of one or more commands, and their timestamps.
 //!
 //! ```text
 //!  offset  size  field
@@ -35,27 +35,27 @@ const DELETE_RANGE_OP_TAG: u8 = 3;
 pub struct Entry {
     /// The timestamp of the entry's first command. It is greater than the `last_stamp` of every earlier entry in the range's log.
     pub stamp: Stamp,
-    /// The highest timestamp that this entry assigns as a version. It is at least `stamp`.
+    /// The highest timestamp that this log entry uses as the version of a written key. It is at least `stamp`.
     pub last_stamp: Stamp,
     /// The changes, in order; applied atomically.
     pub ops: Vec<WriteOp>,
 }
 
-/// Why a payload is rejected.
+/// The reason why a log entry's payload cannot be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EntryError {
-    /// The payload has a format version that this build does not know.
+    /// The log entry has a format version that this build does not know.
     #[error("the entry has format {0}, this binary knows {VERSION}")]
     UnknownVersion(u8),
     /// The payload has a kind of operation that this build does not know.
     #[error("operation {0} of the entry has unknown kind {1}")]
     UnknownOperation(u32, u8),
-    /// The payload is too short or too long.
+    /// The log entry's payload is shorter or longer than its header and operations require.
     #[error("the entry is {actual} bytes long, but its content says {expected}")]
     Length {
         /// The actual length in bytes.
         actual: usize,
-        /// The length that its content requires, as far as it could be read.
+        /// The length in bytes that the header and the operations parsed so far require.
         expected: usize,
     },
     /// The entry's last timestamp is below its first.
@@ -78,7 +78,7 @@ fn op_tag_and_operands(op: &WriteOp) -> (u8, &[u8], &[u8]) {
 }
 
 impl Entry {
-    /// Encodes the payload.
+    /// Encodes the timestamps and operations as the payload of a Raft log entry.
     pub fn encode(&self) -> Bytes {
         let length = HEADER_BYTES + self.ops.iter().map(encoded_len).sum::<usize>();
         let mut out = BytesMut::with_capacity(length);
@@ -117,7 +117,7 @@ impl Entry {
     }
 }
 
-/// An operation, borrowed from a payload.
+/// A put, delete or range deletion whose bytes are borrowed from a log entry's payload.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum OpRef<'a> {
     Put { key: &'a [u8], value: &'a [u8] },

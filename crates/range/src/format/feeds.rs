@@ -17,7 +17,8 @@ pub(crate) fn stored_key(range: RangeId, key: &[u8]) -> Bytes {
     if range == GLOBAL_CHANGE_FEEDS_RANGE { Bytes::copy_from_slice(key) } else { local::feed_key(range, key) }
 }
 
-/// A view that maps the keys of the [`feed`] module to one range's local records.
+/// A view of one range's KV.WATCH change feeds. It translates the keys that the [`feed`] module uses into the engine keys under which this
+/// range stores the records.
 pub struct LocalFeeds<'a> {
     /// The view from which the range-local records are read.
     pub view: &'a dyn View,
@@ -26,7 +27,7 @@ pub struct LocalFeeds<'a> {
 }
 
 impl LocalFeeds<'_> {
-    /// The change feed of an encoded prefix.
+    /// Returns the KV.WATCH change feed for the keys under `prefix`, if there is one. `prefix` must be encoded like an engine key.
     pub fn feed_for_prefix(&self, prefix: &[u8]) -> Result<Option<Feed>, ViewError> {
         Ok(self.get(&feed::feed_key(prefix))?.and_then(|record| Feed::decode(&record)))
     }
@@ -66,7 +67,7 @@ impl View for LocalFeeds<'_> {
     }
 }
 
-/// Rewrites the key of an operation on a [`feed`] record to the range-local key.
+/// Redirects a write of a KV.WATCH change feed record (see [`feed`]) to the engine key under which `range` stores that record.
 pub(crate) fn to_range_local_op(range: RangeId, mut op: WriteOp) -> WriteOp {
     if let WriteOp::Put { key, .. } | WriteOp::Delete { key } = &mut op {
         *key = stored_key(range, key);

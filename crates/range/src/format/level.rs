@@ -24,67 +24,71 @@ use dstore_kv::Features;
 use dstore_storage::layout::local;
 use dstore_storage::{EngineError, RangeId, Reader, WriteOp};
 
-/// The highest level that this build supports.
+/// The highest feature level that this build supports. Each level enables features that nodes of older builds cannot handle.
 pub const LEVEL_MAX: u32 = 16;
 
 /// The highest feature level that a cluster activates automatically. Higher levels become active only when the operator finalizes the
 /// upgrade.
 pub const AUTO_UPGRADE_LEVEL_MAX: u32 = 14;
 
-/// The level that adds collections.
+/// A cluster must be upgraded to this feature level before it can store collections, such as hashes and sets.
 const COLLECTIONS: u32 = 1;
 
-/// The level that adds streams, scripts and functions.
+/// A cluster must be upgraded to this feature level before it can use streams, scripts and functions.
 const STREAMS: u32 = 2;
 
-/// The level that adds users.
+/// A cluster must be upgraded to this feature level before it can store ACL users.
 const USERS: u32 = 3;
 
-/// The feature level that lets a large sorted set defer updating its member counts.
+/// Once a cluster is upgraded to this feature level, a large sorted set may defer updating its member counts.
 const DEFERRED_ZSET_COUNTS: u32 = 4;
 
-/// The feature level that adds PUBLISH within MULTI. It also adds barriers that keep Pub/Sub messages in order when some are published by
-/// the client's node and others by the range's leader.
+/// Once a cluster is upgraded to this feature level, PUBLISH works within MULTI. A client's Pub/Sub messages also stay in order when the
+/// client's node publishes some and the range's leader publishes others.
 pub const ORDERED_PUBSUB: u32 = 5;
 
-/// The level that adds SCAN cursors of 53 bits.
+/// Once a cluster is upgraded to this feature level, SCAN cursors fit into 53 bits, so that clients can keep them in a double.
 const SHORT_SCAN_CURSORS: u32 = 5;
 
-/// The level that adds a stored list of the replicas that failed a consistency check.
+/// Once a cluster is upgraded to this feature level, it stores a list of the replicas that have failed a consistency check.
 pub(crate) const SUSPECT_REPLICAS: u32 = 5;
 
 /// The feature level that lets a range have replicas on only a subset of the nodes. Sharding needs this level, and the operator must also
 /// enable it.
 pub const PLACEMENT: u32 = 7;
 
-/// The level that adds the commands and options of Redis 8, and what they store.
+/// A cluster must be upgraded to this feature level before it can use the commands and options of Redis 8, and the record formats that they
+/// need.
 pub const REDIS_8: u32 = 8;
 
 /// The feature level that adds per-database quotas, counts of keys with an expiry, HOTKEYS, and ACL users restricted to certain databases.
 pub const QUOTAS: u32 = 9;
 
-/// The feature level that adds scatter-gather reads, and lets nodes forward contended cross-range requests to a single leader.
+/// Once a cluster is upgraded to this feature level, it can run scatter-gather reads across ranges. Nodes can also forward cross-range
+/// requests that compete for the same keys to a single leader.
 pub const FORWARDED_REQUESTS: u32 = 10;
 
-/// The level that lets transactions, metadata changes, splits and merges proceed while another range has lost its quorum.
+/// Once a cluster is upgraded to this feature level, a range that has lost its quorum no longer blocks metadata changes, or the
+/// transactions, splits and merges of other ranges.
 pub const RANGE_FAULT_ISOLATION: u32 = 11;
 
-/// The level that adds JSON and search.
+/// A cluster must be upgraded to this feature level before it can use the JSON and search commands.
 pub const JSON_AND_SEARCH: u32 = 12;
 
-/// The level that adds stored search indexes, suggestions and dictionaries.
+/// A cluster must be upgraded to this feature level before it can store search indexes, autocomplete suggestions and spell-check
+/// dictionaries.
 pub(crate) const STORED_SEARCH_INDEXES: u32 = 13;
 
-/// The level that adds vector sets and FT.HYBRID.
+/// A cluster must be upgraded to this feature level before it can use vector sets and FT.HYBRID.
 pub(crate) const VECTOR_SETS: u32 = 14;
 
 /// The feature level from which log entries mark which deletions are evictions, and the cluster stores the time of its last backup.
 pub const BACKUP_RECORDS: u32 = 14;
 
-/// The level that replicates all nodes' metric samples for the web console.
+/// Once a cluster is upgraded to this feature level, it replicates all nodes' metric samples for the web console.
 pub const REPLICATED_METRICS: u32 = 14;
 
-/// The level that packs the short members of hashes, sets and sorted sets into pages.
+/// Once a cluster is upgraded to this feature level, hashes, sets and sorted sets pack several short members into one record (a page).
 const MEMBER_PAGES: u32 = 16;
 
 /// Returns the features that commands may use at feature level `level`.
@@ -110,7 +114,7 @@ pub(crate) fn read_applied_level(range: RangeId, engine: &impl Reader) -> Result
     Ok(engine.get(&local::level_key(range))?.map_or(0, |stored| decode_level(&stored)))
 }
 
-/// Encodes a level record.
+/// Returns the operation that stores the feature level `level` under `key`.
 pub fn encode_level(key: Bytes, level: u32) -> WriteOp {
     WriteOp::Put { key, value: Bytes::copy_from_slice(&level.to_be_bytes()) }
 }

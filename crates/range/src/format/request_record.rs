@@ -29,7 +29,7 @@ const RESULT_TOO_LARGE_MARKER: u32 = u32::MAX;
 /// only that the command was executed.
 pub(crate) const RECORD_BYTES_MAX: usize = 64 << 10;
 
-/// A result that takes more memory than this cannot fit into a record, so it is not even encoded.
+/// If a command's result takes more memory than this, it cannot fit into a deduplication record, so encoding it is not attempted.
 const RESULT_MEMORY_BYTES_MAX: usize = 16 * RECORD_BYTES_MAX;
 
 /// The engine key of a connection's deduplication record.
@@ -37,26 +37,27 @@ pub(crate) fn key(range: RangeId, of: Origin) -> Bytes {
     local::request_key(range, of.node.0, of.incarnation.0, of.lane.encode())
 }
 
-/// The results of a connection's last executed batch, for deduplicating retries.
+/// The results of the last batch of commands executed for a client connection. A retried command gets its stored result instead of running
+/// twice.
 #[derive(Debug)]
 pub(crate) struct DedupRecord {
     first: u64,
-    /// The encoded result of each executed batch item, or `None` for a result that was too large to store.
+    /// The encoded result of each executed command or MULTI block, or `None` for a result that was too large to store.
     done: Vec<Option<Bytes>>,
 }
 
-/// Whether a batch item was executed, according to a deduplication record.
+/// Whether a command or MULTI block was already executed, according to its connection's deduplication record.
 #[derive(Debug, PartialEq)]
 pub(crate) enum RecordedOutcome {
-    /// The record does not show that the item was executed.
+    /// The deduplication record does not list the command as executed.
     No,
-    /// Executed, with this result.
+    /// The command was executed, with this result.
     Done(Done),
-    /// Executed, but the result was too large to keep.
+    /// The command was executed, but its result was too large to store.
     Forgotten,
 }
 
-/// Encodes the record of a batch; `done` are its results so far.
+/// Encodes the deduplication record for a batch of client commands. `done` holds the results of the commands executed so far.
 pub fn encode(batch: &Batch, done: &[Done]) -> Bytes {
     let mut out = BytesMut::with_capacity(HEADER_BYTES + done.len() * 16);
     out.put_u8(RECORD_FORMAT_VERSION);
@@ -93,12 +94,12 @@ impl DedupRecord {
         stored.is_empty().then_some(DedupRecord { first, done })
     }
 
-    /// The sequence number of the first item in a stored record.
+    /// Returns the sequence number of the first command in an encoded deduplication record.
     pub(crate) fn first_sequence_number(stored: &[u8]) -> Option<u64> {
         stored.get(1..)?.first_chunk().copied().map(u64::from_le_bytes)
     }
 
-    /// Looks up the result of the item with this sequence number.
+    /// Looks up the stored result of the command or MULTI block with this sequence number.
     pub(crate) fn lookup_result(&self, number: u64) -> RecordedOutcome {
         let at = number.checked_sub(self.first);
         match at.and_then(|at| self.done.get(usize::try_from(at).ok()?)) {
@@ -110,18 +111,18 @@ impl DedupRecord {
         }
     }
 
-    /// A sort key for the records of one connection: the later record has the greater value.
+    /// Returns a sort key for the deduplication records of one connection. A newer record has a greater key.
     pub(crate) fn recency_key(&self) -> (u64, usize) {
         (self.first, self.done.len())
     }
 
-    /// Whether the record covers the item with this sequence number.
+    /// Whether this record lists the command or MULTI block with this sequence number as executed.
     pub(crate) fn covers_sequence_number(&self, number: u64) -> bool {
         number.checked_sub(self.first).is_some_and(|at| at < self.done.len() as u64)
     }
 
-    /// Whether this record belongs to a later batch than the batch that starts at sequence number `first`. If so, the earlier batch has
-    /// already received its reply.
+    /// Whether the connection has moved on from the batch of commands that starts at sequence number `first`. If so, that batch has already
+    /// been answered.
     pub(crate) fn is_newer_than_batch(&self, first: u64) -> bool {
         self.first > first
     }

@@ -17,8 +17,8 @@ use super::spans::{GLOBAL_CHANGE_FEEDS_RANGE, METADATA_RANGE, metadata_span};
 pub struct LocalDescriptor {
     /// The encoded keys that the range owns. The start never changes.
     pub span: Range<Bytes>,
-    /// The descriptor's version: the number of the range's last split or merge plan. If the key spans of two descriptors overlap, the newer
-    /// descriptor has the higher generation.
+    /// The descriptor's version: the sequence number of the range's last planned split or merge. If the key spans of two descriptors
+    /// overlap, the newer descriptor has the higher generation.
     pub generation: u64,
     /// The current step of a split or merge; none if neither is in progress.
     pub phase: Option<SplitMergePhase>,
@@ -33,7 +33,8 @@ pub enum SplitMergePhase {
     /// The split has handed keys over to the child range. This range is now deleting those keys from its own expiry index.
     #[prost(message, tag = "9")]
     Divided(SplitChildState),
-    /// The cluster's first split has created the metadata range. This range is moving its change feeds to range-local keys.
+    /// The cluster has been split for the first time, which has created the metadata range. This range is now moving its KV.WATCH change
+    /// feeds from global keys to keys that contain its range id.
     #[prost(message, tag = "10")]
     Sharded(()),
     /// The range has stopped serving, so that its left neighbour can absorb it.
@@ -48,19 +49,19 @@ pub enum SplitMergePhase {
 /// The initial state of the child of a split.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct SplitChildState {
-    /// The child's range id.
+    /// The id of the new range that the split creates.
     #[prost(uint64, tag = "1")]
     pub child: u64,
     /// The end of the child's span.
     #[prost(bytes = "bytes", tag = "2")]
     pub end: Bytes,
-    /// The child's key count in each database.
+    /// The number of keys that the new range has in each database.
     #[prost(uint64, repeated, tag = "3")]
     pub keys: Vec<u64>,
-    /// The child's size in each database.
+    /// The number of bytes that the new range has in each database.
     #[prost(uint64, repeated, tag = "4")]
     pub bytes: Vec<u64>,
-    /// The child's encoded counts of keys with an expiry; none if the parent has not counted them.
+    /// The encoded counts of the new range's keys that have an expiry. `None` if the range being split has not counted them.
     #[prost(bytes = "bytes", optional, tag = "5")]
     pub expiring: Option<Bytes>,
 }
@@ -68,7 +69,7 @@ pub struct SplitChildState {
 /// The state of a range that has stopped serving for a merge.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct FrozenForMerge {
-    /// The number of the merge plan.
+    /// The sequence number of the planned merge for which the range has stopped serving.
     #[prost(uint64, tag = "1")]
     pub plan: u64,
     /// The log entry that froze the range; `None` until all replicas have that entry in their logs. Once this is set, only the left
@@ -83,10 +84,10 @@ pub struct FrozenForMerge {
 /// The committed log entry at which a range stopped serving for a merge.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct FreezePoint {
-    /// The entry's index.
+    /// The index of the log entry that froze the range for the merge.
     #[prost(uint64, tag = "1")]
     pub index: u64,
-    /// The entry's term.
+    /// The Raft term of the log entry that froze the range for the merge.
     #[prost(uint64, tag = "2")]
     pub term: u64,
 }
@@ -158,7 +159,7 @@ impl LocalDescriptor {
         WriteOp::Put { key: local::span_key(range), value: self.encode() }
     }
 
-    /// The descriptor that an operation stores, if any.
+    /// If `op` writes a range descriptor to the engine, returns the decoded descriptor.
     #[inline]
     pub fn from_write_op(op: &WriteOp) -> Option<LocalDescriptor> {
         match op {
@@ -167,8 +168,8 @@ impl LocalDescriptor {
         }
     }
 
-    /// The other range of a split or merge in progress. This range temporarily owns the other range's expiry index, deduplication records
-    /// and change feeds.
+    /// During a split or merge, returns the id of the other range involved. For that time, this range also owns the expiry index,
+    /// deduplication records and change feeds stored under that id.
     pub fn split_merge_partner(&self) -> Option<RangeId> {
         if let Some(SplitMergePhase::Dividing(child)) = self.phase {
             Some(RangeId(child))
@@ -177,8 +178,8 @@ impl LocalDescriptor {
         }
     }
 
-    /// Returns the range id under which this range's inherited records are stored until it has moved them under its own id. A range
-    /// inherits records in a merge, and in the cluster's first split.
+    /// After a merge or the cluster's first split, some of this range's internal records are still stored under another range id. Returns
+    /// that id, or `None` once the range has moved them under its own.
     pub fn inherited_records_source(&self) -> Option<RangeId> {
         match self.phase {
             Some(SplitMergePhase::Absorbed(AbsorbedRange { range, .. })) => Some(RangeId(range)),

@@ -16,8 +16,8 @@ pub const SYSTEM_RANGE: RangeId = RangeId(0);
 /// only user data range.
 pub const METADATA_RANGE: RangeId = RangeId(2);
 
-/// A cluster that was never split stores its change feeds under global keys, which contain no range id. This placeholder stands for those
-/// keys where a range id is required.
+/// A placeholder range id for the KV.WATCH change feeds of a cluster that was never split. Such a cluster stores its feeds under keys that
+/// contain no range id.
 pub const GLOBAL_CHANGE_FEEDS_RANGE: RangeId = SYSTEM_RANGE;
 
 /// The span of the metadata range.

@@ -24,7 +24,7 @@ pub fn id_of(key: &[u8]) -> Option<Id> {
     })
 }
 
-/// Decodes a record; none if it is invalid.
+/// Decodes a stored transaction record. Returns `None` if the record or any of its changes is invalid.
 pub(crate) fn decode(stored: Bytes) -> Option<Record> {
     Record::decode(stored).ok().filter(|record| record.part.changes.iter().all(|change| change.to_change().is_some()))
 }
@@ -34,7 +34,8 @@ pub fn is_prepared(stored: &[u8]) -> bool {
     Record::decode(stored).is_ok_and(|record| !record.is_committed)
 }
 
-/// The operation that adds a committed transaction to the range's [atomicity checksum](dstore_transaction::balance_of).
+/// Returns the operation that adds a committed transaction to the range's [atomicity checksum](dstore_transaction::balance_of). The
+/// checksums of all ranges sum to zero unless a transaction was written in only some of its ranges.
 pub(crate) fn atomicity_checksum_op(
     range: RangeId,
     id: Id,

@@ -19,7 +19,8 @@ use crate::job::{JobOutput, Token};
 /// The progress of sending key access statistics to the replicas that lack them.
 #[derive(Debug, Default)]
 pub(super) struct AccessStatsSync {
-    /// The replicas that are up to date or are being updated. `None` until `start_next_scan` first lists the replicas.
+    /// The replicas that already have the leader's key access statistics, or are receiving them now. `None` until `start_next_scan` first
+    /// lists the replicas.
     informed: Option<BTreeSet<NodeId>>,
     /// The replicas that are receiving the statistics. The scan of the statistics resumes at the key `next`.
     listeners: Vec<NodeId>,
@@ -28,13 +29,14 @@ pub(super) struct AccessStatsSync {
 }
 
 impl AccessStatsSync {
-    /// Marks a disconnected node as lacking the statistics, since it may be restarting.
+    /// Notes that a disconnected node needs the key access statistics again, because it may be restarting and would then lose them.
     pub(super) fn peer_lost(&mut self, peer: NodeId) {
         self.informed.iter_mut().for_each(|informed| _ = informed.remove(&peer));
         self.listeners.retain(|listener| *listener != peer);
     }
 
-    /// Starts a job that reads the statistics of the next keys, if a replica needs them. Call it at each expiry sweep, which limits its rate.
+    /// Starts a background job that reads the access statistics of the next group of keys, if a replica needs them. Call this once per
+    /// expiry sweep, so that the statistics are sent at a limited rate.
     pub(super) fn start_next_scan(&mut self, context: &mut Context<'_, impl Engine>) {
         let uses = context.executor.settings().state.uses.as_ref().filter(|_| context.replica.id() != METADATA_RANGE);
         let Some(uses) = uses.filter(|_| self.running.is_none()).cloned() else { return };
@@ -65,7 +67,8 @@ impl AccessStatsSync {
         });
     }
 
-    /// Sends the statistics that the job with this token has read.
+    /// Sends the key access statistics that a background job has read to the replicas that lack them. Does nothing unless `token`
+    /// identifies the current job.
     pub(super) fn send(
         &mut self,
         token: Token,

@@ -60,7 +60,7 @@ pub enum IndexVerdict {
     Skipped(&'static str),
     /// The indexes agree with their documents.
     Agree,
-    /// The indexes with these names differ from their documents. Their wrong parts are rebuilt.
+    /// The search indexes with these names differ from their documents. The leader rebuilds the parts that differ.
     Differ(BTreeSet<Bytes>),
 }
 
@@ -122,7 +122,7 @@ impl ConsistencyCheckStatus {
         }
     }
 
-    /// Ends the check if its missing replicas will not answer.
+    /// Ends the consistency check if it has timed out, or if the leader has lost contact with every replica that still owes a checksum.
     pub(crate) fn end_if_overdue(&mut self, now: Time, replica: &mut Replica<impl Engine>) {
         let status = replica.raft().status();
         let silent = |node: &u64| {
@@ -175,7 +175,8 @@ impl ConsistencyCheckStatus {
         before
     }
 
-    /// Describes the result for people.
+    /// Returns a human-readable summary of the consistency check: each node's checksum, the nodes that did not answer, and the result for
+    /// the search indexes.
     pub fn describe(&self, range: RangeId) -> String {
         let sums: Vec<String> = self.sums.iter().map(|(node, sum)| format!("node {node:016x} has {sum}")).collect();
         let missing: Vec<String> = self.missing.iter().map(|node| format!("node {node:016x} did not answer")).collect();

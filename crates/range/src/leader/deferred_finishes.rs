@@ -48,11 +48,11 @@ impl DeferredCommitAcks {
 /// Returns the keys through which a transaction continues a chain of wakeups. These are the keys that it pushes to and that further clients
 /// are blocked on in this range. The list is empty unless the transaction has itself served a blocked client, such as a BLMOVE.
 pub(super) fn chained_wakeup_keys(part: &Part, concurrency: &ConcurrencyManager) -> Vec<Bytes> {
-    // A transaction that runs requests forwarded by this range has already served this range's blocked clients.
+    // If this range forwarded requests to the transaction, then the transaction has already served the clients blocked here.
     if !part.has_woken || !part.forwarded_requests.is_empty() || concurrency.blocked_clients().is_empty() {
         return Vec::new();
     }
     let filled = part.changes.iter().filter(|change| change.record.is_some()).map(|change| &change.key);
-    // Skip keys with a client that is already woken: that client may be waiting for this transaction.
+    // Skip a key if one of its blocked clients is already woken, because that client may be waiting for this transaction.
     filled.filter(|key| concurrency.would_wake(key) && !part.served.contains(key)).cloned().collect()
 }

@@ -38,27 +38,29 @@ use crate::scheduler::{Task, WaitReason};
 /// starts a new entry. This keeps a burst of writes from becoming one huge disk write.
 pub(super) const BATCHED_LOG_ENTRY_BYTES_MAX: usize = 1 << 20;
 
-/// The outcome of the leader's attempt to execute a batch.
+/// The outcome of the leader's attempt to execute a batch of commands from one client.
 enum BatchOutcome {
-    /// At least the first item has run. Holds the position of the batch's first log entry, if that is already proposed, and the results.
+    /// At least the first command has run, and the second field holds the results. If some of the writes are already proposed to Raft, the
+    /// first field is the position of their first log entry.
     Done(Option<Position>, Vec<Done>),
     /// The batch is rejected for this reason.
     Refused(Refused),
     /// Nothing has run: this node's transaction coordinator should commit the batch together with other cross-range
     /// requests.
     ToCoordinator,
-    /// Nothing has run: the gateway should resend the batch to the range in the hint, whose leader serializes the
-    /// requests for a contended key.
+    /// No command has run, because another range's leader orders all requests for one of the keys, which is contended. The client's node
+    /// should resend the commands to that range, which the hint names.
     Redirect(Hint),
-    /// Nothing has run: the first item must wait.
+    /// No command has run, because the first one must wait for the given reason.
     MustWait(WaitReason),
-    /// Nothing has run: the first item is a blocking command that found no data. Holds the reply to send on timeout.
+    /// The first command is a blocking command, such as BLPOP, that found no data, so no command has finished. Holds the reply to send on
+    /// timeout.
     BlockedOnKeys(Reply),
 }
 
 impl Leader {
-    /// Executes a batch, or suspends it until it can run. Returns the batch to the caller if its first item is a read
-    /// that needs a background thread.
+    /// Executes a batch of a client's commands, or suspends the batch until it can run. If the first command is a read that needs a
+    /// background thread, returns the task for the caller to handle.
     pub(crate) fn execute(
         &mut self,
         mut task: Task,
@@ -69,9 +71,9 @@ impl Leader {
             Ok(Some(record))
                 if record.is_newer_than_batch(task.batch().first) && !planted!(context.replica, AcceptStale) =>
             {
-                // The connection has already run a later batch. Only a read-only batch gets here, if its gateway gave up on it during
-                // leadership confirmation. A gateway gives up on a write batch only by dropping the connection, so a late duplicate of a
-                // write fails the `GatewayEpoch` check.
+                // Later commands of this connection have already run. This happens only to reads that the client's node gave up on during
+                // the leadership check. A node gives up on writes only by dropping the connection, so a late write has already failed the
+                // `GatewayEpoch` check.
                 mark!(BatchOvertaken);
                 BatchOutcome::Refused(Refused::Stale)
             }
@@ -89,8 +91,8 @@ impl Leader {
                 context.executor.begin_batch(task.batch(), context.replica);
                 let record = record?;
                 let outcome = self.run_batch(&task, record.as_ref(), context)?;
-                // On a retry, report no commands called by scripts. The deduplication record does not store them, so the list would be
-                // incomplete.
+                // For a retried request, omit the list of commands that scripts called. It would be incomplete, as the deduplication record
+                // lacks them.
                 let is_new = || record.is_none_or(|record| !record.covers_sequence_number(task.batch().first));
                 task.script_calls = context.executor.take_script_calls().filter(|_| is_new());
                 outcome
@@ -115,7 +117,8 @@ impl Leader {
         Ok(None)
     }
 
-    /// Suspends a batch on the write path. Starts a prefetch or queues a background write, if `reason` calls for one.
+    /// Suspends a client's batch of commands until the wait that `reason` names is over. Also starts the disk read or queues the background
+    /// write that the commands wait for, if any.
     pub(crate) fn park(&mut self, task: Task, reason: WaitReason, context: &mut Context<'_, impl Engine>) {
         let resume = self.gateways.resume_state_for(&task);
         match reason {
@@ -149,8 +152,8 @@ impl Leader {
             || self.concurrency.blocked_clients().has_forwarded()
     }
 
-    /// Decides whether to hand a batch on contended keys to the transaction coordinator that serializes the requests for those keys. That
-    /// coordinator may be on this node or on another. Returns `None` if this range should execute the batch itself.
+    /// Decides whether a client's commands must go to a transaction coordinator, on this node or another, because that coordinator orders
+    /// all requests for one of their keys. Returns `None` if this range should execute the commands itself.
     fn reroute_contended(
         &self,
         task: &Task,
@@ -176,7 +179,8 @@ impl Leader {
         Some(if home == context.replica.id() { BatchOutcome::ToCoordinator } else { BatchOutcome::Redirect(hint) })
     }
 
-    /// Runs the items of a batch, as many as the budget of one event loop iteration allows.
+    /// Runs a batch of a client's commands in order. Stops early if a command must wait, or if the batch has used up its share of this
+    /// event loop iteration.
     fn run_batch(
         &mut self,
         task: &Task,
@@ -200,7 +204,7 @@ impl Leader {
                     return Ok(BatchOutcome::Refused(Refused::Forgotten));
                 }
                 RecordedOutcome::No => match self.run_item(&item.work, &mut run, context)? {
-                    // If a script needs an answer from the gateway, return only its question, which must stay out of the deduplication
+                    // The script needs an answer from the client's node. Return only its question, and keep that out of the deduplication
                     // record.
                     Attempt::Done(question @ Done::Question(_), _) if at == 0 => {
                         return Ok(BatchOutcome::Done(None, vec![question]));
@@ -235,7 +239,7 @@ impl Leader {
                 },
             }
             bytes += run.done.last().map_or(0, Done::bytes);
-            // Continue if the next item ran in an earlier attempt: if resent, it could reach a range that cannot deduplicate it.
+            // Never stop before a command that already ran: it would be resent, perhaps to a range that cannot detect the duplicate.
             if context.executor.must_end_batch(bytes)
                 && !record.is_some_and(|record| record.covers_sequence_number(first + at as u64 + 1))
             {
@@ -272,7 +276,7 @@ impl Leader {
         loop {
             if is_full {
                 run.write_dedup_record(context.now, &mut self.proposals, context.replica);
-                // Remember the batch's first entry, which may commit even if the rest is lost.
+                // Remember the request's first log entry: it may commit even if later ones are lost.
                 let sealed = self.proposals.propose_open_entry(context.replica);
                 run.begun = run.begun.or(sealed.filter(|_| !run.done.is_empty()));
             }
@@ -283,8 +287,8 @@ impl Leader {
         }
     }
 
-    /// Runs one item of `task` in log order, or returns why it cannot run now. The commands of a MULTI block run atomically: at one
-    /// timestamp, in one log entry, over one state.
+    /// Runs one command, WATCH or MULTI block after all earlier writes, or returns why it cannot run now. A MULTI block is atomic: its
+    /// commands share one timestamp, one view of the data and one log entry.
     pub(crate) fn try_run_work(
         &mut self,
         work: &Work,
@@ -384,7 +388,7 @@ impl Leader {
 struct BatchProgress<'a> {
     task: &'a Task,
     done: Vec<Done>,
-    /// The position of the batch's first log entry, once that is proposed.
+    /// The position of the first log entry that holds writes of these commands. `None` until that entry is proposed to Raft.
     begun: Option<Position>,
     /// Whether the batch has changed data since its deduplication record was last written.
     needs_dedup_record: bool,
@@ -421,8 +425,8 @@ fn has_flushed_database(work: &Work, done: &Done) -> bool {
     succeeded && work.commands().iter().any(flushes)
 }
 
-/// Reads the deduplication record of the batch's connection. While records are still being moved in from another range,
-/// as after a merge, returns the newer of the two ranges' records.
+/// Reads the client connection's deduplication record, which tells whether the task's commands have already run. Shortly after a merge, the
+/// record may still be stored under the absorbed range's id. This function then reads both places and returns the newer record.
 fn read_dedup_record(
     task: &Task,
     proposals: &Proposals,

@@ -46,15 +46,15 @@ pub(super) fn renew_feeds(
         let feed = known.map_or(Feed { id, from, asked_ms: 0 }, |known| Feed { from: from.min(known.from), ..known });
         put_feed(now, prefix, feed, proposals, replica);
         if known.is_none_or(|known| from < known.from) {
-            // Invalidate earlier reads of the prefix: they may have reported the feed as missing (GONE).
+            // Invalidate earlier reads of this prefix, which may have found no change feed (GONE).
             concurrency.invalidate_span(proposals.next_command_timestamp(now, replica), prefix_span(prefix));
         }
     }
     proposals.reload_feeds(replica)
 }
 
-/// Answers with a version that is at least as high as that of every acknowledged change in the feed for `prefix`. Also renews the feed if
-/// its last renewal is more than `FEED_RENEWAL_MS` ago.
+/// Tells a reader where the change feed for `prefix` ends: no acknowledged change has a higher version than the one returned. Also keeps
+/// the feed from expiring, by renewing it at most once every `FEED_RENEWAL_MS`.
 pub(super) fn last_feed_version(
     now: Now,
     prefix: &Bytes,
@@ -71,8 +71,8 @@ pub(super) fn last_feed_version(
     Ok(if replica.has_valid_lease(now, proposals.term()) { Response::Now(end) } else { Response::AfterCommit(end) })
 }
 
-/// Blocks the reader of a change feed until the next change arrives. If the feed no longer exists, or already has changes after the
-/// reader's cursor, the leader answers with a conflict instead.
+/// Makes a `KV.WATCH` reader wait for the next change to the keys with its prefix. Responds with a conflict if waiting would be wrong,
+/// because the prefix has no change feed any more, or already has changes after the reader's cursor.
 pub(super) fn wait_for_feed(
     subject: Subject,
     FeedWait { prefix, cursor }: &FeedWait,

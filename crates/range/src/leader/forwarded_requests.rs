@@ -34,18 +34,19 @@ use crate::output::Output;
 use crate::replica::Replica;
 use crate::scheduler::{Scheduler, Task, WaitReason};
 
-/// The permission to commit a forwarded request expires after this time or the request timeout, whichever is longer. A
-/// blocked request renews it.
+/// How long a transaction coordinator may take to commit a request that the leader has forwarded to it. The request timeout applies instead
+/// if it is longer. A blocking command renews this permission (its ticket) for as long as it waits for data.
 const COMMIT_TICKET_TTL: Duration = Duration::from_secs(3);
 
 /// The commit permissions (tickets) of the requests that this leader has forwarded to its node's coordinator.
 #[derive(Debug, Default)]
 pub(crate) struct ForwardedRequests {
     term: Term,
-    /// The valid commit permission of each connection, and when it was issued or renewed.
+    /// For each client connection, the ticket that permits the transaction coordinator to commit the connection's forwarded request, and
+    /// the time at which the ticket was issued or renewed.
     tickets: BTreeMap<Origin, (Token, Time)>,
-    /// Identifies the locks of this node's latest cross-range batch. While this is set, requests for the locked keys join the next batch
-    /// instead of waiting for the locks.
+    /// The lock owner of the latest cross-range transaction in which this node's coordinator runs forwarded requests. New requests for its
+    /// locked keys do not wait for the locks: they join the coordinator's next such transaction.
     joinable_batch: Option<LockOwner>,
     expires_at: Time,
 }
@@ -71,8 +72,8 @@ impl ForwardedRequests {
         }
     }
 
-    /// Expires the commit permissions of requests that no gateway waits for any more. Most were never used: the request
-    /// only read, or was rerouted.
+    /// Drops old tickets (permissions to commit a forwarded request), because the client's node no longer waits for those requests. Most
+    /// such tickets were never used, since the request wrote nothing or was rerouted.
     pub(super) fn expire_tickets(&mut self, now: Time, timeout: Duration) {
         let timeout = timeout.max(COMMIT_TICKET_TTL);
         if !self.tickets.is_empty() && now >= self.expires_at {
@@ -99,7 +100,8 @@ impl ForwardedRequests {
             .then(|| refusal(Some(RefusalReason::Observed(())), awaited))
     }
 
-    /// Whether a request should join this range's next cross-range batch, instead of running here or waiting for locks.
+    /// Whether the leader should forward a request to the transaction coordinator, which runs it together with other requests for the same
+    /// keys. Otherwise the request runs in this range, or waits here for locks.
     pub(super) fn should_join_batch(
         &self,
         request: &Request,
@@ -117,8 +119,8 @@ impl ForwardedRequests {
                 })
     }
 
-    /// Forwards the leading items of a batch to this node's transaction coordinator, as many as can join a cross-range transaction. The
-    /// client's node (the gateway) resends the remaining items.
+    /// Forwards a client's commands to this node's transaction coordinator, stopping before the first one that cannot share a cross-range
+    /// transaction. The client's node resends the remaining commands.
     pub(super) fn forward_to_coordinator(&mut self, now: Now, task: Task, scheduler: &mut Scheduler) {
         let items = &task.batch().items;
         let count = if task.batch().blocking_pop().is_some() { 1 } else { joining(items).count() };
@@ -148,7 +150,8 @@ impl ForwardedRequests {
         self.tickets.get(&origin).is_some_and(|(token, _)| self.ticket(*token) == ticket)
     }
 
-    /// Revokes a connection's commit permission, so that its forwarded request can no longer be prepared.
+    /// Revokes the ticket of the request that was forwarded for connection `origin`. This range then refuses to prepare any transaction
+    /// that contains the request.
     #[inline]
     pub(crate) fn revoke_ticket(&mut self, origin: Origin) {
         if !self.tickets.is_empty() {
@@ -156,25 +159,28 @@ impl ForwardedRequests {
         }
     }
 
-    /// Renews the commit permission of a forwarded request that is blocked on data. False if the permission has ended.
+    /// Renews the ticket (the permission to commit) of a forwarded blocking command that still waits for data. Returns false if the ticket
+    /// is no longer valid.
     pub(crate) fn renew_ticket(&mut self, now: Time, Member { request, ticket }: &Member) -> bool {
         let is_valid = ticket.is_some_and(|ticket| self.is_ticket_valid(request.origin, ticket));
         self.tickets.get_mut(&request.origin).filter(|_| is_valid).map(|(_, at)| *at = now).is_some()
     }
 
-    /// Revokes the commit permissions of another node's forwarded requests. If that node is alive, it resends the requests.
+    /// Revokes the tickets of all forwarded requests from clients of `node`, so that no transaction can prepare those requests. If `node`
+    /// is alive, it resends them.
     pub(super) fn revoke_node_tickets(&mut self, node: NodeId) {
         self.tickets.retain(|origin, _| origin.node != node);
     }
 
-    /// Takes back a forwarded request that has not run, and revokes its commit permission. True if the permission was still valid, so that
-    /// the request may run here.
+    /// Takes back a request that the transaction coordinator has not run, and revokes the coordinator's permission to commit it. Returns
+    /// true if that permission was still valid, in which case this range may run the request itself.
     pub(crate) fn reclaim_request(&mut self, Member { request, ticket }: &Member) -> bool {
         let is_valid = ticket.is_some_and(|ticket| self.is_ticket_valid(request.origin, ticket));
         is_valid && self.tickets.remove(&request.origin).is_some()
     }
 
-    /// The invalid commit permissions among a Prepare's forwarded requests, or None if all are valid.
+    /// Checks the tickets (permissions to commit) of the forwarded requests in a transaction. Returns the tickets that are no longer valid,
+    /// or `None` if all are valid.
     fn invalid_tickets(&self, part: &Part) -> Option<Tickets> {
         let invalid = part
             .forwarded_requests
@@ -186,13 +192,14 @@ impl ForwardedRequests {
 }
 
 impl Leader {
-    /// Notes that a connection is closed, so that no deduplication record is stored for its prepared request.
+    /// Keeps prepared transactions from storing a deduplication record for the closed connection `origin`, because nothing would ever
+    /// delete that record.
     pub(crate) fn drop_forwarded_dedup_records(&mut self, origin: Origin) {
         self.participant.drop_forwarded_dedup_records(origin);
     }
 
-    /// The blocked clients that a cross-range batch must serve when it pushes to a key. `forwarded` looks up a client
-    /// that waits at this node's coordinator.
+    /// Returns the clients that are blocked on `data_key`, so that a cross-range transaction that pushes to the key can serve them too.
+    /// `forwarded` looks up a client that waits at this node's transaction coordinator.
     pub(crate) fn clients_blocked_on(
         &self,
         data_key: &[u8],
@@ -219,8 +226,9 @@ impl Leader {
         !self.concurrency.blocked_clients().is_empty()
     }
 
-    /// Removes the clients that a cross-range batch has served from the queues of blocked clients, and issues the tickets that let the
-    /// batch commit their pops. If any of these clients is no longer blocked, changes nothing and returns false.
+    /// Hands the blocked clients in `woken` over to the cross-range transaction that has served them. Each client leaves its wait queues,
+    /// and the transaction gets permission to commit that client's pop. If any of the clients is no longer blocked, changes nothing and
+    /// returns false.
     pub(crate) fn forward_woken_clients(&mut self, now: Now, woken: &[Waiter], scheduler: &mut Scheduler) -> bool {
         let own = || woken.iter().filter(|woken| woken.transaction.is_none()).map(|woken| &woken.member);
         let tickets = || own().filter_map(|member| Some((member.request.origin, member.ticket?)));
@@ -240,8 +248,9 @@ impl Leader {
     }
 }
 
-/// Looks for a key of a write batch on which a forwarded cross-range command is blocked. Returns the key and the range that forwarded the
-/// command. If the write is sent to that range, one transaction can both run the write and serve the blocked command.
+/// Checks whether a client's writes use a key that a blocked cross-range command, such as BLMOVE, waits for at a transaction coordinator.
+/// Returns that key and the range that forwarded the blocked command. Sending the writes to that range lets one transaction both run them
+/// and serve the blocked command.
 pub(super) fn find_forwarded_blocked_key(
     batch: &Batch,
     own: RangeId,
@@ -251,7 +260,7 @@ pub(super) fn find_forwarded_blocked_key(
     if !concurrency.blocked_clients().has_forwarded() || !batch.writes() || !batch.may_join() {
         return None;
     }
-    // The first client blocked on this key may run BLMOVE. Then also look for forwarded requests blocked on the destination list.
+    // If the first client blocked on this key runs BLMOVE, its push could wake a forwarded request, so check its destination list too.
     let home_behind = |data_key: &[u8]| {
         let first = scheduler
             .parked_tasks(WaitReason::Key)
@@ -270,16 +279,16 @@ pub(super) fn find_forwarded_blocked_key(
     })
 }
 
-/// Whether the batch's first item runs a script and declares only keys of this range. The caller already knows that the item needs keys of
-/// other ranges.
+/// Whether the first command or MULTI block in `batch` runs a script and declares only keys of this range. Call this after the command has
+/// turned out to need keys of other ranges.
 pub(super) fn owns_declared_script_keys(batch: &Batch, proposals: &Proposals) -> bool {
     let (work, ownership) = (&batch.items[0].work, proposals.expect_ownership().span());
     let is_own = |key: &[u8]| ownership.start[..] <= *key && *key < ownership.end[..];
     work.runs_script() && work.commands().iter().all(|command| command.data_keys().all(|key| is_own(&key)))
 }
 
-/// Returns the keys that a cross-range batch would use out of turn, ahead of a client that is blocked on them. `part` comes from the
-/// batch's Prepare, and `node` is the batch's coordinator.
+/// Returns the keys on which a cross-range transaction would jump the queue of blocked clients. `part` holds the transaction's reads and
+/// changes in this range, and `node` is its coordinator.
 fn keys_overtaking_waiters(node: NodeId, part: &Part, concurrency: &ConcurrencyManager) -> Vec<Bytes> {
     let is_of_node =
         |token| concurrency.blocked_clients().remote_wait(token).is_some_and(|(subject, ..)| subject.id.node == node);

@@ -30,7 +30,8 @@ const DEDUP_DELETES_PER_SECOND: usize = 1000;
 /// old deduplication records.
 #[derive(Debug, Default)]
 pub(crate) struct GatewayTable {
-    /// The latest epoch of each gateway that was heard in the current term.
+    /// The latest `GatewayEpoch` of each node that has sent client commands to this leader. The epoch grows when the node restarts or
+    /// reconnects.
     lives: BTreeMap<NodeId, GatewayEpoch>,
     /// The gateways that have restarted. Their earlier processes may have left deduplication records.
     restarted: BTreeMap<NodeId, Incarnation>,
@@ -39,14 +40,14 @@ pub(crate) struct GatewayTable {
 }
 
 impl GatewayTable {
-    /// Returns the state that a suspended write batch needs in order to resume. For a batch from another node, the state holds that node's
-    /// `GatewayEpoch`, so that the leader can detect a restart or reconnect during the wait.
+    /// Returns the state to save with a client's writes when they are suspended. For a client of another node, the state holds that node's
+    /// `GatewayEpoch`, so that the leader can later tell whether the node has restarted or reconnected meanwhile.
     pub(super) fn resume_state_for(&self, task: &Task) -> ResumeAction {
         ResumeAction::Write(self.lives.get(&task.origin().node).copied().filter(|_| !task.is_local()))
     }
 
-    /// Records a gateway's incarnation and connection epoch. Returns false if later ones are known, which means that the request is stale.
-    /// `accepts_stale` skips that check.
+    /// Records the `GatewayEpoch` that came with a request from `node`. Returns false if the request is stale, because the node has
+    /// restarted or reconnected since sending it. `accepts_stale` skips that check.
     pub(super) fn record_epoch(&mut self, node: NodeId, life: GatewayEpoch, accepts_stale: bool) -> bool {
         let known = self.lives.get(&node).copied();
         if known == Some(life) {

@@ -17,16 +17,18 @@ use crate::output::Output;
 /// The progress of comparing a range's search indexes with their documents.
 #[derive(Default)]
 pub(super) struct IndexChecker {
-    /// The snapshot that all steps read. None before the first step.
+    /// The snapshot in which the search indexes are compared with their documents. `None` until the comparison starts.
     data: Option<Arc<dyn Reader + Send + Sync>>,
     job: Option<Token>,
-    /// The state of the comparison between two steps. None while a job has it.
+    /// The progress of comparing the search indexes with their documents. A background job takes this value while it runs, and leaves
+    /// `None` here.
     check: Option<IndexCheck>,
     found: Vec<Disagreement>,
 }
 
 impl IndexChecker {
-    /// Stores the result of a step. Ignores a job of an earlier check.
+    /// Stores the progress of a background job that checked the search indexes, and any mismatch that the job found. Ignores a job that
+    /// belongs to an earlier consistency check.
     pub(super) fn store_step_result(&mut self, token: Token, (check, found): (IndexCheck, Option<Disagreement>)) {
         if self.job.take_if(|job| *job == token).is_some() {
             self.check = Some(check);

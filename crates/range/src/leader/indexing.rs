@@ -21,7 +21,8 @@ use crate::job::{JobOutput, JobPurpose, RangeJob, Token};
 use crate::output::Output;
 use crate::replica::Replica;
 
-/// One indexing job has an I/O budget of this many times `portion_bytes_max`. The job then takes about a tenth of a second.
+/// Limits the I/O of one search indexing job to this multiple of the `portion_bytes_max` setting, so that a job takes about a tenth of a
+/// second.
 const READ_LIMITS_PER_INDEXING_JOB: u64 = 4;
 /// An idle indexer is polled again after this time, or with the next expiry sweep.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -38,10 +39,11 @@ const CATALOG_RELOAD_INTERVAL: Duration = Duration::from_secs(30);
 #[derive(Debug, Default)]
 pub(super) struct IndexScheduler {
     job: Option<Token>,
-    /// The last log entry with writes of the indexer. The next step waits until it is applied.
+    /// The last log entry that holds search index updates. Indexing continues only once that entry is applied.
     logged: LogIndex,
     polls_at: Time,
-    /// The executor's count of metadata changes when the index definitions were last read, and the time at which to reread them.
+    /// Determines when to reload the search index definitions. Holds the number of cluster metadata changes seen at the last load, and the
+    /// time of the next periodic reload.
     catalog: Option<(u64, Time)>,
     /// True from a reload of the index definitions until the next attempt to index. No further reload starts meanwhile, so that frequent
     /// metadata changes cannot starve indexing.

@@ -109,8 +109,8 @@ fn grant_lock(
     concurrency: &mut ConcurrencyManager,
     replica: &Replica<impl Engine>,
 ) -> Grant {
-    // An in-doubt metadata change would block all later ones. So make its coordinator wait for a new log entry, whose commit proves that
-    // this range has a quorum.
+    // A metadata change that gets stuck blocks all later ones. So first prove that this range has a quorum, by making the coordinator wait
+    // until a new log entry commits.
     let new_entry = locks.writes.covers(&KeySet::everything()).then(|| {
         proposals.log_timestamp(now, replica);
         proposals.next_command_timestamp(now, replica)
@@ -139,8 +139,9 @@ pub(super) fn renew_lock(
     }
 }
 
-/// Adds a client whose blocking command runs at a transaction coordinator to the wait queues of its keys in this range. Answers with a
-/// conflict if the command's reads are outdated. An unchecked wait is queued even then, and is woken if one of its keys may already exist.
+/// Queues a client on the keys that it waits for in this range, when its blocking command runs at a transaction coordinator. Responds with
+/// a conflict if the data that the command read has changed. With `wait.is_unchecked`, the leader queues the client anyway, and wakes it if
+/// one of the keys may already exist.
 pub(super) fn register_blocked_client(
     subject: Subject,
     wait: Wait,
@@ -172,7 +173,7 @@ pub(super) fn register_blocked_client(
     let remote = RemoteWait { keys: wait.keys.clone(), kind, claim_interval, home: wait.home.map(RangeId) };
     concurrency.block_remote(context.now.mono, (arrived, token), subject, remote);
     for key in wait.keys.iter().filter(|_| is_unchecked) {
-        // Signal keys that may exist. A prepared write to the key wakes the client when it commits.
+        // Wake the client if the key may exist. A prepared write to the key wakes it later, on commit.
         if !matches!(proposals.view(IoMode::NonBlocking, context.replica).get(key), Ok(None)) {
             concurrency.blocked_clients_mut().signal_key_ready(key);
         }

@@ -55,17 +55,18 @@ const LOCK_ALL_KEYS_AFTER_ATTEMPTS: u32 = 2;
 /// finishes, or if it keeps conflicting with other locks.
 const BACKGROUND_WRITE_ATTEMPTS_MAX: u32 = 8;
 
-/// A partly logged large value is garbage collected if no further chunk or commit follows within this many request timeouts.
+/// How long the leader keeps a partly logged large value, as a multiple of the request timeout. The value is garbage collected if neither
+/// its next chunk nor its commit follows in that time.
 const STAGED_VALUE_TTL_IN_TIMEOUTS: u32 = 2;
 
-/// The queue of the batches that wait with [`WaitReason::LongWrite`], and the progress of the write at its head.
+/// The queue of write commands that are too slow for the event loop. They run on a background thread, one at a time.
 #[derive(Default)]
 pub(super) struct BackgroundWrites {
     /// The background writes in order. Only the first is in progress.
     queue: VecDeque<BackgroundWrite>,
     /// The phase of the first write in the queue.
     phase: Phase,
-    /// The current attempt reads a state that has all changes up to this timestamp.
+    /// The running background write sees all changes up to this timestamp. The leader checks later changes for conflicts with the write.
     since: Stamp,
 }
 
@@ -86,7 +87,7 @@ enum Phase {
     Idle,
     /// The write waits until the log is applied up to this index.
     Draining(LogIndex),
-    /// Running on another thread, which stops when this is dropped.
+    /// The write is running on a background thread. Dropping the handle cancels the write.
     Running { _handle: CancelOnDrop },
     /// The write has been evaluated, and the leader is logging its large values in chunks. The leader logs the next chunk once that chunk
     /// is loaded and the log is applied up to the given index.
@@ -95,7 +96,7 @@ enum Phase {
 
 /// What the leader must do next for the background write at the head of the queue.
 pub(super) enum Step {
-    /// Nothing can be done yet.
+    /// Do nothing for now, because the background write cannot proceed yet.
     Wait,
     /// Call [`BackgroundWrites::validate`] with this result.
     Validate(Box<BackgroundWriteResult>),
@@ -103,12 +104,12 @@ pub(super) enum Step {
     Commit(Box<BackgroundWriteResult>),
     /// Send this reply. The write has changed nothing.
     Refuse(Done),
-    /// Return the batch to its gateway, for this reason.
+    /// Refuse the write for this reason, and return its request to the client's node.
     Return(Refused),
 }
 
 impl BackgroundWrites {
-    /// Parks a batch, and queues its first item as a background write.
+    /// Queues the first command or MULTI block of `task` to run on a background thread, and suspends the task meanwhile.
     pub(super) fn push(
         &mut self,
         now: Time,
@@ -126,7 +127,7 @@ impl BackgroundWrites {
         self.queue.front().map(|write| write.token)
     }
 
-    /// The batch that is being evaluated, or is about to be.
+    /// Returns the batch of commands whose first command is running as a background write, or is about to run.
     pub(super) fn running_batch(&self) -> Option<&Batch> {
         self.queue.front().filter(|_| !matches!(self.phase, Phase::Staging(..))).map(|write| &*write.batch)
     }
@@ -150,7 +151,8 @@ impl BackgroundWrites {
         scheduler.take_parked(WaitReason::LongWrite, token).expect("a long write is in the table").task
     }
 
-    /// Advances the first write, as far as its lock, its memory reservation and the applied index allow.
+    /// Advances the background write at the head of the queue, and returns what the leader must do next. The write may have to wait for its
+    /// lock, for memory, or for earlier log entries to be applied.
     pub(super) fn poll(
         &mut self,
         proposals: &mut Proposals,
@@ -191,7 +193,8 @@ impl BackgroundWrites {
         }
     }
 
-    /// Starts evaluating the first queued write on a background thread, unless the write needs no evaluation.
+    /// Starts to run the first queued write on a background thread. Refuses the write instead if it is bound to fail, for example because a
+    /// watched key has changed or the database is full.
     fn start(
         &mut self,
         proposals: &mut Proposals,
@@ -223,8 +226,8 @@ impl BackgroundWrites {
         Ok(Step::Wait)
     }
 
-    /// Checks that the first write's reads are still valid. If so, logs its next chunk or lets it commit; otherwise
-    /// retries the write.
+    /// Checks that the data which a background write has read is unchanged, and retries the write if not. A write that passes may log the
+    /// next chunk of its large values, or commit if no chunk is left.
     pub(super) fn validate(
         &mut self,
         mut written: Box<BackgroundWriteResult>,
@@ -346,7 +349,7 @@ impl BackgroundWrite {
                         locks.writes.add_change(change);
                     }
                     staged = StagedValues::new(range, new, &outcome.changes, stamp, limits, &memory)?;
-                    // The evaluation may have needed much more memory than its result does.
+                    // Keep memory only for the result; running the command may have taken much more.
                     claim.clear();
                     claim.hold(outcome_memory_bytes(&outcome)).then_some(outcome)
                 }
@@ -368,7 +371,8 @@ impl BackgroundWrite {
         handle
     }
 
-    /// Whether the write's reads at timestamp `since` are still valid, and no lock forbids its next log entry.
+    /// Whether a background write may log its next entry. The keys that it read must be unchanged since timestamp `since`, and no other
+    /// lock may conflict with the write.
     #[cfg_attr(not(feature = "planted"), expect(unused_variables))]
     fn passes_validation(
         &mut self,
@@ -378,15 +382,15 @@ impl BackgroundWrite {
         concurrency: &mut ConcurrencyManager,
         context: &Context<'_, impl Engine>,
     ) -> bool {
-        // Skip validation between chunks: the write has held locks on all its keys since its first chunk.
+        // Do not validate between chunks of large values: the write has locked all its keys since the first chunk.
         if staged.portions.has_begun() && !staged.portions.is_empty() {
             return true;
         }
         let Validation { is_unchanged, was_locked } =
             concurrency.validate_reads_and_unlock(LockHolder::LongWrite(self.token), &locks.reads, since, &[]);
         let is_free = if staged.portions.is_empty() {
-            // Like any command, the commit takes no locks but respects existing ones. If the write held a lock, though, it may change keys
-            // reserved for woken clients.
+            // The commit takes no locks, but must respect those of others. As an exception, a write that held a lock may change keys that
+            // are reserved for woken clients.
             let is_forbidden = outcome.as_ref().is_some_and(|outcome| concurrency.blocks_changes(&outcome.changes));
             (!is_forbidden || (was_locked && concurrency.may_lock(locks, was_locked)))
                 && !proposals.ownership().is_some_and(|own| own.locked_keys().meets(&locks.reads))
@@ -413,7 +417,7 @@ impl BackgroundWrite {
         self.claim.clear();
         self.tries += 1;
         let reads = match self.tries {
-            // Each attempt wrote different keys, and hit the read locks of transactions. Let a coordinator rerun the write as a
+            // The write changes different keys each time, and keeps hitting read locks of transactions. Let a coordinator rerun it as a
             // transaction.
             BACKGROUND_WRITE_ATTEMPTS_MAX.. if self.has_met_lock => return Step::Return(Refused::Locked),
             BACKGROUND_WRITE_ATTEMPTS_MAX.. => return refusal_step(READ_KEYS_EXPIRE_TOO_FAST),
@@ -430,7 +434,7 @@ impl BackgroundWrite {
     }
 }
 
-/// The memory of a reply with its changes and messages.
+/// Returns the bytes of memory that a command's reply, data changes and Pub/Sub messages use.
 fn outcome_memory_bytes(outcome: &Outcome) -> usize {
     let messages = outcome.messages.iter().map(|message| message.channel.len() + message.payload.len());
     outcome.reply.bytes_len() + outcome.changes.iter().map(Change::bytes_len).chain(messages).sum::<usize>()

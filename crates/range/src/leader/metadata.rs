@@ -8,7 +8,8 @@ use crate::context::Context;
 use crate::error::NodeError;
 use crate::format::spans::METADATA_RANGE;
 
-/// Raises the range's metadata version to this node's, through the log, if the range's version is lower.
+/// Brings the range up to date with changes of the cluster metadata (scripts, functions, users and settings). If this node knows a newer
+/// metadata version than the range has stored, the leader logs the newer version.
 pub(super) fn catch_up_metadata(
     proposals: &mut Proposals,
     context: &mut Context<'_, impl Engine>,
@@ -17,7 +18,7 @@ pub(super) fn catch_up_metadata(
         return Ok(());
     };
     context.executor.load_metadata(context.executor.pool().latest_metadata_version(), context.replica)?;
-    // The metadata range must not catch up during a metadata change: the commit writes its new version and the changed records together.
+    // Skip the range that stores the metadata if a change is in progress: its version must be written together with the changed records.
     let lacks_records = context.replica.id() == METADATA_RANGE && own.is_metadata_changing();
     if own.metadata_version() < context.executor.metadata_version() && !lacks_records {
         let (key, value) = (

@@ -227,7 +227,8 @@ impl Leader {
         self.gateways.record_epoch(node, life, planted!(replica, AcceptStale)).then_some(()).ok_or(Refused::Stale)
     }
 
-    /// Checks that a parked batch may still run: the leader serves, and the batch's gateway has neither restarted nor reconnected.
+    /// Checks that a client's suspended commands may still run. This leader must still be serving, and the client's node must not have
+    /// restarted or reconnected meanwhile.
     pub(crate) fn readmit_parked_task(
         &self,
         waiter: &ParkedTask,
@@ -239,7 +240,7 @@ impl Leader {
         (self.gateways.resume_state_for(&waiter.task) == waiter.resume).then_some(()).ok_or(Refused::Stale)
     }
 
-    /// Ends a waiting batch whose client is gone.
+    /// Cancels the suspended commands of a client that has disconnected.
     pub(crate) fn cancel_parked_task(&mut self, reason: WaitReason, token: Token, scheduler: &mut Scheduler) {
         let task = match reason {
             WaitReason::Key => {
@@ -298,7 +299,7 @@ impl Leader {
         if self.reshaper.is_busy() {
             self.step_split_or_merge(context)?;
         }
-        // A read may have opened a log entry after its quorum confirmation. Make the next iteration take a new timestamp for that entry.
+        // A read may have just started a new log entry. Make sure that the next event loop iteration gives that entry a fresh timestamp.
         self.proposals.keep_entry_open();
         Ok(self.concurrency.has_released_locks() || self.can_wake_clients(context.replica, context.executor))
     }
@@ -321,8 +322,8 @@ impl Leader {
         self.concurrency.blocked_clients().deadline().map_or(sweep, |deadline| deadline.min(sweep))
     }
 
-    /// Runs the leader's timers: expires locks, commit permissions and keys, and answers blocked clients that have
-    /// timed out. `suspends_sweeps` suspends the expiry sweep and eviction.
+    /// Runs the leader's timers, which expire locks, keys and the tickets of forwarded requests, and time out blocked clients. If
+    /// `suspends_sweeps` is set, the leader neither deletes expired keys nor evicts keys.
     pub(crate) fn handle_timeout(
         &mut self,
         suspends_sweeps: bool,
@@ -348,7 +349,7 @@ impl Leader {
         {
             self.proposals.make_room_for_cleanup(context.replica);
             let has_more = self.sweeper.sweep_feeds(&mut self.proposals, context)?;
-            // The sweep skips records that a background write has locked, so do not tell eviction that their bytes are now deleted.
+            // The expiry sweep skips records that a background write has locked. Eviction must not count such records as deleted.
             if !self.concurrency.is_locked_by_background_write() {
                 self.eviction.record_sweep(context.now.mono, is_sweeping);
             }
@@ -420,7 +421,7 @@ impl Leader {
                 self.step_background_write(next, context)?;
             }
             Step::Commit(written) => {
-                // The background write may have set expiry times that are already past.
+                // Rewind the expiry sweep: the write may have set expiry times in the past.
                 self.sweeper.rewind(written.stamp.ms());
                 self.long_writes.commit(*written, &mut self.proposals, &mut self.concurrency, context)?;
             }

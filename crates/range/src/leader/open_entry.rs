@@ -13,8 +13,8 @@ pub(super) struct OpenEntry {
     pub(super) first_stamp: Stamp,
     /// The timestamp of the current event loop iteration.
     pub(super) stamp: Stamp,
-    /// Whether the entry was kept open beyond the event loop iteration that took `stamp`. If so, call [`OpenEntry::refresh_timestamp`]
-    /// before the next command.
+    /// Whether `stamp` is outdated, because it was taken in an earlier event loop iteration. If so, call [`OpenEntry::refresh_timestamp`]
+    /// before adding the next command to this log entry.
     pub(super) is_kept: bool,
     /// The version for the next written key.
     pub(super) next_version: u64,
@@ -35,18 +35,19 @@ impl OpenEntry {
         OpenEntry { first_stamp: stamp, stamp, next_version: stamp.as_u64(), ..OpenEntry::default() }
     }
 
-    /// Takes a new timestamp, for another event loop iteration.
+    /// Advances this log entry's timestamp, so that commands which join the entry in a later event loop iteration see the current time.
     pub(super) fn refresh_timestamp(&mut self, date_ms: u64) {
         self.stamp = Stamp::next(self.last_timestamp().as_u64(), date_ms);
         (self.next_version, self.is_kept) = (self.stamp.as_u64(), false);
     }
 
-    /// The highest timestamp or version so far.
+    /// Returns the highest timestamp that this log entry has used. Key versions count as timestamps too.
     pub(super) fn last_timestamp(&self) -> Stamp {
         Stamp::from_u64(self.next_version - 1).max(self.stamp)
     }
 
-    /// Whether the entry must be logged: it has operations or messages, or a reply depends on its time.
+    /// Whether the leader must propose this entry to Raft. It must if the entry has writes or Pub/Sub messages, or if a reply depends on
+    /// the entry's timestamp.
     pub(super) fn must_be_logged(&self) -> bool {
         !self.ops.is_empty() || self.carries_time || !self.messages.is_empty()
     }

@@ -1,5 +1,5 @@
-//! [`ParticipantState`]: a leader's side of two-phase commit. It tracks the logged *parts* (a transaction's reads and changes in this
-//! range), the transaction ids that can no longer be prepared, and the answers that wait for a Raft commit.
+//! [`ParticipantState`]: a range leader's side of two-phase commit. It tracks the transactions logged in this range, the transaction ids
+//! that can no longer be prepared, and the responses to coordinators that wait for a Raft commit.
 //!
 //! It answers the coordinator's messages that follow a Prepare: Probe (ask for the vote), Revoke (abort), Confirm
 //! (forbid that abort), Finish (apply the outcome) and Forget (delete the record).
@@ -136,7 +136,8 @@ impl ParticipantState {
         }
     }
 
-    /// Keeps the forwarded requests of an aborted transaction until the entry with this timestamp is applied.
+    /// Remembers the client requests of an aborted transaction until the abort's log entry, at timestamp `stamp`, is applied. Until then, a
+    /// new leader could still commit those requests.
     fn retain_aborted_requests(&mut self, stamp: Stamp, forwarded_requests: Vec<ForwardedRequest>) {
         self.aborting.extend(forwarded_requests.into_iter().map(|forwarded| (stamp, forwarded)));
     }
@@ -210,9 +211,8 @@ impl ParticipantState {
         Some(RefusalReason::InDoubt(InDoubt { id, participants: self.get(id)?.part.participants.clone() }))
     }
 
-    /// Counts the delayed answers that clients are waiting for, and adds them to the group commit counters in `load`. `sealed` is the
-    /// timestamp of the last proposed entry. Returns true if the entry still being built contains a commit or cleanup that no client waits
-    /// for.
+    /// Tells group commit how many transaction responses clients are waiting for, by adding them to `load`. `sealed` is the timestamp of
+    /// the last proposed log entry. Returns true if the entry being built holds a transaction commit or cleanup that no client waits for.
     pub(super) fn count_pending_answers(&self, sealed: Stamp, load: &mut UncommittedCounts) -> bool {
         let sealed_answers = self.answers.partition_point(|held| held.stamp <= sealed);
         load.sealed_writers += sealed_answers;
@@ -220,7 +220,7 @@ impl ParticipantState {
         self.receipts.back().is_some_and(|held| held.stamp > sealed)
     }
 
-    /// Sends the answers whose entries are applied.
+    /// Sends transaction coordinators the responses that were held back until their log entries were applied.
     #[inline]
     pub(super) fn send_applied_answers(
         &mut self,
@@ -244,8 +244,9 @@ impl ParticipantState {
         task.dedup_origin().is_some_and(|origin| self.has_forwarded_request(origin, task.batch().first))
     }
 
-    /// Whether this range may have deleted the record of the vote that a coordinator asks for, so that answering No could contradict that
-    /// vote. This happens only if the coordinator was removed from the cluster, because cleanup does not wait for a removed node.
+    /// Whether this range may have voted on transaction `id` and then deleted its record of the vote. Voting No now could contradict that
+    /// vote. This is possible only if the coordinator was removed from the cluster, because records are deleted without waiting for a
+    /// removed node.
     pub(super) fn may_have_forgotten_vote(
         &self,
         from: NodeId,
@@ -324,7 +325,8 @@ impl ParticipantState {
         Ok(Response::AfterCommit(Verdict::CONFLICT))
     }
 
-    /// Logs that the coordinator can no longer abort a prepared transaction, so that recovery may commit it.
+    /// Logs that the coordinator gives up its right to abort prepared transaction `id`. Transaction recovery can then safely commit the
+    /// transaction without the coordinator.
     pub(super) fn mark_irrevocable(
         &mut self,
         id: Id,

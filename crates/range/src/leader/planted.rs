@@ -92,7 +92,7 @@ pub(super) fn suppress_script_kill(bug: Option<Planted>, batch: Arc<Batch>) -> A
     batch.with_items(items)
 }
 
-/// The second half of `Planted::KeepKilledChanges`: reports the script as killed, but keeps its changes.
+/// For the injected bug `Planted::KeepKilledChanges`, tells the client that its script was killed, but keeps the script's writes.
 pub(super) fn report_script_killed(bug: Option<Planted>, work: &Work, outcome: &mut Option<dstore_kv::Outcome>) {
     let mut callers = work.commands().iter().filter_map(|command| command.caller.as_ref());
     if let (Some(Planted::KeepKilledChanges), Some(outcome)) = (bug, outcome)

@@ -39,14 +39,14 @@ use crate::format::stored_size::SIZE_RECORDS_BYTES_MAX;
 use crate::replica::Replica;
 use crate::replica::validator::TIMESTAMP_MAX;
 
-/// Returns a builder of garbage collection records for the large values that a transaction logs before its Prepare. The records are due at
-/// the transaction's own timestamp, with no grace period.
+/// Returns a builder of the garbage collection records for large values that a transaction logs ahead of its Prepare. These records free
+/// the values if the transaction never commits. They are due at the transaction's own timestamp, with no grace period.
 fn orphan_cleanup(range: RangeId, assumptions: &Assumptions) -> OrphanCleanup {
     OrphanCleanup { range, due_ms: Stamp::from_u64(assumptions.stamp).ms() }
 }
 
-/// Returns the operations that cancel the garbage collection of the large values that `changes` refer to. The caller must log these
-/// operations together with `changes`.
+/// Returns the operations that cancel the garbage collection of the large values in `changes`. A transaction logs such values in advance,
+/// and marks them as garbage in case it never commits. The caller must log these operations together with `changes`.
 pub(super) fn cancel_cleanup_ops(range: RangeId, part: &Part, changes: &[WireChange]) -> Vec<WriteOp> {
     let changes = if part.portions > 0 { changes } else { &[] };
     let names = changes
@@ -55,9 +55,9 @@ pub(super) fn cancel_cleanup_ops(range: RangeId, part: &Part, changes: &[WireCha
     names.map(|name| orphan_cleanup(range, &part.assumptions).cancel_op(&name)).collect()
 }
 
-/// Returns the out-of-space restrictions that a transaction must obey, or `None` if it has already assumed all of this range's
-/// restrictions. If the transaction has logged large values in advance (`has_staged`), full databases are ignored, because those values may
-/// be what filled them.
+/// Checks whether this range has out-of-space restrictions that the transaction did not know of when it ran. If so, returns all
+/// restrictions that the transaction must obey. Ignores full databases if the transaction has already logged large values (`has_staged`),
+/// because those values may be what filled them.
 pub(super) fn stricter_quota_state(
     assumptions: &Assumptions,
     has_staged: bool,
@@ -104,7 +104,7 @@ pub(super) fn commit_bytes_upper_bound(
     };
     let (view, mut effects) =
         (proposals.view(IoMode::Blocking, replica), cancel_cleanup_ops(replica.id(), part, &part.changes));
-    // Leave room for size records and key counts. A count that these changes would delete now may have to be written at commit time.
+    // Leave room for updating the range's size and key counts. Even a count that would now drop to zero may need a value at commit time.
     let spare = 256 * size_of::<u64>() + SIZE_RECORDS_BYTES_MAX;
     match dstore_kv::settle(changes, replica.state().range_and_spans(), Stamp::ZERO, &view, &mut effects) {
         Err(ViewError::Corrupt { .. }) => Ok(None),
@@ -117,7 +117,8 @@ pub(super) fn commit_bytes_upper_bound(
     }
 }
 
-/// Handles a Stage message: logs the next chunk of a transaction's large values before its Prepare, under an in-memory lock.
+/// Logs the next chunk of a transaction's large values, which the coordinator sends in Stage messages ahead of the Prepare. The transaction
+/// must hold the in-memory lock `lock_id` on the values' keys.
 pub(super) fn stage_chunk(
     lock_id: Id,
     portion: &Portion,
@@ -157,8 +158,8 @@ pub(super) fn stage_chunk(
     Ok(Response::AfterCommit(Verdict::Staged(logged + 1)))
 }
 
-/// Validates a chunk of large values, and returns its records and the names of those values. None unless the
-/// in-memory lock `lock_id` covers the values' keys, and these keys are unchanged since the transaction was evaluated.
+/// Validates a chunk of a transaction's large values, and returns the chunk's records and the values' storage key prefixes. Returns `None`
+/// if the in-memory lock `lock_id` does not cover the values' keys, or if those keys have changed since the transaction ran.
 fn validate_chunk(
     lock_id: Id,
     portion: &Portion,
@@ -200,7 +201,7 @@ pub(super) fn log_committed_changes(
     }
     let (mut left, mut count_max, mut versions) = (&part.changes[..], usize::MAX, FeedVersions::of_transaction(part));
     while !left.is_empty() {
-        // Log database flushes first, so that the other changes read the records they replace from the flushed state.
+        // Log FLUSHDB and FLUSHALL first, so that the later changes look up their old values in the emptied database.
         let empties = |wire: &&WireChange| is_inherited && matches!(wire.to_change(), Some(Change::Emptied { .. }));
         let flushes = left.iter().take_while(empties).count();
         let (portion, rest) = left.split_at(count_max.min(if flushes > 0 { flushes } else { left.len() }));

@@ -60,11 +60,13 @@ pub(crate) struct Proposals {
     writer: Option<ChangeAuthor>,
     /// The key prefixes that have change feeds; see [`Feeds`].
     feeds: Feeds,
-    /// The range's span and prepared locks, including unapplied entries. None in an unsplit range.
+    /// The range's key span and the locks of its prepared transactions, including the effects of unapplied log entries. `None` as long as a
+    /// single range holds all keys.
     shard: Option<Box<Ownership>>,
     /// An upper bound for the versions of all keys, change feed records and prepared transactions. Kept only if the key space is split.
     last_version: u64,
-    /// The change feed versions that a Prepare has reserved. Set only while that transaction's changes are appended.
+    /// The version numbers that a transaction reserved for its change feed records when it was prepared. `None` except during the logging
+    /// of that transaction's changes.
     prepared_versions: Option<FeedVersions>,
     sizes: DatabaseSizes,
     pub(super) indexer: Indexer,
@@ -95,8 +97,8 @@ impl Proposals {
         self.term
     }
 
-    /// Starts to track the range's key span and the locks of its prepared transactions. `ownership` holds their values in the applied
-    /// state, and `last` is the last timestamp in the log.
+    /// Starts to track the range's key span and the locks of its prepared transactions. `ownership` must reflect the applied log entries,
+    /// and `last` is the last timestamp in the log.
     pub(super) fn track_ownership(&mut self, ownership: Ownership, last: Stamp) {
         self.last_version = last.as_u64();
         self.shard = Some(Box::new(ownership));
@@ -107,7 +109,8 @@ impl Proposals {
         self.shard.as_deref()
     }
 
-    /// The range's span and prepared locks, for handlers of transaction messages. Panics in an unsplit range, which handles none.
+    /// Returns the range's key span and the locks of its prepared transactions. Panics if the key space was never split. Handlers of
+    /// transaction messages can safely call this, because they run only after a split.
     pub(super) fn expect_ownership(&self) -> &Ownership {
         self.shard.as_ref().expect("only a range with a span takes steps")
     }
@@ -127,7 +130,8 @@ impl Proposals {
         self.open.iter_mut().for_each(|open| open.is_kept = true);
     }
 
-    /// The writes that are not committed yet.
+    /// Counts the log entries, bytes and client requests that wait for a Raft commit. Group commit uses these counts to decide when to
+    /// propose.
     pub(crate) fn uncommitted_counts(&self, replica: &Replica<impl Engine>) -> UncommittedCounts {
         let (open_writers, sealed_writers) = self.results.open_and_proposed_counts();
         let sealed_entries = (replica.raft().last_index().0 - replica.raft().commit().0) as usize;
@@ -165,7 +169,8 @@ impl Proposals {
         Mode::Write { stamp: open.stamp, ordinal: open.next_version - open.stamp.as_u64() }
     }
 
-    /// Ensures that the current entry is logged, if only for its timestamp: a key that a client has seen as expired must never reappear.
+    /// Makes the leader propose the log entry being built even if it has no writes, so that its timestamp becomes durable. Otherwise, a key
+    /// that a client has seen as expired could reappear under a leader with a slower clock.
     pub(crate) fn log_timestamp(&mut self, now: Now, replica: &Replica<impl Engine>) {
         self.ensure_open_entry(now, replica).carries_time = true;
     }
@@ -187,8 +192,8 @@ impl Proposals {
         self.open = Some(OpenEntry::at(Stamp::next(used.as_u64(), replica.corrected_wall_clock_ms(now))));
     }
 
-    /// Returns a timestamp that is lower than the version of the next written key. The log has either reached this timestamp already, or
-    /// will reach it with the entry being built.
+    /// Returns a timestamp below the version of every future write. The timestamp is covered by the log: either by an entry that is already
+    /// proposed, or by the entry being built.
     pub(super) fn timestamp_below_next_version(&self, replica: &Replica<impl Engine>) -> Stamp {
         let open = self.open.as_ref().filter(|open| open.must_be_logged());
         open.map_or(replica.state().last_timestamp(), |open| Stamp::from_u64(open.next_version - 1))
@@ -218,13 +223,14 @@ impl Proposals {
         &self.feeds
     }
 
-    /// Sets the change feed versions that a Prepare has reserved for the effects that are appended next.
+    /// Makes the next writes number their change feed records with `versions`, which their transaction reserved when it was prepared.
+    /// `None` restores the normal numbering.
     pub(super) fn set_prepared_versions(&mut self, versions: Option<FeedVersions>) {
         self.prepared_versions = versions;
     }
 
-    /// Tells client tracking which connection changed each key in `writers`. Otherwise the changes would be attributed to the current
-    /// writer, which only made them on behalf of those connections.
+    /// Tells client tracking which connection changed each key in `writers`. One transaction can write on behalf of several connections,
+    /// and all its changes would otherwise be attributed to a single author.
     pub(super) fn attribute_writes(&self, writers: &[Writer], replica: &mut Replica<impl Engine>) {
         let index = replica.state().last_index().next();
         for Writer { origin, key } in writers {
@@ -232,7 +238,7 @@ impl Proposals {
         }
     }
 
-    /// Sets the author of the next effects, for client tracking.
+    /// Records who makes the following writes, so that client tracking knows which connection has changed a key.
     pub(super) fn set_writer(&mut self, writer: Option<ChangeAuthor>) {
         self.writer = writer;
     }
@@ -319,8 +325,8 @@ impl Proposals {
         replica: &mut Replica<impl Engine>,
     ) -> Result<bool, ViewError> {
         assert!(!self.has_entry_to_propose(), "work that was done elsewhere has an entry of its own");
-        // Start this entry above the versions that the evaluation used. Leave the replica's clock alone, since the entry is not logged if
-        // nothing changed.
+        // Give this entry a timestamp above the key versions that the write used. Do not advance the replica's clock, since an empty entry
+        // is never logged.
         let used = replica
             .state()
             .last_timestamp()
@@ -333,14 +339,14 @@ impl Proposals {
         if has_changed {
             self.last_version = self.last_version.max(used);
         }
-        // Free the buffer: after a long write it is too large to keep for reuse.
+        // Free the buffer: a background write can make it too large to keep for reuse.
         self.effects = Vec::new();
         Ok(has_changed)
     }
 
-    /// Marks the most recently appended Pub/Sub messages as caused by the batch's command at index `at`. Call this only once that command
-    /// has a result. A client receives its own marked messages only after the command's reply, so a command that is still blocked could
-    /// delay them for a long time.
+    /// Tags the newest Pub/Sub messages as caused by the command at index `at` of `task`, so that its client receives them only after the
+    /// command's reply. Call this only once the command has a result, because a blocked command would hold the messages back for a long
+    /// time.
     #[inline]
     pub(super) fn tag_messages_with_cause(&mut self, task: &Task, at: usize) {
         if let Some(open) = self.open.as_mut().filter(|open| open.untagged > 0) {
@@ -358,7 +364,8 @@ impl Proposals {
         }
     }
 
-    /// Adds the effects and messages of an expiry sweep to the current log entry, which is empty. False if they exceed its size.
+    /// Adds the deletions of expired keys, and their keyspace notifications, to the log entry being built, which must be empty. Returns
+    /// false if they do not fit into one entry.
     pub(super) fn append_expiry_sweep(
         &mut self,
         mut effects: Vec<WriteOp>,
@@ -371,7 +378,7 @@ impl Proposals {
         let (versions, bytes) = self.add_feed_and_index_records(&mut effects, 0, replica, concurrency);
         let fits = bytes <= self.entry_bytes_max;
         if fits {
-            // A consumer that is blocked on an expired stream must get its error.
+            // Wake consumers blocked on an expired stream, so that they get an error.
             for op in &effects {
                 if let WriteOp::Delete { key } = op {
                     concurrency.blocked_clients_mut().signal_key_ready(key);
@@ -447,8 +454,8 @@ impl Proposals {
         }
     }
 
-    /// Appends the change feed records and the pending search index updates to `effects`. Returns the number of versions that all effects
-    /// use, and their encoded size in bytes.
+    /// Extends the writes in `effects` with the change feed records and pending search index updates that they cause. Returns how many
+    /// version numbers all these writes use, and their encoded size in bytes.
     #[inline]
     fn add_feed_and_index_records(
         &mut self,
@@ -533,10 +540,11 @@ impl Proposals {
         Some(position)
     }
 
-    /// At the end of an event loop iteration: proposes the current log entry if the node's group commit says so (`seals`), or keeps it open.
+    /// Proposes the log entry being built if `seals` is true, and otherwise lets later commands join the entry. Call this at the end of an
+    /// event loop iteration, with the decision of the node's group commit.
     pub(crate) fn propose_or_keep_open(&mut self, seals: bool, replica: &mut Replica<impl Engine>) {
         if !seals && self.has_entry_to_propose() && replica.is_leader_in_term(self.term) {
-            // Entries that Raft has appended by itself may be committed before the current log entry is proposed.
+            // Account now for entries that Raft appended by itself, as they may commit before our entry is proposed.
             self.adopt_raft_internal_entries(replica);
             self.keep_entry_open();
         } else {
@@ -551,8 +559,8 @@ impl Proposals {
         }
     }
 
-    /// Accounts for log entries that Raft has appended on its own. The overlay of unapplied writes omits their records, because no command
-    /// reads them.
+    /// Updates the leader's log position for entries that Raft has appended by itself. No command reads what those entries write, so they
+    /// are left out of the in-memory overlay of unapplied writes.
     fn adopt_raft_internal_entries(&mut self, replica: &mut Replica<impl Engine>) {
         while let Some(index) = replica.adopt_raft_internal_entry() {
             if self.open.is_some() && !planted!(replica, KeepPlaceOfOpenEntry) {
@@ -568,7 +576,7 @@ impl Proposals {
         self.open.is_some()
     }
 
-    /// Applies committed entries. Their effects leave the overlay.
+    /// Applies the committed log entries, and removes their writes from the in-memory overlay of unapplied writes.
     pub(crate) fn apply(&mut self, replica: &mut Replica<impl Engine>) -> Result<(), NodeError> {
         replica.apply(Some(&mut self.overlay))?;
         assert!(
@@ -592,7 +600,7 @@ impl Proposals {
         {
             return context.scheduler.send_results(result.task, result.done);
         }
-        // Wait for an entry that is proposed after the evaluation. Only its commit proves that this node was still the leader.
+        // Reply only once a log entry proposed after the commands ran has committed. That proves this node was still the leader.
         self.log_timestamp(context.now, context.replica);
         let bytes = result.done.iter().map(Done::bytes).sum();
         if !self.replies.is_small(bytes) {
@@ -601,7 +609,8 @@ impl Proposals {
         self.results.push(result);
     }
 
-    /// Answers only the first item of a batch. If that item changed data (`has_changed`), also logs the batch's deduplication record.
+    /// Replies to only the first command or MULTI block of `task`. If that command changed data (`has_changed`), also logs a deduplication
+    /// record, so that a retry does not run it again.
     pub(super) fn answer_first_item(
         &mut self,
         task: Task,
@@ -625,7 +634,7 @@ impl Proposals {
         done: &[Done],
         replica: &mut Replica<impl Engine>,
     ) {
-        // Skip read-only batches, which get here if they raise a keyspace event. The gateway would never ask to delete their records.
+        // Reads get here if they raise a keyspace event. Store no record for them, as the client's node would never ask to delete it.
         if let Some(origin) = task.dedup_origin().filter(|_| task.batch().writes()) {
             let (key, value) = (request_record::key(replica.id(), origin), request_record::encode(task.batch(), done));
             self.append_internal_op(now, WriteOp::Put { key, value }, replica);

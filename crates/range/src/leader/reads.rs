@@ -25,8 +25,9 @@ use crate::eval::Attempt;
 use crate::eval::ownership::{LockCheckedView, ReadBarrier};
 use crate::eval::view::IoMode;
 
-/// The approximate size limit for all replies to one message of forwarded reads. The coordinator resends the commands whose replies did not
-/// fit. If a single reply exceeds the limit, the coordinator must evaluate that command itself, because it can wait for memory.
+/// The approximate limit on the total size of the replies, when a transaction coordinator sends this leader a group of read commands. The
+/// coordinator resends the commands whose replies did not fit. If one reply alone exceeds the limit, the coordinator runs that command
+/// itself, since the coordinator can wait for memory.
 const REPLIES_BYTES_MAX: usize = 256 << 10;
 
 /// The keys that a command must not read: those that a prepared transaction writes, or that have changed since the request's timestamp.
@@ -34,20 +35,21 @@ struct ConflictingKeys<'a> {
     locked: &'a KeyBag,
     /// The keys changed since the request's timestamp. None if the history does not reach back that far.
     changed: Option<ChangedKeys<'a>>,
-    /// Set when a command has read a key that has changed or expired, but is not locked.
+    /// Whether a command has read an unlocked key that has changed or expired since the request's timestamp.
     is_outdated: Cell<bool>,
 }
 
 /// A view that fails on keys which have expired since the request's timestamp.
 struct ExpiryCheckView<'a> {
     below: &'a dyn View,
-    /// A key whose expiry time lies in this interval has expired since the request's timestamp. The interval begins after that timestamp,
-    /// and includes the applied timestamp.
+    /// The time between the request's timestamp (exclusive) and the timestamp of the last applied log entry (inclusive). A key that expires
+    /// in this interval was live for the request, but has expired since.
     lately_ms: Range<u64>,
     conflicting: &'a ConflictingKeys<'a>,
 }
 
-/// Parses a forwarded read into an item and its `wants_elements` flag. None unless it is a read-only command that names all its keys.
+/// Parses a read command from a transaction coordinator, and passes its `wants_elements` flag through. Returns `None` unless the command is
+/// read-only and lists all its keys in its arguments.
 fn parse_forwarded_read(now: Now, Read { args, db, is_resp3, no_touch, wants_elements }: Read) -> Option<(Item, bool)> {
     let spec = (!args.is_empty()).then(|| resolve(&args).ok()).flatten().filter(|spec| spec.is_evaluated())?;
     let db = u8::try_from(db).ok().filter(|db| *db < DATABASES)?;
@@ -88,7 +90,7 @@ impl View for ExpiryCheckView<'_> {
         let found = self.below.get(data_key)?;
         let head = found.as_ref().filter(|_| key::is_head(data_key) == Ok(true)).and_then(|it| Head::decode(it).ok());
         let Some(Head { expires_at_ms, members_expire_from_ms, .. }) = head else { return Ok(found) };
-        // The main record stores only the earliest member expiry. If that has passed, other members may have expired within `lately_ms`.
+        // Only the collection's earliest member expiry is known here. If it has passed, any member may have expired since the request.
         if members_expire_from_ms.is_some_and(|at| at < self.lately_ms.end) {
             return Err(ViewError::Locked);
         } else if expires_at_ms.is_some_and(|at| self.lately_ms.contains(&at)) {

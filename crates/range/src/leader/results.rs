@@ -1,4 +1,5 @@
-//! [`PendingResults`]: results that wait until their log entries are applied. [`InDoubtResults`]: results that a step-down leaves in doubt.
+//! [`PendingResults`] holds command results until their log entries are applied. If the leader steps down first, [`InDoubtResults`] holds
+//! them until it is known whether the entries committed.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -15,7 +16,7 @@ use crate::scheduler::{Scheduler, Task};
 /// write ends would miss the requests that time out first.
 const REPORTED_LOG_STALL_MIN: Duration = Duration::from_secs(1);
 
-/// The result of a batch that has run.
+/// The results of a client's commands, which the leader holds back until their log entry is applied.
 #[derive(Debug)]
 pub(super) struct PendingResult {
     /// The batch's first log entry, if its writes span several.
@@ -24,7 +25,7 @@ pub(super) struct PendingResult {
     pub(super) done: Vec<Done>,
 }
 
-/// Results and messages in the order of their entries.
+/// The command results and Pub/Sub messages that wait for their log entries to be applied, in log order.
 #[derive(Debug, Default)]
 pub(crate) struct PendingResults {
     /// The results of the proposed entries, followed by those of the current log entry.
@@ -57,7 +58,7 @@ impl PendingResults {
         self.sealed.push_back(ProposedEntry { position, results: std::mem::take(&mut self.open), messages });
     }
 
-    /// How many results wait for the unproposed entry, and how many for proposed ones.
+    /// Returns how many client requests wait for the log entry being built, and how many wait for entries that are already proposed.
     pub(super) fn open_and_proposed_counts(&self) -> (usize, usize) {
         (self.open, self.results.len() - self.open)
     }
@@ -78,7 +79,8 @@ impl PendingResults {
         }
     }
 
-    /// Attributes the wait of all pending requests to the log sync, if this node's disk has stalled and nothing was committed for `REPORTED_LOG_STALL_MIN`.
+    /// Records a slow log sync as the cause of latency for all waiting requests, if a log write on this node has held up commits for at
+    /// least `REPORTED_LOG_STALL_MIN`.
     pub(crate) fn record_log_stall(&self, now: Time, replica: &Replica<impl Engine>) {
         let Some((written, proposed)) =
             replica.log_writes().oldest_submitted_at().zip(replica.commit_latency().first_proposed_at())
@@ -97,7 +99,7 @@ impl PendingResults {
     pub(super) fn send_applied(&mut self, applied: LogIndex, scheduler: &mut Scheduler) {
         let mut ready = 0;
         while let Some(sealed) = self.sealed.pop_front_if(|sealed| sealed.position.index <= applied) {
-            // Publish before replying. Otherwise a client could get its reply and publish a new message ahead of these.
+            // Publish first. Otherwise a client could get its reply and publish a message that overtakes the earlier ones.
             scheduler.publish(sealed.messages);
             ready += sealed.results;
         }
@@ -106,8 +108,8 @@ impl PendingResults {
         }
     }
 
-    /// Handles a step-down. Remote gateways retry at the next leader; the results for local clients wait until the log
-    /// shows whether they committed.
+    /// Handles the unsent command results when the leader steps down. Requests from other nodes are refused, and those nodes retry at the
+    /// next leader. Results for this node's clients move to `unresolved` until the log shows whether their writes committed.
     pub(super) fn handle_step_down(mut self, unresolved: &mut InDoubtResults, scheduler: &mut Scheduler) {
         for ProposedEntry { position, results, .. } in self.sealed {
             for result in self.results.drain(..results) {
@@ -125,25 +127,27 @@ impl PendingResults {
     }
 }
 
-/// Results for local clients whose entries were logged in a term that this node no longer leads, each with its last entry.
+/// Command results for this node's clients whose writes may or may not commit, because this node lost leadership after proposing them. Each
+/// result is stored with the position of its last log entry.
 #[derive(Debug, Default)]
 pub(crate) struct InDoubtResults(Vec<(Position, PendingResult)>);
 
 impl InDoubtResults {
-    /// Attributes each request's wait until `now` to the change of leader.
+    /// Records the leader change as the cause of each request's wait up to `now`, in the request's latency breakdown.
     pub(crate) fn record_leader_change_waits(&self, now: Time) {
         for (_, result) in &self.0 {
             result.task.batch().stopwatch.note_until(now, Cause::Leader, None);
         }
     }
 
-    /// Reports all outcomes as unknown. Call it when this replica's log will never decide them.
+    /// Fails all held requests with an unknown outcome. Call this when this replica will never learn whether their log entries committed.
     pub(crate) fn report_all_unknown(&mut self, scheduler: &mut Scheduler) {
         self.0.drain(..).for_each(|(_, result)| scheduler.refuse(result.task, Refused::Lost));
     }
 
-    /// Decides each result by the log. A committed entry stays in the log forever. An entry is certainly lost once an entry of a
-    /// *later term* is committed at or before its index, since terms never decrease along a log. Until then the result is unknown.
+    /// Completes the held requests for which the Raft log now shows whether their writes committed. A log entry is certainly lost once an
+    /// entry of a *later term* is committed at or before its index, since terms never decrease along a log. A request whose entry is
+    /// neither committed nor lost keeps waiting.
     pub(crate) fn resolve(&mut self, replica: &Replica<impl Engine>, scheduler: &mut Scheduler) {
         if self.0.is_empty() {
             return;
@@ -151,7 +155,7 @@ impl InDoubtResults {
         let (raft, applied) = (replica.raft(), replica.state().applied().position.index);
         let commit = raft.commit();
         let commit_term = raft.term_at(commit).expect("the log knows the term of what it has just committed");
-        // None if the log is compacted past that index.
+        // Gives `None` if log compaction has removed the entry.
         let is_committed = |at: Position| {
             if at.index > commit { Some(false) } else { raft.term_at(at.index).map(|term| term == at.term) }
         };

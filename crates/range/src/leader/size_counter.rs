@@ -15,18 +15,21 @@ use crate::tally::{KeyStats, KeyStatsDelta};
 pub(super) struct SizeCounter {
     /// The token of the job that scans the snapshot, and a handle that cancels the job when dropped. None once the job is done.
     counting: Option<(Token, Arc<()>)>,
-    /// The databases that were flushed after the snapshot. The job's counts for them are discarded.
+    /// The databases that were emptied after the engine snapshot was taken. The background scan of that snapshot still sees their old keys,
+    /// so its counts for these databases are discarded.
     emptied: DatabaseSet,
     tally: KeyStats,
 }
 
 impl SizeCounter {
-    /// Starts a count. `unapplied` is the delta of the writes that the leader has logged but the snapshot lacks.
+    /// Creates a counter that waits for the background scan `token` to count an engine snapshot. `unapplied` holds the changes in key
+    /// counts and sizes from the writes that the leader has logged but the snapshot lacks.
     pub(super) fn new(token: Token, wanted: Arc<()>, unapplied: KeyStats) -> SizeCounter {
         SizeCounter { counting: Some((token, wanted)), emptied: DatabaseSet::NONE, tally: unapplied }
     }
 
-    /// Adds the counts of the snapshot. Ignores them unless `token` is that of this counter's job.
+    /// Adds the key counts and sizes that a background scan found in the engine snapshot. Does nothing unless `token` identifies the scan
+    /// that this counter is waiting for.
     pub(super) fn add_snapshot_counts(&mut self, token: Token, mut frozen: KeyStats) {
         if self.counting.take_if(|(counting, _)| *counting == token).is_some() {
             frozen.clear_databases(self.emptied);

@@ -18,7 +18,8 @@ use crate::job::{JobOutput, Token};
 use crate::replica::Replica;
 use crate::tally::{KeyStats, KeyStatsDelta};
 
-/// A leader's view of the database sizes: from the range's stored sizes, or from a count of its data.
+/// Tracks the size of each database in a leader's range. The sizes come from the totals that the range stores or, if it stores none, from a
+/// scan of its data.
 #[derive(Debug, Default)]
 pub(crate) struct DatabaseSizes {
     /// The sizes that the range stores. None if the key space is not split.
@@ -29,7 +30,7 @@ pub(crate) struct DatabaseSizes {
 }
 
 impl DatabaseSizes {
-    /// Reads the sizes of the applied state.
+    /// Loads the database sizes that the replica has stored as of its last applied entry.
     pub(super) fn read(replica: &Replica<impl Engine>) -> Result<DatabaseSizes, ViewError> {
         let state = replica.state();
         let has_expiring = dstore_kv::expiring_counts(&state.view(IoMode::Blocking), replica.id())?.is_some();
@@ -40,7 +41,7 @@ impl DatabaseSizes {
         })
     }
 
-    /// The sizes, if they are known.
+    /// Returns the size of each database in this range, or `None` if the range neither stores these sizes nor has counted them.
     pub(crate) fn bytes(&self) -> Option<PerDatabase> {
         self.stored.as_ref().map(|stored| stored.0).or_else(|| Some(self.size_counter.as_ref()?.key_stats()?.bytes()))
     }
@@ -89,8 +90,9 @@ impl DatabaseSizes {
 }
 
 impl Leader {
-    /// Counts the range's data while a needed figure is not stored: the sizes for a size limit, or the number of keys with an expiry.
-    /// Stores that number once it is known, and drops the counter when neither figure is missing.
+    /// Counts the range's data if the leader needs a total that the range does not store: the database sizes for a size limit, or the
+    /// number of keys with an expiry. Stores the number of keys with an expiry once it is known, and stops counting when neither total is
+    /// missing.
     #[inline]
     pub(super) fn maintain_size_counter(&mut self, context: &mut Context<'_, impl Engine>) -> Result<(), NodeError> {
         let (sizes, state) = (self.proposals.sizes_mut(), &context.executor.settings().state);

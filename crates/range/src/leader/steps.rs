@@ -70,7 +70,8 @@ fn follower_progress(replica: &Replica<impl Engine>) -> Followers {
 }
 
 impl Leader {
-    /// Handles a transaction message from a node. Requires that this leader serves, and that the key space is split.
+    /// Handles a message of a cross-range transaction, such as a Prepare. This leader must be ready to execute commands, and the key space
+    /// must be split into ranges.
     pub(crate) fn handle_transaction_step(
         &mut self,
         (from, step): (NodeId, Step),
@@ -148,7 +149,7 @@ impl Leader {
         let mut chained = Vec::new();
         if let Some(Record { part, is_committed: false, .. }) = self.participant.get(subject.id).filter(|_| commits) {
             chained = deferred_finishes::chained_wakeup_keys(part, &self.concurrency);
-            // The expiry times that the transaction sets may have passed since its evaluation.
+            // The expiry times that the transaction sets may have passed since its commands ran.
             self.sweeper.rewind(Stamp::from_u64(part.assumptions.stamp).ms());
         }
         self.proposals.set_writer(Some(author_of(subject)));
@@ -168,8 +169,8 @@ impl Leader {
         Ok(Response::Nothing)
     }
 
-    /// Sheds load on an overloaded node by returning a refusal for a transaction message that would cause writes, now or later. If
-    /// `is_stalled` is set, this also refuses transactions that would hold locks in other ranges while they wait for this range.
+    /// Protects an overloaded node by returning a refusal for a transaction message that would lead to writes. If `is_stalled` is set, also
+    /// refuses transactions that would hold locks in other ranges while waiting for this one.
     pub(crate) fn shed_transaction_step(&mut self, from: NodeId, step: &Step, is_stalled: bool) -> Option<Output> {
         let Step { subject: subject @ Subject { id, range, .. }, term, ref action } = *step;
         let is_refused = match action.as_ref().filter(|_| term == self.proposals.term().0 && from == id.node)? {
@@ -178,8 +179,8 @@ impl Leader {
                 self.concurrency.unlock(Id { number: part.lock_number, ..id });
                 self.participant.raise_vote_floor(id)
             }
-            // A Prepare with an in-memory lock passed load shedding when it took the lock. Record a refused Prepare as voted, so that a
-            // retry cannot get a Yes.
+            // Never shed a Prepare that holds an in-memory lock: it was admitted when it took the lock. Remember a refusal, so that a retry
+            // cannot get a Yes vote.
             Action::Prepare(part) => {
                 part.lock_number == 0 && !part.changes.is_empty() && self.participant.raise_vote_floor(id)
             }
@@ -219,7 +220,7 @@ impl Leader {
     ) -> Result<Response, ViewError> {
         let (now, Leader { proposals, concurrency, participant, forwarded_requests, reshaper, .. }) = (*now, self);
         if participant.has_record(id) || !participant.raise_vote_floor(id) {
-            // Delay the reply to a repeated or late Prepare until the log commits: a pending entry may have aborted the transaction.
+            // Answer a repeated or late Prepare only after the pending log entries commit: one of them may abort the transaction.
             concurrency.unlock(Id { number: part.lock_number, ..id });
             return Ok(participant.handle_recovery_probe(id, replica));
         }

@@ -26,13 +26,14 @@ pub(super) const SWEEP_INTERVAL: Duration = Duration::from_millis(100);
 /// The interval between expiry sweeps while more keys have expired than one sweep can remove. A sweep runs for about half of this interval.
 const SWEEP_BULK_INTERVAL: Duration = Duration::from_millis(2);
 
-/// `SWEEP_BULK_INTERVAL` applies only up to this many uncommitted entries, so that sweeps do not outrun replication.
+/// Expiry sweeps run at the short `SWEEP_BULK_INTERVAL` only if at most this many log entries are uncommitted, so that deletions do not
+/// outrun replication.
 const BULK_UNCOMMITTED_ENTRIES_MAX: usize = 4;
 
 /// The expiry sweep interval while expired keys remain but replication lags, and while other cleanups have a backlog.
 const SWEEP_BACKLOG_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Expiry index records read per sweep. Bounds how long a sweep blocks the event loop.
+/// The maximum number of expiry index records that one sweep for expired keys reads. This limits how long the sweep blocks the event loop.
 const SWEEP_RECORDS_MAX: usize = 500;
 
 /// The interval between cleanups of change feed records, which are kept for an hour.
@@ -41,7 +42,7 @@ const FEED_SWEEP_INTERVAL: Duration = Duration::from_secs(10);
 /// The maximum number of outdated change feed records that one sweep deletes.
 const FEED_RECORDS_PER_SWEEP_MAX: usize = 500;
 
-/// An upper estimate of the bytes that an operation takes besides its key.
+/// An upper estimate of the bytes that one deletion of an expiry sweep takes in a log entry, not counting its key.
 const SWEEP_RECORD_OVERHEAD_BYTES: usize = 64;
 
 /// The schedule and position of a leader's expiry sweep, and of its cleanup of change feeds.
@@ -194,7 +195,7 @@ struct UnlockedKeysView<'a> {
     concurrency: &'a ConcurrencyManager,
     /// The end of the range's span. Just after a split, the expiry index still has keys beyond it.
     end: &'a [u8],
-    /// The earliest expiry time that was skipped.
+    /// The earliest expiry time among the keys that this view has hidden from the expiry sweep.
     skipped_ms: Cell<u64>,
 }
 

@@ -22,8 +22,8 @@ use crate::format::spans::{GLOBAL_CHANGE_FEEDS_RANGE, METADATA_RANGE};
 use crate::pool::data_size::DataSize;
 use crate::replica::Replica;
 
-/// Makes a new leader's `proposals` track the key span that the range owns, if it has one. Returns the history of key changes against which
-/// the leader validates reads. In an unsplit range, that history records changes only while a background write has pinned it.
+/// Gives a new leader's `proposals` the range's key span, if it has one, and returns an empty history of key changes for validating reads.
+/// If the key space is not split, the history records changes only as long as a background write needs them.
 pub(super) fn track_ownership(proposals: &mut Proposals, replica: &Replica<impl Engine>) -> KeyChangeHistory {
     let Some(ownership) = replica.state().ownership() else { return KeyChangeHistory::recording_only_when_pinned() };
     let (mut ownership, last) = (Arc::unwrap_or_clone(ownership.clone()), replica.state().last_timestamp());
@@ -72,7 +72,7 @@ pub(super) fn cluster_data_size(
     }
     let logged = proposals.sizes().bytes().unwrap_or_default();
     let (mut size, applied) = (executor.pool().size.get(), replica.state().stored_size().0);
-    // The node updates the total only after each event loop iteration, so the total may not yet include all of this range's applied size.
+    // The cluster's total is updated once per event loop iteration, so it may lack this range's latest applied writes.
     for (db, sum) in size.bytes.iter_mut().enumerate() {
         *sum = sum.saturating_add(logged[db]).saturating_sub(applied[db]);
     }

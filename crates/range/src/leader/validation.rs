@@ -43,7 +43,7 @@ pub(super) fn validate_reads_and_unlock(
     let is_unchanged = is_unchanged
         || (planted!(replica, IgnoreChangesAfterBatch) && !part.after.is_empty())
         || (planted!(replica, TrustEndedHold) && part.lock_number != 0);
-    // Skip the clock check if the transaction does not depend on time, or took in-memory locks, whose grants gave it the leaders' time.
+    // Skip the clock check if the transaction does not depend on time, or if it got the leaders' time when it took its in-memory locks.
     let is_timeless = part.changes.is_empty()
         && part.participants.is_empty()
         && assumptions.expires_at_ms.is_none()
@@ -110,7 +110,8 @@ pub(super) fn may_have_read_expired_key(
     assumptions.expires_at_ms.is_some_and(|at_ms| at_ms <= proposals.next_command_timestamp(now, replica).ms())
 }
 
-/// Checks a transaction's WATCH keys in this range. Returns the key versions that the transaction asks for, or the refusal.
+/// Checks that the keys which a transaction watches in this range are unchanged. Returns the key versions that the transaction has asked
+/// for, or the response that rejects the transaction.
 pub(super) fn check_watched(
     now: Now,
     part: &Part,
@@ -129,8 +130,8 @@ pub(super) fn check_watched(
             |all| {
                 match version {
                     Some(version) => all.version_since_watch(*db as u8, name, *version),
-                    // The reply does not wait for unapplied entries, so use the version from when the transaction ran. The key is unchanged
-                    // since.
+                    // Use the key's version from when the transaction ran: the key has not changed since, and the reply does not wait for
+                    // unapplied entries.
                     None => crate::eval::KeyVersions { seen: Stamp::from_u64(part.since), ..all }
                         .current_version(*db as u8, name),
                 }
@@ -163,7 +164,7 @@ pub(super) fn handle_validate_step(
         Ok(versions) => versions,
         Err(refusal) => return Ok(refusal),
     };
-    // A read that held an in-memory lock takes effect when it ran, so later expiry is harmless.
+    // A read under an in-memory lock is ordered at the time it ran, so its keys may safely expire later.
     if checked
         .is_none_or(|was_locked| !was_locked && may_have_read_expired_key(now, &part.assumptions, proposals, replica))
     {

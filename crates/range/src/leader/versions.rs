@@ -18,7 +18,7 @@ use crate::replica::Replica;
 /// The version numbers to give to a write's records in the range's change feeds. They are used only if the key space is split into ranges.
 #[derive(Clone, Debug, Default)]
 pub(super) struct FeedVersions {
-    /// The version of the first changed key.
+    /// The version to give to the change feed record of the first key that the write changes.
     first: u64,
     /// The databases that the write flushes, each identified by the start key of its span.
     flushed: Vec<Bytes>,
@@ -41,7 +41,7 @@ impl FeedVersions {
         }
     }
 
-    /// Advances `first` past the versions that the change feed records for `changes` take up.
+    /// Skips the version numbers that the change feed records for `changes` use, so that later records get new ones.
     pub(super) fn advance_past(&mut self, feeds: &Feeds, changes: &[WireChange]) {
         let op = |WireChange { key, record, .. }| match record {
             Some(value) => WriteOp::Put { key, value },
@@ -51,7 +51,8 @@ impl FeedVersions {
         self.first += feeds.add(&mut changes.iter().filter(is_head).cloned().map(op).collect(), self.first).0;
     }
 
-    /// Appends change feed records for `effects`. Returns their number, and the keys on which readers of the changed feeds block.
+    /// Appends to `effects` the change feed records that describe its writes. Returns the number of added records, and the keys to signal
+    /// in order to wake the clients that are blocked on these feeds.
     pub(super) fn append_feed_records(
         &self,
         feeds: &Feeds,
@@ -88,8 +89,8 @@ pub(super) fn has_stale_versions(part: &Part, proposals: &Proposals) -> bool {
     is_late && (part.assumptions.shows_versions || flushed_database_keys(part).any(is_watched))
 }
 
-/// Allocates versions for a transaction's keys and for its `feed_records` change feed records, above all versions that the range has used.
-/// If needed, replaces the keys' provisional versions with the new ones. Large values keep their storage ids (generations).
+/// Allocates versions for a transaction's keys and change feed records, above all versions that the range has used. If needed, the new
+/// versions replace those that the keys got when the commands ran. Large values keep the ids under which their data is stored.
 pub(super) fn assign_transaction_versions(
     now: Now,
     part: &mut Part,

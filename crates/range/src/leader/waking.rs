@@ -1,4 +1,5 @@
-//! Blocks clients at the leader, and serves them when their keys are written. [`crate::blocking`] has the rules.
+//! Handles blocking commands such as BLPOP on the leader: makes a client wait, and retries its command when one of its keys is written. See
+//! [`crate::blocking`] for the rules.
 
 use bytes::Bytes;
 use dstore_kv::ViewError;
@@ -19,7 +20,8 @@ use crate::replica::Replica;
 use crate::scheduler::{Task, WaitReason};
 
 impl Leader {
-    /// Unblocks a client without data. It gets `error`, or else its timeout reply.
+    /// Ends a blocked client's wait although no data has arrived. The client gets `error` if one is given, and otherwise its command's
+    /// timeout reply.
     pub(crate) fn unblock_client(
         &mut self,
         token: Token,
@@ -110,7 +112,8 @@ impl Leader {
                 self.proposals.answer_first_item(task, (done, has_changed), context);
                 WakeOutcome::Done
             }
-            // Too much work for the event loop: rerun the command as a long write. If that finds no data, the client blocks again.
+            // The command is too costly for the event loop, so rerun it in the background. If it finds no data there, the client blocks
+            // again.
             Attempt::TooMuch => {
                 self.concurrency.blocked_clients_mut().take(token, context.scheduler);
                 self.park(task, WaitReason::LongWrite, context);
@@ -149,7 +152,8 @@ impl Leader {
     }
 }
 
-/// Blocks a batch whose first command found no data. If its timeout has already passed, sends the timeout reply `nothing` instead.
+/// Makes a client wait because its blocking command, the first in `task`, found no data. If the command's timeout has already passed, sends
+/// the timeout reply `nothing` instead.
 pub(super) fn block_client(
     task: Task,
     nothing: Reply,

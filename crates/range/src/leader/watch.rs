@@ -28,7 +28,7 @@ pub(super) fn with_key_versions<T>(
     read(KeyVersions { view, absent: Some(concurrency.absent_keys()), at, seen, meter })
 }
 
-/// Whether all watched keys still have their versions.
+/// Whether every watched key still has the version that WATCH saw.
 pub(super) fn are_watched_keys_unchanged(
     now: Now,
     watched: &[Watched],

@@ -26,9 +26,10 @@ use crate::pool::creations::CreationTimes;
 
 /// The bit that marks the version of an absent key. The versions of existing keys are timestamps, which never reach this bit.
 const ABSENT_VERSION_BIT: u64 = 1 << 63;
-/// The version of an absent key on a node that does not lead. It cannot prove that the key is unchanged.
+/// The placeholder version that a node other than the leader reports for an absent key. WATCH cannot use this version to prove that the key
+/// is unchanged.
 pub(crate) const UNKNOWN_VERSION: u64 = ABSENT_VERSION_BIT;
-/// The number of low bits of an absent key's version that hold the change count. The bits above hold the Raft term.
+/// The number of low bits in an absent key's version that count key creations and deletions. The bits above them hold the Raft term.
 const CHURN_COUNT_BITS: u32 = 40;
 
 /// Whether a version stands for an absent key.
@@ -40,12 +41,13 @@ pub(crate) fn is_absent(version: u64) -> bool {
 #[derive(Debug, Default)]
 pub(crate) struct KeyChurn {
     count: AtomicU64,
-    /// By key hash: the value of `count` when the key was last created or deleted.
+    /// For each key hash, the value that `count` had when a key with that hash was last created or deleted.
     last: KeyHashSlots,
 }
 
-/// Gives absent keys a version, so that WATCH can detect that a key was created and deleted again. An instance serves one leader's term,
-/// and uses the node's [`KeyChurn`] or the range's `CreationTimes`.
+/// Gives absent keys a version, so that WATCH can detect that a key was created and deleted again. A leader keeps one instance for its
+/// term. The instance checks the range's key creation times if the key space is split, and otherwise the node's count of creations and
+/// deletions, [`KeyChurn`].
 #[derive(Debug)]
 pub(crate) struct AbsentKeyVersions {
     turnover: Arc<KeyChurn>,
@@ -78,8 +80,8 @@ impl AbsentKeyVersions {
         self.turnover.count.load(Relaxed)
     }
 
-    /// Attributes the following key creations and deletions to the log entry with the timestamp `entry`. Also forgets the entries up to the
-    /// timestamp `applied`, which the replica has applied.
+    /// Records that the key creations and deletions after this call belong to the log entry with the timestamp `entry`. Also stops tracking
+    /// the log entries that are already applied, which are those up to the timestamp `applied`.
     pub(crate) fn begin_entry(&mut self, entry: Stamp, applied: Stamp) {
         while self.logged.front().is_some_and(|(stamp, _)| *stamp <= applied) {
             self.logged.pop_front();
@@ -89,11 +91,12 @@ impl AbsentKeyVersions {
         }
     }
 
-    /// Records that a command has created a key with the main record `record`, or deleted the key if `record` is `None`.
+    /// Records a key's creation or deletion, so that WATCH can detect it. `record` is the new key's stored record, or `None` for a
+    /// deletion.
     pub(crate) fn record_create_or_delete(&mut self, data_key: &[u8], record: Option<&[u8]>) {
         if let Some(creations) = &self.creations {
-            // Use the later of the key's version and the entry's timestamp: transactions and long writes get versions well before being
-            // logged.
+            // Use the log entry's timestamp if it is later: transactions and background writes assign key versions long before they reach
+            // the log.
             let entry = self.logged.back().map_or(0, |(stamp, _)| stamp.as_u64());
             let head = record.and_then(|record| Head::decode(record).ok());
             return head.into_iter().for_each(|head| creations.record_creation(data_key, head.version.max(entry)));
@@ -111,7 +114,8 @@ impl AbsentKeyVersions {
         }
     }
 
-    /// A copy for another thread that reads the applied state. The copy treats all later changes as unapplied.
+    /// Returns a copy for a background read of the applied data. The copy treats all key creations and deletions after this call as not yet
+    /// applied.
     pub(crate) fn snapshot(&self) -> AbsentKeyVersions {
         let logged = self.logged.iter().copied().chain([(Stamp::from_u64(u64::MAX), self.churn_count())]).collect();
         AbsentKeyVersions { turnover: self.turnover.clone(), logged, creations: self.creations.clone(), ..*self }

@@ -10,13 +10,13 @@ use std::sync::atomic::Ordering::Relaxed;
 use dstore_storage::WriteOp;
 use dstore_storage::layout::{Stamp, key};
 
-/// The size of the table: 64 KiB, small enough to copy at a split.
+/// The number of slots in the table of key creation times. The table takes 64 KiB, so it is cheap to copy when a range splits.
 const CREATION_TIME_TABLE_SLOTS: usize = 1 << 13;
 
 /// An upper bound on each key's last creation time, by key hash. Only the event loop writes the table.
 #[derive(Debug)]
 pub(crate) struct CreationTimes {
-    /// By key hash: no key of the slot was created after this timestamp.
+    /// One timestamp for each hash slot. No key that hashes to a slot was created after that slot's timestamp.
     slots: Box<[AtomicU64]>,
 }
 
@@ -31,7 +31,7 @@ impl CreationTimes {
         self.slots.iter().zip(&parent.slots).for_each(|(slot, known)| slot.store(known.load(Relaxed), Relaxed));
     }
 
-    /// Merges in the table of an absorbed range.
+    /// Adds the key creation times of a range that was merged into this one, keeping the later time in each slot.
     pub(crate) fn merge_from(&self, other: &CreationTimes) {
         self.slots.iter().zip(&other.slots).for_each(|(slot, known)| _ = slot.fetch_max(known.load(Relaxed), Relaxed));
     }
@@ -45,8 +45,8 @@ impl CreationTimes {
         slot.store(slot.load(Relaxed).max(stamp), Relaxed);
     }
 
-    /// Records every user key that another leader's log entry changes as possibly created at `last`. This includes deleted keys, because an
-    /// entry that creates and then deletes a key contains only the deletion.
+    /// Records that each user key in `ops`, the writes of another leader's log entry, may have been created at the timestamp `last`.
+    /// Deleted keys count too, because an entry that creates and then deletes a key contains only the deletion.
     pub(crate) fn record_entry_keys(&self, ops: &[WriteOp], last: Stamp) {
         for op in ops {
             if let Some(key) = op.key()

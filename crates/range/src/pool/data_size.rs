@@ -4,9 +4,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use dstore_kv::{DatabaseSet, PerDatabase, Policy, Quota, Shared};
 
-/// Writes wait for eviction once the excess over a size limit is above both the limit divided by this value and
-/// `TOLERATED_QUOTA_EXCESS_BYTES_MIN`. The value leaves room for writes that are already admitted, since the total excess should stay below an
-/// eighth of the limit.
+/// Data may exceed a size limit by 1/N of the limit, or by `TOLERATED_QUOTA_EXCESS_BYTES_MIN` if that is more, before writes must wait for
+/// eviction. The value leaves room for writes already in flight, because the total excess should stay below an eighth of the limit.
 const TOLERATED_QUOTA_EXCESS_DIVISOR: u64 = 16;
 const TOLERATED_QUOTA_EXCESS_BYTES_MIN: u64 = 64 << 10;
 
@@ -55,7 +54,8 @@ impl DataSize {
 #[derive(Debug, Default)]
 pub struct ClusterSize(Mutex<SizeStatus>);
 
-/// The cluster's size, and the databases whose writes are rejected (`full`) or delayed (`outrun`) under the metadata range's settings.
+/// The cluster's data size and its effect on writes under the cluster-wide size limits. Writes are rejected in the `full` databases, and
+/// delayed in the `outrun` databases, where eviction does not keep up.
 #[derive(Clone, Copy, Debug, Default)]
 struct SizeStatus {
     size: DataSize,
@@ -64,8 +64,8 @@ struct SizeStatus {
 }
 
 impl ClusterSize {
-    /// Applies `change` to the size, and checks the quotas in `shared` again. True if that changes which writes are
-    /// admitted: then every range must be polled.
+    /// Applies `change` to the cluster's data size, and compares the result with the size limits in `shared`. Returns true if writes are
+    /// now rejected or delayed in different databases than before; the caller must then poll every range.
     pub fn update(&self, shared: &Shared, change: impl FnOnce(&mut DataSize)) -> bool {
         let mut status = self.lock();
         let before = (status.full, status.outrun);
@@ -78,7 +78,7 @@ impl ClusterSize {
         before != (status.full, status.outrun)
     }
 
-    /// The size that was last set.
+    /// Returns the size of the cluster's databases as of the last update.
     pub fn get(&self) -> DataSize {
         self.lock().size
     }

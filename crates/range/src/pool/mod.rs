@@ -23,7 +23,7 @@ use self::removals::RemovedKeyCounts;
 
 use crate::scratch::{MemoryScratch, ScratchStorage};
 
-/// The read budget of one event loop iteration, in multiples of `portion_bytes_max`, the limit for one read on the event loop.
+/// One event loop iteration may read this many times `portion_bytes_max`, which is the byte limit for a single read on the event loop.
 const READ_LIMITS_PER_LOOP_ITERATION: u64 = 4;
 
 /// The number of slots in a [`KeyHashSlots`]. The table takes 512 KiB, and keeps collisions rare at 100,000 key creations per second.
@@ -51,8 +51,8 @@ pub struct NodeResources {
     pub(crate) key_turnover: Arc<KeyChurn>,
 }
 
-/// A committed change of the cluster metadata (scripts, functions, users and settings) that is still only prepared in
-/// this node's replica of the metadata range.
+/// A change to the cluster metadata (scripts, functions, users and settings) whose transaction has committed, although this node's replica
+/// of the metadata range has not applied the commit yet.
 #[derive(Debug, Default)]
 pub(crate) struct UnappliedMetadataChange {
     pub(crate) id: Id,
@@ -68,7 +68,8 @@ impl UnappliedMetadataChange {
 }
 
 impl NodeResources {
-    /// Creates a node's shared resources. The ranges share `replies` with the gateway.
+    /// Creates the resources that a node's ranges share. `replies` is the memory budget for replies, which the node's client connections
+    /// also use.
     pub fn new(limits: &NodeLimits, replies: ReplyBudget) -> NodeResources {
         let turn = TurnBudget {
             bytes_max: READ_LIMITS_PER_LOOP_ITERATION * limits.portion_bytes_max,
@@ -90,7 +91,7 @@ impl NodeResources {
         }
     }
 
-    /// Sets the temporary files to which long commands spill the data that exceeds their memory.
+    /// Sets where background commands create temporary files for the data that exceeds their memory limit.
     #[must_use]
     pub fn with_spill_files(self, scratch: Arc<dyn ScratchStorage>) -> NodeResources {
         NodeResources { scratch, ..self }
@@ -176,7 +177,7 @@ impl LogCacheBudget {
         self.shares.clone()
     }
 
-    /// The number of shares: one for each range that this node leads, and at least 1.
+    /// Returns the number of equal parts into which the log cache is divided: one for each range that this node leads, and at least 1.
     pub(crate) fn share_count(&self) -> usize {
         (Arc::strong_count(&self.shares) - 1).max(1)
     }

@@ -4,12 +4,12 @@ use dstore_kv::{EvictedKey, PerDatabase};
 use dstore_storage::WriteOp;
 use dstore_storage::layout::key;
 
-/// Counters by database, since the start or the last reset.
+/// The numbers of expired and evicted keys in each database, since the node started or its statistics were reset.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RemovedKeyCounts {
     /// Keys removed after they expired.
     pub expired: PerDatabase,
-    /// Keys evicted because their databases had reached the limit.
+    /// The number of keys that were evicted to keep their database within its size limit.
     pub evicted: PerDatabase,
     /// Evicted keys that had been read within the last minute, after their last write.
     pub evicted_in_use: PerDatabase,

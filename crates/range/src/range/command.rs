@@ -45,9 +45,9 @@ pub enum RangeCommand {
     BeginCheck,
     /// Leader: record a replica's checksum for the running consistency check.
     RecordChecksum(NodeId, Sum),
-    /// Leader: search a key at which to split. The result appears in the range's report.
+    /// Leader: look for a key at which to split the range. The leader later reports the key along with the range's status.
     FindSplitKey {
-        /// Whether to halve the requests instead of the bytes.
+        /// Whether the split key should divide the range's request load evenly, instead of its data size.
         by_load: bool,
         /// The policy that says which keys a split must not separate.
         policy: Box<Policy>,
@@ -56,7 +56,7 @@ pub enum RangeCommand {
     FollowPlan {
         /// The split or the merge.
         plan: Box<Plan>,
-        /// The newest known descriptor of the plan's left range.
+        /// The newest known descriptor of the left range of the split or merge, which is the range with the lower keys.
         left: Option<LocalDescriptor>,
     },
     /// Leader: evict keys up to the given allowance, which is this range's share of the data by which the cluster exceeds a size limit
@@ -105,9 +105,9 @@ pub enum RangeCommand {
     RecordWriters(Position, Vec<(Bytes, Origin)>),
     /// Merge another node's key access statistics. All ranges of a node share one table, so any range can handle this command.
     MergeAccessStats(Uses),
-    /// From now on, publish the lease in this table for the I/O threads.
+    /// From now on, publish the range's leader lease in this table, so that I/O threads can serve reads themselves.
     PublishLease(Arc<Leases>),
-    /// Reset the counters.
+    /// Reset the range's statistics, such as its counts of proposed entries and consistency checks.
     ResetCounts,
 }
 

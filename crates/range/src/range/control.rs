@@ -75,7 +75,7 @@ impl<E: Engine> Range<E> {
     /// Returns the Raft messages to send if the range has no other work, or `None` otherwise. After a heartbeat or a heartbeat response,
     /// this fast path saves the node from polling the range.
     pub fn messages_if_idle(&mut self) -> Option<impl Iterator<Item = Message>> {
-        // A serving leader counts as idle even while batches wait, because its timers handle them.
+        // A serving leader counts as idle even if client commands are waiting: its timers handle those.
         let is_idle = self.serving_term().is_some() || (self.leader.is_none() && self.scheduler.is_idle());
         if is_idle { self.replica.raft_mut().messages_if_idle() } else { None }
     }
@@ -105,7 +105,7 @@ impl<E: Engine> Range<E> {
             return Err(TransferLeaderError::NotLeader { leader: self.replica.raft().leader().map(|leader| leader.0) });
         }
         if self.leader.as_ref().is_some_and(|leader| leader.proposals().has_entry_to_propose()) {
-            // The unproposed entry is from an ended term; the range has yet to handle the step-down.
+            // Writes from an earlier term are still pending, as the range has not handled its step-down yet.
             return Err(TransferLeaderError::Unsettled);
         }
         let status = self.replica.raft().status();
@@ -141,8 +141,8 @@ impl<E: Engine> Range<E> {
         self.replica.is_receiving_snapshot()
     }
 
-    /// Starts receiving the snapshot `id`, which has data for the key spans `sent` and replaces all data in `spans`. The caller writes the
-    /// snapshot's chunks to the returned `Install`, off the event loop.
+    /// Starts receiving the snapshot `id`. The snapshot contains the data of the key spans `sent`, and installing it replaces all local
+    /// data in `spans`. The caller writes the snapshot's chunks to the returned `Install`, off the event loop.
     ///
     /// # Errors
     ///
@@ -164,7 +164,7 @@ impl<E: Engine> Range<E> {
         self.replica.handle_snapshot(now, announced, message, install);
     }
 
-    /// The snapshot has replaced the data.
+    /// Handles the result of replacing the range's data with a received snapshot.
     ///
     /// # Errors
     ///
@@ -179,7 +179,7 @@ impl<E: Engine> Range<E> {
         self.replica.log_retention().truncatable_index(now, &self.raft_status(), has_room)
     }
 
-    /// How far the data is applied.
+    /// Returns the position and timestamp of the last log entry that this replica has applied.
     pub fn applied(&self) -> AppliedState {
         self.replica.state().applied()
     }
@@ -223,7 +223,7 @@ impl<E: Engine> Range<E> {
         Ok(())
     }
 
-    /// Deletes the deduplication records that gateways have left from before their last restart, if this node leads.
+    /// On the leader: deletes the deduplication records of the requests that nodes sent before their last restart.
     ///
     /// # Errors
     ///
@@ -288,7 +288,8 @@ impl<E: Engine> Range<E> {
         self.replica.unpublish_lease();
     }
 
-    /// On the leader: raises the range to the cluster's feature level, and enables that level's features.
+    /// On the leader: lets the range use the features that all nodes support, given by the feature level `cluster`. Stores that level in
+    /// the range if it is higher than the stored one.
     ///
     /// # Errors
     ///
@@ -351,7 +352,8 @@ impl<E: Engine> Range<E> {
         Ok(suspects)
     }
 
-    /// On the leader: stores the set of diverged replicas if it has changed, and if the cluster's feature level allows it.
+    /// On the leader: stores which replicas have failed a consistency check, if that set has changed. Does nothing until all nodes are
+    /// upgraded to a release that supports this record.
     ///
     /// # Errors
     ///
@@ -376,7 +378,7 @@ impl<E: Engine> Range<E> {
         Ok(stored.as_chunks().0.iter().copied().map(u64::from_be_bytes).collect())
     }
 
-    /// The checksum that [`Output::Checksum`](crate::Output::Checksum) asked for has finished.
+    /// Handles the checksum of the range's data that a background thread has computed for [`Output::Checksum`](crate::Output::Checksum).
     ///
     /// # Errors
     ///

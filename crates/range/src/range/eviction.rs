@@ -32,7 +32,8 @@ impl<E: Engine> Range<E> {
         Ok(dstore_kv::expiring_counts(&self.replica.state().view(IoMode::Blocking), self.id())?)
     }
 
-    /// On the leader: the distribution of the keys' eviction scores, for each quota that is near its limit.
+    /// On the leader: returns a histogram of the scores that decide which keys are evicted first, for each size limit that the data has
+    /// nearly reached.
     pub fn eviction_score_histograms(&self, now: Now) -> Vec<Scores> {
         let (applied, now_ms) = (&self.replica.state().stored_size().0, self.replica.corrected_wall_clock_ms(now));
         self.leader
@@ -41,7 +42,8 @@ impl<E: Engine> Range<E> {
             .unwrap_or_default()
     }
 
-    /// Whether the oldest batch delayed by eviction or indexing may resume: the backlog has cleared, or the batch has waited for `THROTTLE_WAIT_MAX`.
+    /// Whether the oldest write request that is waiting for eviction or indexing to catch up may now run. It may run once the backlog has
+    /// cleared, or after waiting for `THROTTLE_WAIT_MAX`.
     #[inline]
     pub(super) fn may_resume_throttled(&self, now: Now) -> bool {
         let first = self.scheduler.parked_tasks(WaitReason::Backlog).first_key_value().zip(self.leader.as_ref());

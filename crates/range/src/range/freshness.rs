@@ -27,9 +27,9 @@ impl<E: Engine> Range<E> {
         applied.index >= index.max(raft.commit()) && applied.term == raft.term()
     }
 
-    /// Whether `metadata`, a replica of the metadata range, has every ACL change that this range has applied. An ACL change is a
-    /// transaction over all ranges, so a range knows the latest change unless the range is frozen for a merge or was down. A change that is
-    /// only prepared here can be ignored, because its client gets no OK until this range applies the change.
+    /// Whether `metadata`, a replica of the metadata range, has every ACL change that this range has applied. Every range takes part in an
+    /// ACL change, so this range knows the latest one unless it is frozen for a merge or was down. Changes that are only prepared here do
+    /// not matter, because no client has received OK for them yet.
     pub fn is_acl_current_in(&self, metadata: &Range<E>) -> bool {
         self.replica.state().ownership().is_some_and(|own| {
             !own.descriptor().is_frozen_for_merge()

@@ -1,4 +1,4 @@
-//! The methods that the node's dispatcher calls on a range to run requests whose keys span several ranges.
+//! The methods of a range that its node uses to run requests whose keys span several ranges.
 //!
 //! A *home* is the range to whose leader all nodes send contending cross-range requests. That leader forwards each request
 //! to its node's coordinator, with a *ticket*: the permission to commit it.
@@ -31,10 +31,10 @@ pub struct AppliedView<'a, E> {
     pub applied: AppliedState,
     /// The settings that the replica evaluates commands with.
     pub settings: &'a Arc<Settings>,
-    /// The metadata version that `settings` come from.
+    /// The version of the cluster metadata (scripts, functions, users and settings) from which `settings` was built.
     pub metadata_version: u64,
-    /// The writes of the transaction that produced `metadata_version`, if that transaction has committed but this replica has applied only
-    /// its Prepare. Only the metadata range sets this field.
+    /// The writes of the latest change to the cluster metadata, if its transaction has committed but this replica has not applied the
+    /// commit yet. Only the metadata range sets this field.
     pub unfinished_metadata: Option<DecidedTransactions>,
     /// The wall-clock time, corrected for clock skew.
     pub date_ms: u64,
@@ -44,7 +44,7 @@ pub struct AppliedView<'a, E> {
 }
 
 impl<E: Engine> Range<E> {
-    /// The applied state; none while the replica has no span, or a snapshot replaces its data.
+    /// Returns a read-only view of the replica's applied data. Returns `None` if the replica has no key span or is receiving a snapshot.
     pub fn applied_view(&self, now: Now) -> Option<AppliedView<'_, E>> {
         let state = self.replica.state();
         let ownership = state.ownership().filter(|_| !self.replica.is_receiving_snapshot())?;
@@ -65,12 +65,13 @@ impl<E: Engine> Range<E> {
     }
 
     /// Whether any client is blocked on a key of this range. Returns `None` if this node is not the range's serving leader, or if the
-    /// cluster does not support forwarding of contended requests.
+    /// cluster does not yet support sending conflicting cross-range requests to one leader.
     pub fn has_blocked_clients(&self) -> Option<bool> {
         Some(self.serving_leader().filter(|_| self.executor.supports_forwarding())?.has_blocked_clients())
     }
 
-    /// The clients that are blocked on a key of this range. `forwarded` finds a client that waits at a coordinator.
+    /// On the leader: returns the clients that are blocked on `data_key`. The callback `forwarded` looks up a client whose command was
+    /// forwarded to a transaction coordinator.
     pub fn clients_blocked_on(
         &self,
         data_key: &[u8],
@@ -90,14 +91,14 @@ impl<E: Engine> Range<E> {
             .unwrap_or_default()
     }
 
-    /// Renews the ticket of a forwarded blocking command that is waiting for data. The ticket is this leader's permission for the
-    /// coordinator to commit the command. Returns false if the ticket is no longer valid.
+    /// Renews this leader's permission for the transaction coordinator to commit a forwarded blocking command that is still waiting for
+    /// data. Returns false if that permission (the *ticket*) is no longer valid.
     pub fn renew_commit_ticket(&mut self, now: Now, forwarded: &Member) -> bool {
         self.leader.as_mut().is_some_and(|leader| leader.forwarded_requests_mut().renew_ticket(now.mono, forwarded))
     }
 
-    /// Hands the blocked clients in `woken` to the coordinator, whose transaction has found data for them. Does nothing and returns false
-    /// if any of these clients has stopped waiting.
+    /// Lets the transaction coordinator serve the blocked clients in `woken`, for which a cross-range transaction has found data. Does
+    /// nothing and returns false if any of these clients has stopped waiting.
     pub fn forward_woken_clients(&mut self, now: Now, woken: &[Waiter]) -> bool {
         serving_leader_mut(&mut self.leader, &self.replica)
             .is_some_and(|it| it.forward_woken_clients(now, woken, &mut self.scheduler))

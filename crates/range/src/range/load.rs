@@ -25,14 +25,14 @@ const SPLIT_KEY_AGE_MAX: Duration = Duration::from_secs(30);
 pub(super) struct SplitKeySearch {
     token: Token,
     generation: u64,
-    /// Dropping this handle cancels the search job.
+    /// Dropping this handle cancels the background search for a split key.
     _wanted: Arc<()>,
     found: Option<(Time, Bytes)>,
 }
 
 impl<E: Engine> Range<E> {
-    /// The reads and writes a second that this replica has served in the last seconds. Both begin at zero after a split, a merge
-    /// or an election.
+    /// Returns the reads per second and the writes per second that this replica has served recently. Both rates restart from zero after a
+    /// split, a merge or an election.
     pub fn request_rates(&self, now: Now) -> (u64, u64) {
         self.executor.load_meter().read_write_rates(now.mono, load_epoch(&self.replica))
     }
@@ -77,7 +77,8 @@ impl<E: Engine> Range<E> {
             Some(SplitKeySearch { token, generation: self.generation(), _wanted: wanted, found: None });
     }
 
-    /// The latest split key found, while it is fresh: a [prefix](key::encode_prefix) strictly inside the span, or empty if there is no good one.
+    /// Returns the result of the last search for a split key, unless that result is outdated. The result is a key
+    /// [prefix](key::encode_prefix) strictly inside the range, or is empty if the search found no good split key.
     pub fn split_key(&self, now: Now) -> Option<Bytes> {
         self.current_split_key_search(now)?.found.as_ref().map(|(_, split_key)| split_key.clone())
     }
@@ -95,7 +96,7 @@ impl<E: Engine> Range<E> {
     }
 }
 
-/// Finds the split key that halves the bytes. Usually scans a little more than half of the records.
+/// Finds a key that splits the range's data into two halves of about equal size. Usually scans a little more than half of the records.
 fn split_key_by_bytes(
     cursor: &mut dyn Cursor,
     mut choice: SplitKeyChooser,

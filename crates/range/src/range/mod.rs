@@ -92,7 +92,7 @@ impl<E: Engine> Range<E> {
         self.leader.as_deref().filter(|leader| leader.is_serving(&self.replica))
     }
 
-    /// Runs everything that is due. The caller then calls [`Range::end_turn`].
+    /// Handles the range's expired timers, such as Raft ticks and read timeouts. The caller must then call [`Range::end_turn`].
     ///
     /// # Errors
     ///
@@ -122,7 +122,7 @@ impl<E: Engine> Range<E> {
             .fold(deadline, Time::min)
     }
 
-    /// Resumes the batches that earlier event loop iterations have deferred, as far as this iteration's budget allows.
+    /// Runs the client commands that earlier event loop iterations had to postpone, until this iteration has used up its read budget.
     ///
     /// # Errors
     ///
@@ -171,13 +171,13 @@ impl<E: Engine> Range<E> {
         let waits_for_memory = long_reads.waits_for_memory() || leader.as_deref().is_some_and(Leader::waits_for_memory);
         self.claims_at = waits_for_memory.then(|| now.mono + CLAIM_INTERVAL);
         has_more |= replica.state().has_unlocked_keys() && !scheduler.parked_tasks(WaitReason::Lock).is_empty();
-        // A long write may have proposed an entry, which must be written and sent in this iteration.
+        // A background write may have proposed an entry, which this event loop iteration must persist and send.
         has_more |= replica.raft().last_index() != pumped;
         self.publish_lease(now)?;
         Ok(has_more || self.may_resume_throttled(now))
     }
 
-    /// The next output to carry out.
+    /// Takes the next action that the node must perform for this range.
     pub fn poll_output(&mut self) -> Option<Output> {
         self.replica.poll_output().or_else(|| self.scheduler.poll_output())
     }
@@ -195,7 +195,8 @@ impl<E: Engine> Range<E> {
             .unwrap_or_default()
     }
 
-    /// Processes Raft's `Ready` output until there is none. True if leadership has changed, or ReadIndex requests have ended.
+    /// Processes all of Raft's pending `Ready` output. Returns true if the leadership has changed, or if Raft has confirmed or dropped a
+    /// ReadIndex request.
     fn process_ready(&mut self, now: Now) -> Result<bool, NodeError> {
         let (mut has_news, had_leader) = (false, self.leader.is_some());
         self.replica.before_ready(now);
@@ -232,13 +233,13 @@ impl<E: Engine> Range<E> {
             }
             snapshots_wanted.into_iter().for_each(|node| self.replica.emit_event(Event::SnapshotWanted(node)));
         }
-        // Check even without a `Ready`: a busy engine may have applied the term's first entry between event loop iterations.
+        // Check even if Raft had no output: the term's first entry may have been applied late, between event loop iterations.
         self.maybe_start_serving(now.mono)?;
         self.replica.after_ready(now.mono);
         Ok(has_news || self.leader.is_some() != had_leader)
     }
 
-    /// Applies committed entries, as far as the engine accepts them.
+    /// Applies committed log entries until none are left or the storage engine is too busy to take more.
     ///
     /// # Errors
     ///

@@ -31,13 +31,14 @@ use crate::leader::steps::not_leader_answer;
 use crate::replica::Replica;
 use crate::scheduler::{GatewayEpoch, ParkedTask, ResumeAction, Task, WaitReason};
 
-/// The longest time that a batch waits for locks if the key space is split. The batch is then rerun as a transaction, which queues for
-/// in-memory locks and gets them in order. A plain batch cannot join that queue: its keys are unknown because it stopped at the first
-/// locked key, and a follower has no queue.
+/// The longest time that a client's commands wait for locked keys if the key space is split. They are then rerun as a transaction, which
+/// queues for its locks and gets them in order. Outside a transaction they cannot queue, because they stopped at the first locked key
+/// without revealing the others, and because followers have no lock queue.
 const LOCK_WAIT_MAX: Duration = Duration::from_millis(50);
 
 impl<E: Engine> Range<E> {
-    /// Executes a batch from a local gateway. The result follows as [`Output::Outcome`](crate::Output::Outcome), now or later.
+    /// Executes a batch of commands from a client of this node. The range emits the result as [`Output::Outcome`](crate::Output::Outcome),
+    /// either immediately or later.
     ///
     /// # Errors
     ///
@@ -149,7 +150,8 @@ impl<E: Engine> Range<E> {
         }
     }
 
-    /// Whether a batch must wait for the next event loop iteration. `waited` is what it has just waited for.
+    /// Whether a client's commands must wait for the next event loop iteration, because this iteration's budget is spent or earlier
+    /// commands are queued. If `waited` shows that they were just postponed this way, they are not postponed again.
     fn must_defer_batch(&self, waited: Option<WaitReason>) -> bool {
         let is_spent =
             self.executor.pool().turn.is_spent() || !self.scheduler.parked_tasks(WaitReason::NextTurn).is_empty();
@@ -233,7 +235,8 @@ impl<E: Engine> Range<E> {
                     return Ok(());
                 }
                 Attempt::TooMuch | Attempt::NotHere | Attempt::Locked => break,
-                // A key has expired by the wall clock, but not by the log's time. Rerun the batch as a write, which logs the current time.
+                // A key has expired, but the Raft log's last timestamp is still earlier. Rerun the commands as a write, which logs the
+                // current time.
                 Attempt::NeedsTime | Attempt::EntryFull => {
                     mark!(ReadNeedsTime);
                     return self.write(now, task, waited);
@@ -250,7 +253,8 @@ impl<E: Engine> Range<E> {
         Ok(())
     }
 
-    /// Executes a batch in log order. The result is sent when its entry is applied.
+    /// Executes a client's commands on the leader, after all earlier writes. The client gets the result once the log entry for these
+    /// commands is applied.
     fn write(&mut self, now: Now, task: Task, waited: Option<WaitReason>) -> Result<(), NodeError> {
         if !self.may_run_commands()? {
             self.scheduler.refuse(task, Refused::NotReady);
@@ -296,7 +300,7 @@ impl<E: Engine> Range<E> {
         waiter.task.batch().stopwatch.note(waiter.since..now.mono, cause, node);
     }
 
-    /// Goes on with a batch whose wait is over.
+    /// Continues to run a client's commands after they have finished waiting for the reason `waited`.
     pub(super) fn resume_parked_task(
         &mut self,
         now: Now,
@@ -416,7 +420,8 @@ impl<E: Engine> Range<E> {
         Ok(())
     }
 
-    /// Sends the reply that a prefetch has computed, if the data it read is unchanged; otherwise runs the batch again.
+    /// Resumes a client's commands after a background thread has read their data from disk. Uses the reply that the thread computed if the
+    /// data has not changed since, and otherwise runs the commands again.
     fn resume_prefetched(&mut self, now: Now, waiter: ParkedTask, read: JobOutput) -> Result<(), NodeError> {
         if let JobOutput::Records(misses) = &read {
             self.replica.state().engine().cache_misses(misses);
@@ -497,8 +502,9 @@ impl<E: Engine> Range<E> {
         }
     }
 
-    /// Returns the batches in `awaited` that are long-running or queued behind other requests, so that the node `gateway` does not time out
-    /// their clients. If a log entry has stayed uncommitted for the whole request timeout, only long-running reads are returned.
+    /// Returns the client connections in `awaited` whose commands are still queued or running in the background, so that the node `gateway`
+    /// does not time them out. If a log entry has stayed uncommitted for the whole request timeout, only connections with a background read
+    /// are returned.
     pub fn batches_in_progress(&self, now: Now, gateway: NodeId, awaited: &Awaited) -> Awaited {
         let timeout = self.executor.settings().limits.request_timeout;
         let commits = self.replica.commit_latency().first_proposed_at().is_none_or(|at| now.mono.since(at) < timeout);
@@ -511,12 +517,12 @@ impl<E: Engine> Range<E> {
         Awaited { connections, ..*awaited }
     }
 
-    /// The batches whose first item runs on another thread.
+    /// Returns the batches of client commands that are currently running a read or a write on a background thread.
     pub fn background_batches(&self) -> impl Iterator<Item = &Batch> {
         self.long_reads.running_batches().chain(self.leader.as_deref().and_then(Leader::running_background_write))
     }
 
-    /// Extends the deadlines of the long reads that a remote gateway still waits for.
+    /// Extends the deadlines of the background reads whose clients are still waiting on the node `gateway`.
     pub fn extend_read_deadlines(&mut self, now: Now, gateway: NodeId, awaited: &Awaited) {
         self.long_reads.extend_deadlines(now.mono + self.executor.settings().limits.request_timeout, |origin| {
             awaited.has(gateway, origin)
@@ -524,8 +530,8 @@ impl<E: Engine> Range<E> {
     }
 }
 
-/// Retries a read that a prepared transaction's lock has blocked, using the leader's knowledge of which transactions have committed or
-/// aborted. Background threads lack that knowledge, so a read that needs a prefetch or must run as a long read returns `Locked` and waits.
+/// Retries a read that hit a prepared transaction's lock, because the leader may already know whether that transaction has committed or
+/// aborted. Background threads do not know these outcomes, so a read that needs such a thread returns `Locked` and waits.
 #[cold]
 fn read_with_txn_outcomes(
     now: Now,

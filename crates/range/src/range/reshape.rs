@@ -12,12 +12,13 @@ use crate::format::shape::LocalDescriptor;
 use crate::output::Output;
 
 impl<E: Engine> Range<E> {
-    /// The applied span, generation and split or merge phase; none if the key space is not split.
+    /// Returns the range's descriptor as of the last applied entry: its key span, its generation, and the progress of any split or merge.
+    /// Returns `None` if the key space is not split.
     pub fn descriptor(&self) -> Option<&LocalDescriptor> {
         self.replica.state().descriptor()
     }
 
-    /// The range's applied generation; 0 if the key space is not split.
+    /// Returns the generation (version number) of the range's descriptor as of the last applied entry, or 0 if the key space is not split.
     #[inline]
     pub fn generation(&self) -> u64 {
         self.descriptor().map_or(0, |shape| shape.generation)
@@ -28,8 +29,8 @@ impl<E: Engine> Range<E> {
         self.applied().position.index > LogIndex(0)
     }
 
-    /// On the leader: advances a split or merge whose next step depends on `plan` or on the state of the other range involved. `left` is
-    /// the newest known descriptor of the plan's left range. Returns true if the leader took a step.
+    /// On the leader: takes the next step of the split or merge in `plan`, if the plan and the state of the other range allow it. `left` is
+    /// the newest known descriptor of the range with the lower keys. Returns true if the leader took a step.
     ///
     /// # Errors
     ///

@@ -1,4 +1,5 @@
-//! [`SplitKeyChooser`]: where to split a range. It sees the keys in order, each with a weight: its bytes, or its sampled requests.
+//! [`SplitKeyChooser`] decides where to split a range. It reads the keys in order, and weighs each key by its size or by its number of
+//! sampled requests.
 //!
 //! A split key never separates keys whose common prefix has a `{tag}`, or that the policy keeps together. The remaining candidates are
 //! ranked: first by not separating keys that are used together, then by closeness to the middle, then by shortness.
@@ -14,7 +15,8 @@ use crate::format::feeds::prefix_span;
 const KEY_NAME_OFFSET: usize = 2;
 /// The maximum length of a split key's name, in bytes.
 const KEY_NAME_BYTES_MAX: usize = 1024;
-/// Maximum distance of a split key from the middle, in thousandths of the total weight. So each side gets at least a tenth.
+/// How far a split key may be from the middle of a range, in thousandths of the range's total size or load. This value leaves at least a
+/// tenth on each side.
 const IMBALANCE_PERMILLE_MAX: u64 = 400;
 /// The granularity at which split keys are ranked by their distance from the middle, in thousandths of the total weight. Of two keys in the
 /// same bucket, the shorter one wins.
@@ -39,7 +41,7 @@ pub(super) struct SplitKeyChooser {
     groups: Vec<Range<Bytes>>,
     policy: Policy,
     total: u64,
-    /// The weight up to and including `last`.
+    /// The total weight (bytes or sampled requests) of the keys seen so far, including `last`.
     passed: u64,
     last: Vec<u8>,
     best: Option<Rank>,
@@ -118,7 +120,7 @@ pub(super) fn split_key_by_load(requests: &[(Bytes, Bytes)], groups: Vec<Range<B
     sorted.sort();
     sorted.iter().for_each(|head| _ = choice.push(head, 1));
     let split_key = choice.finish();
-    // The key must divide both the older and the newer half of the requests. This rules out sequential access, which no split can spread.
+    // Older and newer requests must each fall on both sides of the split key. This rules out sequential access, which no split can spread.
     let divides = |keys: &[Bytes]| {
         let left = keys.iter().filter(|head| **head < split_key).count();
         left.min(keys.len() - left) * 6 >= keys.len()

@@ -31,17 +31,19 @@ pub struct ReplicaStatus<'a> {
     pub durable: LogIndex,
     /// The last entry that is known to be committed.
     pub commit: LogIndex,
-    /// How far the data is applied.
+    /// The position and timestamp of the last log entry that this replica has applied.
     pub applied: AppliedState,
-    /// The applied descriptor. The system range, an empty replica and a cluster's only range have none.
+    /// The range's descriptor as of the last applied entry. It is `None` for the system range, for a replica without data, and in a cluster
+    /// that was never split.
     pub shape: Option<&'a LocalDescriptor>,
     /// The size of each database as `maxmemory` counts it. If the key space is not split, only a leader with a size limit knows the sizes.
     pub database_bytes: Option<PerDatabase>,
-    /// The metadata version in the applied state; 0 if the key space is not split.
+    /// The version of the cluster metadata (scripts, functions, users and settings) that this replica has applied, or 0 if the key space is
+    /// not split.
     pub metadata_version: u64,
     /// The cluster-wide settings, as this replica has them.
     pub shared: &'a Shared,
-    /// The data on its way to the log and the engine.
+    /// How much written data is not yet durable in the Raft log or not yet applied to the storage engine.
     pub backlog: WriteBacklog,
     /// Whether log writes are in progress.
     pub is_writing: bool,
@@ -59,7 +61,7 @@ pub struct ReplicaStatus<'a> {
     pub check: Option<&'a ConsistencyCheckStatus>,
     /// Whether a checksum for a consistency check is being computed.
     pub is_checksumming: bool,
-    /// The counters.
+    /// The range's statistics, such as its counts of proposed entries and consistency checks.
     pub counts: RangeCounts,
     /// Microseconds from the proposal of entries to their commit, while this node led.
     pub commit_us: &'a PowerHistogram,
@@ -72,7 +74,7 @@ impl ReplicaStatus<'_> {
     }
 }
 
-/// A replica's data on its way to the log and the engine.
+/// How much of a replica's written data is not yet durable in the Raft log or not yet applied to the storage engine.
 #[derive(Clone, Copy, Debug)]
 pub struct WriteBacklog {
     /// Bytes of changes that are not applied yet.

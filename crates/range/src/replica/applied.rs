@@ -6,7 +6,8 @@ use dstore_storage::{Position, RangeId};
 
 use crate::error::NodeError;
 
-/// How far the engine has applied a range. Written in the same batch as the operations it covers.
+/// Identifies the last log entry of a range that was applied to the storage engine. The replica stores this record atomically with that
+/// entry's writes.
 ///
 /// ```text
 ///  0   1   version of this format: 1
@@ -18,7 +19,7 @@ use crate::error::NodeError;
 pub struct AppliedState {
     /// The last applied entry.
     pub position: Position,
-    /// The highest timestamp up to that entry. Reads decide expiry by this time.
+    /// The highest timestamp of any applied log entry. Reads use this time to decide whether a key has expired.
     pub stamp: Stamp,
 }
 
@@ -41,7 +42,7 @@ impl AppliedState {
         out.freeze()
     }
 
-    /// Decodes a stored state; `None` means that nothing was ever applied.
+    /// Decodes a range's stored applied state. If `stored` is `None`, returns the state of a range that has applied no entry.
     ///
     /// # Errors
     ///

@@ -1,5 +1,5 @@
-//! The extra writes for an entry that moves a range's boundary: the first records of a split's child, or the removal of a merged range.
-//! They share the entry's write batch, so the engine never has replicas that overlap.
+//! Builds the extra writes of a split or merge entry, which create the new range's first records or remove the range that was merged away.
+//! These writes are applied atomically with the entry, so the engine never holds replicas that overlap.
 
 use std::ops::Range;
 
@@ -13,7 +13,8 @@ use super::log::to_storage_position;
 use super::tombstone::Tombstone;
 use crate::format::shape::{LocalDescriptor, SplitMergePhase};
 
-/// The operations to apply atomically with the entry that gives `range` this descriptor. `stamp` is the entry's last timestamp.
+/// Returns the writes that create the new range of a split, or remove the absorbed range of a merge. They must be applied atomically with
+/// the log entry that gives `range` the descriptor `shape`. `stamp` is that entry's last timestamp.
 ///
 /// # Errors
 ///

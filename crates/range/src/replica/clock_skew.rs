@@ -1,4 +1,5 @@
-//! [`ClockEstimate`]: detects clock skew against the majority of a range's voters, and corrects the wall-clock time (*date*) for log entries.
+//! [`ClockEstimate`] detects when this node's wall clock differs from those of most voters, and corrects the time that the node writes into
+//! log entries.
 //!
 //! Clocks are compared by their *epoch*: the wall-clock time that they showed when this node's monotonic clock was 0.
 
@@ -6,7 +7,8 @@ use dstore_raft::Time;
 use dstore_storage::layout::Stamp;
 use dstore_wire::Now;
 
-/// Clocks that differ by at most this much agree. Clocks synchronized by NTP differ by milliseconds.
+/// The largest difference between two nodes' wall clocks that does not count as skew. Clocks synchronized by NTP differ by only
+/// milliseconds.
 pub const CLOCK_SKEW_MS_MAX: i64 = 2000;
 
 /// An estimate of the voters' wall clocks, against which this node's clock skew is measured.
@@ -15,8 +17,8 @@ pub struct ClockEstimate {
     /// A lower and an upper bound on the voters' clock offsets, where an offset is a voter's wall-clock time minus this node's monotonic
     /// time. Each bound holds for a majority of the voters.
     epoch_ms: (i64, i64),
-    /// The clock offsets of the voters that this node has heard from. The list is filled only while no majority can settle the correct
-    /// time, because a voter has never reported its clock or there are only two clocks.
+    /// The clock offsets that voters have reported, used to guess the time when no majority can determine it. That happens if a voter has
+    /// never reported its clock, or if there are only two clocks. Otherwise the list is empty.
     heard_ms: Vec<i64>,
     /// Whether this node's clock has yet to be checked: there are other voters whose clocks could correct it, but the node has heard from
     /// none of them since it started.
@@ -35,15 +37,15 @@ pub fn monotonic_ms(time: Time) -> i64 {
     (time.as_nanos() / 1_000_000) as i64
 }
 
-/// The epoch of this node's own clock: its wall-clock time when the monotonic clock was 0.
+/// Returns this node's wall-clock time minus its monotonic time, in milliseconds.
 pub fn own_wall_clock_offset_ms(now: Now) -> i64 {
     i64::try_from(now.wall_ms()).unwrap_or(i64::MAX / 2) - monotonic_ms(now.mono)
 }
 
 impl ClockEstimate {
-    /// Creates an estimate from the voters' clock offsets (wall-clock time minus this node's monotonic time). `epoch_ms` is a lower and an
-    /// upper bound, each of which holds for a majority. `heard_ms` lists the individual offsets while no majority can settle the correct
-    /// time.
+    /// Creates an estimate from the voters' clock offsets (a voter's wall-clock time minus this node's monotonic time). A majority of the
+    /// offsets is at least `epoch_ms.0`, and a majority is at most `epoch_ms.1`. `heard_ms` lists the individual offsets if no majority can
+    /// determine the correct time.
     pub fn new(epoch_ms: (i64, i64), heard_ms: Vec<i64>) -> ClockEstimate {
         ClockEstimate { epoch_ms, heard_ms, is_pending: false }
     }
@@ -59,8 +61,8 @@ impl ClockEstimate {
         self.is_pending
     }
 
-    /// How far this node's clock is ahead of most voters' clocks; negative if behind. 0 if it agrees or the clocks
-    /// cannot decide.
+    /// Returns how far this node's clock is ahead of most voters' clocks, or a negative value if it is behind. Returns 0 if no majority
+    /// shows a difference above `CLOCK_SKEW_MS_MAX`.
     pub fn skew_ms(&self, now: Now) -> i64 {
         let (own, (earliest, latest)) = (own_wall_clock_offset_ms(now), self.epoch_ms);
         if own > latest.saturating_add(CLOCK_SKEW_MS_MAX) {

@@ -9,7 +9,8 @@ use std::time::Duration;
 use dstore_raft::{LogIndex, NodeId, Time};
 use dstore_wire::waits::{Cause, Stopwatch, Wait};
 
-/// Followers do not report log writes shorter than this, and transaction participants do not report shorter commits.
+/// The shortest wait that nodes report in order to explain slow requests. It applies to a follower's log write and to a transaction
+/// participant's commit.
 pub(crate) const REPORTED_WAIT_MIN: Duration = Duration::from_micros(500);
 
 /// The commit timing of the entries that were proposed in one event loop iteration.
@@ -75,7 +76,7 @@ impl CommitWaits {
         }
     }
 
-    /// Drops all timings, because this node does not lead.
+    /// Forgets when log entries were proposed and committed. Only a leader needs these times.
     pub(super) fn clear(&mut self) {
         self.proposed.clear();
         self.committed.clear();
@@ -86,8 +87,8 @@ impl CommitWaits {
         self.committed.get(self.committed.partition_point(|wait| wait.last < index))
     }
 
-    /// Returns how a reply's waiting time was spent, given that the reply waited for the first entry proposed at or after `since`. `here`
-    /// is this node's id.
+    /// Returns the causes and durations of a reply's wait for a Raft commit. Assumes that the reply waited for the first entry proposed at
+    /// or after `since`. `here` is this node's id.
     pub(crate) fn latency_breakdown(&self, since: Time, now: Time, here: NodeId) -> Vec<Wait> {
         if now.since(since) < REPORTED_WAIT_MIN {
             return Vec::new();

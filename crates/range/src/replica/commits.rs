@@ -29,7 +29,7 @@ pub struct UncommittedCounts {
     pub open_writers: usize,
     /// Entries that are proposed and not committed.
     pub sealed_entries: usize,
-    /// Batches and transaction votes whose entries are proposed, and that are not answered yet.
+    /// The number of client requests and transaction votes whose replies are waiting for log entries that are already proposed.
     pub sealed_writers: usize,
 }
 

@@ -9,16 +9,17 @@ use dstore_storage::Term;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaderContact {
     term: Term,
-    /// When the period's first message arrived.
+    /// When the follower received the first message of this period of uninterrupted contact with the leader.
     pub since: Time,
-    /// When the latest message arrived.
+    /// When the follower last received a message from the leader.
     pub heard_at: Time,
-    /// When the period ends, unless another message arrives.
+    /// The time at which contact with the leader counts as lost, unless another message from the leader arrives first.
     pub until: Time,
 }
 
 impl LeaderContact {
-    /// Extends the contact period after a message from the leader of `term`, or starts a new one after a gap.
+    /// Records that a follower has received a message from the leader of `term`. Extends the period of contact `before`, or starts a new
+    /// period if the term has changed or the leader was silent for too long.
     pub(super) fn renewed(
         before: Option<LeaderContact>,
         now: Time,

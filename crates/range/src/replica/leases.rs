@@ -1,4 +1,4 @@
-//! [`Leases`]: what I/O threads need to read the ranges that this node leads.
+//! [`Leases`] publishes this node's leader leases, so that I/O threads can serve reads without the event loop.
 //!
 //! Invariant: while the cache is pinned, a published [`Lease`] describes exactly the range's cached data, and no other node knows of a
 //! later state before the lease ends. Two rules keep this:
@@ -23,7 +23,8 @@ use crate::eval::ownership::Ownership;
 use crate::replica::clock_skew::ClockEstimate;
 use crate::replica::pause::PauseDetector;
 
-/// A leader's lease as I/O threads see it: its end, and the parts of the applied state that reads need besides the cached records.
+/// A leader lease, published so that I/O threads can serve reads from the cache. It holds the lease's expiry time and the range state that
+/// reads need, such as the key span and the settings.
 #[derive(Debug)]
 pub(crate) struct Lease {
     pub(crate) range: RangeId,
@@ -40,7 +41,8 @@ pub(crate) struct Lease {
 
 type LeaseSlot = Arc<ArcSwapOption<Lease>>;
 
-/// The leases of a node, by the first encoded key of their ranges. Only the event loop changes them, and readers take no lock.
+/// The leader leases of a node, indexed by the encoded start key of each range. Only the event loop changes the table, and I/O threads read
+/// it without a lock.
 #[derive(Debug, Default)]
 pub struct Leases(ArcSwap<BTreeMap<Bytes, LeaseSlot>>);
 

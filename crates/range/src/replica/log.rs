@@ -1,4 +1,5 @@
-//! [`RangeLog`]: one range's view of the node's log, for Raft; and conversions between the types of both.
+//! [`RangeLog`] gives Raft access to one range's entries in the node's shared log. This module also converts between Raft's types and the
+//! log's types.
 //!
 //! Entries that are not in memory are read by another thread. Raft is told that they are not available now. It retries
 //! on every event of its group, including the arrival of the entries.
@@ -14,7 +15,8 @@ use dstore_wire::{kind_number, kind_of};
 
 use crate::error::NodeError;
 
-/// Maximum number of finished reads kept until Raft asks again. Raft may never ask for some of them.
+/// The maximum number of results of background log reads that are kept for Raft to collect. A limit is needed because Raft may never ask
+/// for those entries again.
 const CACHED_ASYNC_LOG_READS_MAX: usize = 4;
 
 /// Checks that the log of a range has all entries after `applied`.
@@ -43,7 +45,7 @@ pub(crate) struct RangeLog {
     async_reads: Option<RefCell<AsyncReads>>,
 }
 
-/// The log reads for other threads: requested, in progress and finished.
+/// Tracks the reads of the Raft log that run on background threads, from their request until Raft collects the result.
 #[derive(Default)]
 struct AsyncReads {
     wanted: Vec<ReadRequest>,
@@ -81,7 +83,7 @@ impl RangeLog {
         wanted
     }
 
-    /// A closure that reads the entries; it may block on the disk.
+    /// Returns a closure that reads the log entries in `wanted`. The closure may block on the disk, so it is meant for a background thread.
     pub(crate) fn read_job(
         &self,
         wanted: ReadRequest,
@@ -131,7 +133,8 @@ impl RangeLog {
         raft::HardState { term: state.term, vote: (state.vote != 0).then_some(raft::NodeId(state.vote)) }
     }
 
-    /// Returns entries that another thread has read, or requests them.
+    /// Returns the log entries in `wanted` if a background thread has already read them. Otherwise requests that read, and Raft must ask
+    /// again later.
     fn read_async(
         &self,
         async_reads: &mut AsyncReads,
@@ -199,7 +202,7 @@ impl raft::LogStorage for RangeLog {
     }
 }
 
-/// Converts a result of the log for Raft.
+/// Converts the result of a log read into the entry and error types that Raft expects.
 ///
 /// # Errors
 ///
@@ -249,7 +252,7 @@ pub fn to_storage_position(id: raft::EntryId) -> storage::Position {
     storage::Position::new(id.index.0, id.term.0)
 }
 
-/// Converts a position from the log to Raft's type.
+/// Converts the storage crate's log position (a term and an index) to the Raft crate's `EntryId`.
 pub fn to_raft_entry_id(position: storage::Position) -> raft::EntryId {
     raft::EntryId::new(position.term, position.index)
 }

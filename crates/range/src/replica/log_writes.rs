@@ -36,7 +36,8 @@ pub(crate) struct Write {
 }
 
 impl LogWrites {
-    /// Submits a write.
+    /// Queues a write to the Raft log in `outputs`, and remembers what to do once the write is durable. If submission is paused, the write
+    /// is held back until it resumes.
     pub(crate) fn submit(
         &mut self,
         now: Time,
@@ -58,12 +59,12 @@ impl LogWrites {
         }
     }
 
-    /// Holds back all writes from now on.
+    /// Holds back new writes to the Raft log until `resume_submission`, so that a snapshot can be installed first.
     pub(crate) fn pause_submission(&mut self) {
         self.held.get_or_insert_default();
     }
 
-    /// Submits the writes that were held back.
+    /// Submits the Raft log writes that were held back during the installation of a snapshot.
     pub(crate) fn resume_submission(&mut self, outputs: &mut VecDeque<Output>) {
         let held = self.held.take().into_iter().flatten();
         outputs.extend(held.map(|(ticket, ops)| Output::Write { ticket, ops }));
@@ -76,7 +77,8 @@ impl LogWrites {
         Some(write)
     }
 
-    /// Submission time of the oldest write; none while writes are held back.
+    /// When the oldest log write that is not durable yet was submitted. `None` if there is no such write, or if a snapshot's installation
+    /// is holding writes back.
     pub(crate) fn oldest_submitted_at(&self) -> Option<Time> {
         self.waiting.front().filter(|_| self.held.is_none()).map(|write| write.since)
     }
@@ -85,7 +87,7 @@ impl LogWrites {
         self.waiting.is_empty()
     }
 
-    /// The payload of the largest write.
+    /// The payload size in bytes of the largest log write that is not durable yet.
     pub(crate) fn largest_write_bytes(&self) -> usize {
         self.waiting.iter().map(|write| write.bytes).max().unwrap_or(0)
     }

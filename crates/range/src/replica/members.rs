@@ -2,11 +2,11 @@
 
 use dstore_raft::Configuration;
 
-/// A range's committed membership, and its changes that are not reported yet.
+/// A range's committed Raft membership, and the membership changes that the node has yet to log for the operator.
 #[derive(Debug)]
 pub(crate) struct MemberChanges {
     current: Configuration,
-    /// The members before and after the changes that are not reported yet.
+    /// The old and the new membership, if the node has yet to log a change for the operator. Consecutive changes are merged into one.
     unreported: Option<(Configuration, Configuration)>,
 }
 
@@ -15,8 +15,8 @@ impl MemberChanges {
         MemberChanges { current, unreported: None }
     }
 
-    /// Records a committed membership, and queues the change for the operator's log. With `is_old`, the change is not queued, because it
-    /// was replayed at startup or came with a snapshot.
+    /// Records a committed Raft membership, so that the node can log the change for the operator. The caller sets `is_old` for a change
+    /// that was replayed at startup or came with a snapshot; such a change is not logged.
     pub(super) fn record_membership(&mut self, after: Configuration, is_old: bool) {
         let before = std::mem::replace(&mut self.current, after.clone());
         if !is_old && !before.is_empty() {

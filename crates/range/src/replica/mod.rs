@@ -72,7 +72,7 @@ pub struct RangeCounts {
     pub entry_bytes: u64,
     /// How often a command batch, an expiry sweep or an eviction had to wait for data to be read into memory.
     pub prefetches: u64,
-    /// Consistency checks of the replicas.
+    /// The number of consistency checks, which compare checksums of the replicas' data.
     pub checks: u64,
     /// Consistency checks that found a difference.
     pub checks_failed: u64,
@@ -89,8 +89,8 @@ pub(crate) struct Replica<E> {
     writes: LogWrites,
     retention: LogRetention,
     installation: SnapshotInstallState,
-    /// The log position at which this node was earlier removed from the range, from its [tombstone](tombstone). Cleared
-    /// by the next snapshot.
+    /// If this node was once removed from the range, the log position that its [tombstone](tombstone) records for the removal. Installing a
+    /// snapshot clears this field.
     departed: Option<dstore_raft::EntryId>,
     members: MemberChanges,
     commits: CommitLatency,
@@ -190,7 +190,7 @@ impl<E: Engine> Replica<E> {
         &self.commits
     }
 
-    /// Drops the commit timings of the applied entries, after their results were sent.
+    /// Forgets how long the applied log entries waited to be committed. The caller must have sent the results of their commands.
     pub(crate) fn drop_applied_commit_waits(&mut self) {
         self.commits.waits.drop_applied(self.state.applied().position.index);
     }
@@ -232,7 +232,7 @@ impl<E: Engine> Replica<E> {
         Stamp::next(self.state.last_timestamp().as_u64(), self.corrected_wall_clock_ms(now))
     }
 
-    /// Whether Raft accepts proposals of this term.
+    /// Whether this node can propose entries in `term`: it is the leader in that term, and is not transferring its leadership.
     pub(crate) fn is_leader_in_term(&self, term: Term) -> bool {
         self.raft.role() == Role::Leader && !self.raft.is_transferring() && self.raft.term() == term
     }
@@ -266,8 +266,8 @@ impl<E: Engine> Replica<E> {
         &mut self.registration
     }
 
-    /// Shares the leader lease with the I/O threads, so that they can serve reads from the applied state. The caller must have checked that
-    /// this state is the [latest](Self::has_valid_lease).
+    /// Shares the leader lease with the I/O threads, so that they can serve reads themselves. The caller must have checked with
+    /// [`Self::has_valid_lease`] that the applied data is up to date.
     pub(crate) fn publish_lease(&mut self, settings: Arc<Settings>) {
         let Some(registration) = &mut self.registration else { return };
         registration.publish(Lease {
@@ -288,10 +288,11 @@ impl<E: Engine> Replica<E> {
         self.registration.iter_mut().for_each(LeaseRegistration::withdraw);
     }
 
-    /// Drops the lease if the wall clock has stepped, which may indicate a pause. Must be called before each use of the lease.
+    /// Gives up the leader lease if the wall clock has jumped, because the machine may have been paused beyond the lease's end. Call this
+    /// before each use of the lease.
     fn drop_lease_on_clock_step(&mut self, now: Now) {
-        // ReadIndex mode allows clock drift, so ignore steps there: they would keep ending the lease, and the node could never confirm that
-        // its ACL users are current.
+        // ReadIndex mode tolerates clock drift, so it ignores jumps. Otherwise they would keep ending the lease, which the node needs to
+        // confirm that its ACL users are current.
         if self.pauses.detect_step(now) && self.lease_reads {
             self.invalidate_raft_lease();
         }
@@ -347,8 +348,8 @@ impl<E: Engine> Replica<E> {
         position
     }
 
-    /// On the leader, passes the state machine the next configuration entry that Raft has appended on its own. Returns the entry's index,
-    /// or `None` if there is no such entry.
+    /// Keeps the leader's state machine in step with the log when Raft itself appends a membership change. Queues the next such entry in
+    /// the state machine and returns its index, or returns `None` if there is none.
     pub(crate) fn adopt_raft_internal_entry(&mut self) -> Option<LogIndex> {
         let index = Some(self.state.last_index().next()).filter(|index| *index <= self.raft.last_index())?;
         let (term, members) = (self.raft.term_at(index)?, self.raft.configuration_at(index)?.encode());
@@ -356,8 +357,8 @@ impl<E: Engine> Replica<E> {
         Some(index)
     }
 
-    /// Updates the commit timings, and drops the lease if a jump of the wall clock suggests that the machine was paused. Must be called
-    /// before Raft's `Ready` output is processed.
+    /// Records when log entries are proposed and committed, to measure commit latency. Also gives up the leader lease if a jump of the wall
+    /// clock suggests that the machine was paused. Call this before processing Raft's `Ready` output.
     pub(crate) fn before_ready(&mut self, now: Now) {
         if self.raft.role() == Role::Leader {
             self.commits.record_committed(now.mono, self.raft.commit());
@@ -436,7 +437,8 @@ impl<E: Engine> Replica<E> {
         Ok(())
     }
 
-    /// Applies committed entries: see [`StateMachine::apply`].
+    /// Applies committed log entries to the storage engine, and tells Raft the new applied index. If the engine is busy, some entries may
+    /// remain for a later call.
     pub(crate) fn apply(&mut self, overlay: Option<&mut Overlay>) -> Result<(), NodeError> {
         let keeps_lease = [planted!(self, ThreadSeesHalfEntry), planted!(self, ThreadKeepsLease)].contains(&true);
         if self.state.has_apply_backlog() && !keeps_lease {
@@ -485,7 +487,8 @@ impl<E: Engine> Replica<E> {
         self.checksumming.is_some()
     }
 
-    /// Starts the checksum of the latest consistency check's engine snapshot, once the previous checksum has finished.
+    /// Starts to compute the checksum of this replica's data, if a consistency check is waiting for one. Does nothing if an earlier
+    /// checksum is still being computed.
     fn begin_checksum(&mut self) {
         if self.checksumming.is_none()
             && let Some((check, position, checksum)) = self.state.take_pending_checksum()

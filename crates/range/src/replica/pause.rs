@@ -14,7 +14,7 @@ const CLOCK_STEP_US_MIN: u64 = 1000;
 /// Detects steps of the wall clock relative to the monotonic clock.
 #[derive(Clone, Debug)]
 pub(crate) struct PauseDetector {
-    /// The wall clock minus the monotonic clock, at the last check.
+    /// The wall clock minus the monotonic clock in microseconds, when the detector last compared the two.
     offset_us: i64,
 }
 
@@ -23,7 +23,7 @@ impl PauseDetector {
         PauseDetector { offset_us: now.wall_us.wrapping_sub(now.mono.as_nanos() / 1000).cast_signed() }
     }
 
-    /// Whether the wall clock has stepped since the last check.
+    /// Whether the wall clock has jumped relative to the monotonic clock since the previous call.
     pub(crate) fn detect_step(&mut self, now: Now) -> bool {
         let before = std::mem::replace(self, PauseDetector::new(now));
         self.offset_us.abs_diff(before.offset_us) > CLOCK_STEP_US_MIN

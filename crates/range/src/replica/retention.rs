@@ -14,24 +14,26 @@ use std::time::Duration;
 use dstore_raft::{ProgressState, Status, Time};
 use dstore_storage::LogIndex;
 
-/// A replica keeps its log for at most this many engine flushes. It truncates older entries even without a leader's permission.
+/// The maximum age of the Raft log entries that a replica keeps, counted in flushes of the storage engine. The replica truncates older
+/// entries even without a leader's permission.
 pub const RETAINED_FLUSHES_MAX: usize = 52;
 
 /// A replica that was silent for this long counts as absent, so less log is kept for it.
 const REPLICA_SILENCE_MAX: Duration = Duration::from_secs(10);
 
-/// The leader keeps the entries that an unresponsive member needs for this many engine flushes. That gives the member time to restart.
+/// How long the leader keeps log entries for an unresponsive member, counted in flushes of the storage engine. The delay gives the member
+/// time to restart.
 const FLUSHES_KEPT_FOR_ABSENT_PEER: usize = 2;
 
-/// The leader keeps the entries that a lagging but responsive member needs for this many engine flushes.
+/// How long the leader keeps log entries for a member that responds but lags, counted in flushes of the storage engine.
 const FLUSHES_KEPT_FOR_LAGGING_PEER: usize = 10;
 
 /// While a member receives a snapshot, the leader keeps the entries after the snapshot for this many engine flushes, if disk space is
 /// ample. Without those entries, the member would need one snapshot after another under a steady write load.
 const FLUSHES_KEPT_FOR_SNAPSHOT: usize = 50;
 
-/// While a backup archives the logs of several ranges, a replica keeps its log for this many engine flushes. The backup trails the log,
-/// because it reads only up to its latest position that is consistent across ranges.
+/// How long a replica keeps log entries for a running backup of several ranges, counted in flushes of the storage engine. Such a backup
+/// lags, because it copies the logs only up to a position that is consistent across the ranges.
 const FLUSHES_KEPT_FOR_BACKUP: usize = 3;
 
 /// Decides how far a range's log may be truncated.
@@ -57,8 +59,8 @@ impl LogRetention {
         self.is_archived = is_archived;
     }
 
-    /// On the leader, returns the index up to which the log may be truncated. Each member either has these entries, or lags so far that the
-    /// leader no longer keeps them for it.
+    /// On the leader, returns the index up to which the Raft log may be truncated. The leader keeps the entries that a member still lacks,
+    /// unless that member has fallen too far behind.
     pub(crate) fn truncatable_index(&self, now: Time, status: &Status, has_room: bool) -> LogIndex {
         let needed_from = status.peers.iter().map(|peer| {
             let (has, flushes) = match peer.state {

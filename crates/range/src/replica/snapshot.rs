@@ -30,12 +30,12 @@ pub(crate) enum SnapshotInstallState {
     None,
     /// The snapshot has arrived completely; Raft has not accepted it yet.
     Staged {
-        /// The last entry that it includes.
+        /// The last log entry that the snapshot includes.
         last: EntryId,
-        /// Its staged records.
+        /// The snapshot's records, ready to be installed in the storage engine.
         install: Install,
     },
-    /// The snapshot is replacing the data.
+    /// The storage engine is replacing the range's data with the snapshot.
     Running,
 }
 

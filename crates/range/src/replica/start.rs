@@ -1,4 +1,5 @@
-//! Opens a replica: loads or bootstraps its applied state and members, and aligns its log with the data after a crash.
+//! Opens a replica: loads its applied position and Raft membership, or creates them for a new range. Also resets the Raft log if a crash
+//! left the log behind the stored data.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -75,14 +76,14 @@ pub(super) fn raft_config(limits: &dstore_wire::NodeLimits, log: &dyn Log) -> Co
         lease_reads: limits.lease_reads,
         entry_bytes_max: log.payload_bytes_max() as u64,
         log_cache_bytes_max: limits.log_cache_bytes_max as u64,
-        // No limit in Raft: the node limits its uncommitted data itself.
+        // Disable Raft's limit, because the node enforces its own.
         uncommitted_bytes_max: u64::MAX,
         ..Config::default()
     }
 }
 
-/// After a crash the data may be ahead of the log: a majority had committed entries that this disk had not synced. The
-/// log is then reset to continue from the applied position.
+/// Resets the Raft log to continue from `applied`, if the log lacks that entry. A crash can cause this: a replica may apply entries that a
+/// majority has committed before its own log has synced them.
 pub(super) fn align_log_with_data(log: &dyn Log, range: RangeId, applied: Position) -> Result<(), NodeError> {
     check_no_log_gap(log, range, applied)?;
     let begin = log.status(range).map(|status| status.begin);
@@ -97,7 +98,7 @@ pub(super) fn align_log_with_data(log: &dyn Log, range: RangeId, applied: Positi
                 "range {range}: the data is at entry {applied}, which the log does not have: the log restarts there"
             );
         }
-        // No need to wait: later writes become durable after this one, or not at all.
+        // Do not wait for the sync: no later log write can become durable before this reset.
         log.submit(vec![reset], Box::new(|_| {})).map_err(NodeError::Log)?;
     }
     Ok(())

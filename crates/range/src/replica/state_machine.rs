@@ -32,8 +32,8 @@ use crate::format::spans::spans_of;
 use crate::format::stored_size::StoredSize;
 use crate::pool::creations::CreationTimes;
 
-/// Maximum operations in one apply batch, unless a single entry has more. Bounds how long the batch occupies the event
-/// loop.
+/// The maximum number of write operations that the replica applies in one go, so that it does not block the event loop for long. A single
+/// log entry with more operations is still applied whole.
 const OPS_PER_APPLY_BATCH_MAX: usize = 2_000;
 
 /// A consistency check's id, its log position, and the pending checksum of the engine snapshot at that position.
@@ -47,9 +47,10 @@ pub(crate) struct StateMachine<E> {
     ownership: Option<Arc<Ownership>>,
     /// Whether the key span or the locks have changed since the reads that wait for locks were last retried.
     has_new_ownership: bool,
-    /// The applied size of each database; zero if the key space is not split.
+    /// The size of this range's data in each Redis database, as of the last applied entry. Zero if the key space is not split into ranges.
     stored_size: StoredSize,
-    /// An upper bound on the time at which each key was last created, for WATCH. `None` if the key space is not split into ranges.
+    /// Lets WATCH tell whether a key may have been created since a given time, by keeping an upper bound on each key's latest creation
+    /// time. `None` if the key space is not split into ranges.
     creations: Option<Arc<CreationTimes>>,
     /// The split that this replica is preparing as leader, if any.
     pending_split: Option<Box<SplitTracker>>,
@@ -92,11 +93,11 @@ struct ApplyBatch {
     bytes: usize,
     has_range_deletion: bool,
     changes_settings: bool,
-    /// The applied state after these entries.
+    /// The applied state that the range will have once this batch of log entries is applied.
     applied: AppliedState,
-    /// The id of the consistency check that the last entry starts, if any.
+    /// If the last log entry of this batch asks the replicas to compare checksums of their data, the id of that check.
     consistency_check_id: Option<u64>,
-    /// The new range descriptor, if the batch is a single entry that writes one.
+    /// The new range descriptor, if a log entry writes one. Such an entry is always applied alone.
     shape: Option<Box<LocalDescriptor>>,
 }
 
@@ -132,7 +133,8 @@ impl<E: Engine> StateMachine<E> {
         Ok(state)
     }
 
-    /// Loads the range's span, locks and sizes from the engine, if the key space is split.
+    /// Loads the range's key boundaries, transaction locks and database sizes from the storage engine. Does nothing if the key space is not
+    /// split into ranges.
     fn read_ownership(&mut self) -> Result<(), NodeError> {
         let Some(ownership) = Ownership::read(self.range(), &self.engine)? else { return Ok(()) };
         self.stored_size = StoredSize::read(self.range(), &OverlayView::of_snapshot(self.range(), &self.engine))?;
@@ -163,7 +165,7 @@ impl<E: Engine> StateMachine<E> {
         self.ownership.as_ref()
     }
 
-    /// The data keys that the range owns; none if the key space is not split.
+    /// The interval of storage keys that the range owns. `None` if the key space is not split into ranges.
     pub(crate) fn span(&self) -> Option<&Range<Bytes>> {
         self.ownership.as_deref().map(Ownership::span)
     }
@@ -195,7 +197,7 @@ impl<E: Engine> StateMachine<E> {
         self.pending_descriptor.as_deref()
     }
 
-    /// Allows or forbids applying the next entry that changes the range's key span. The permission covers one entry.
+    /// Sets whether the state machine may apply the next split or merge in the log. Each split or merge needs a new permission.
     pub(crate) fn allow_boundary_change(&mut self, is_open: bool) {
         self.may_change_span = is_open;
     }
@@ -204,12 +206,13 @@ impl<E: Engine> StateMachine<E> {
         &self.stored_size
     }
 
-    /// Whether applied entries may have unlocked keys.
+    /// Whether recently applied log entries may have released transaction locks, so that the reads waiting for locks should be retried.
     pub(crate) fn has_unlocked_keys(&self) -> bool {
         self.has_new_ownership
     }
 
-    /// Returns and clears `has_unlocked_keys`. The caller must resume the waiting reads.
+    /// Returns whether transaction locks may have been released since the previous call. If so, the caller must retry the reads that wait
+    /// for locks.
     pub(crate) fn take_keys_unlocked_flag(&mut self) -> bool {
         std::mem::take(&mut self.has_new_ownership)
     }
@@ -413,7 +416,8 @@ impl<E: Engine> StateMachine<E> {
         batch
     }
 
-    /// Applies the entries of `batch` and `extra_ops` atomically. On an error, nothing is applied.
+    /// Writes the log entries in `batch` to the storage engine, together with `extra_ops`, in one atomic step. On an error, nothing is
+    /// written.
     fn apply_batch(
         &mut self,
         batch: &ApplyBatch,

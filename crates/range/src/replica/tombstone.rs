@@ -11,10 +11,10 @@ use dstore_storage::{EngineError, LogIndex, RangeId, Reader, Term, WriteOp};
 /// The reason why a replica was removed. The stored record has no tag: its length identifies the variant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Tombstone {
-    /// The range was merged into another range. The value is the replica's last applied index, if that entry is known to be the one that
-    /// froze the range for the merge.
+    /// The range was merged into another range. The value is the index of the log entry that froze the range for the merge, or `None`
+    /// unless that entry is known to be the last one this replica applied.
     Absorbed(Option<LogIndex>),
-    /// The range has moved to other nodes. The value identifies a committed log entry as of which this node is not a member.
+    /// The range has moved to other nodes. The value is a committed log position at which this node was no longer a member.
     Departed(EntryId),
 }
 
@@ -67,7 +67,7 @@ pub(super) fn tombstone_ignores_message(departed: EntryId, message: &Message) ->
     message.term < departed.term
         || match &message.body {
             Body::PreVote { .. } | Body::Vote { .. } => true,
-            // Ids compare by term first, as a recovered range may reuse an index.
+            // Compare terms before indexes: a recovered range may reuse a log index.
             Body::Snapshot(meta) => meta.last <= departed,
             _ => false,
         }

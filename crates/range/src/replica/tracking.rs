@@ -22,7 +22,8 @@ use crate::format::transaction_record;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ChangeAuthor {
     Client(Origin),
-    /// A cross-range batch changed the key. This placeholder is later replaced, for each key, with the client that wrote the key.
+    /// A batch of client commands that spans several ranges changed the key. This is a placeholder until the range learns which client
+    /// wrote the key.
     Batch(dstore_transaction::messages::Id),
 }
 
@@ -32,7 +33,7 @@ impl ChangeAuthor {
     }
 }
 
-/// Maximum number of entries whose writers a follower keeps.
+/// The maximum number of log entries for which a follower remembers which client wrote each key.
 const ENTRIES_WITH_KNOWN_WRITERS_MAX: usize = 64;
 
 /// Collects a range's changed keys and their writers, for CLIENT TRACKING.
@@ -40,20 +41,21 @@ const ENTRIES_WITH_KNOWN_WRITERS_MAX: usize = 64;
 pub(crate) struct ChangeTracker {
     /// The changes applied since the last call of [`ChangeTracker::take_applied_changes`]; none while tracking is off.
     changes: Option<AppliedChanges>,
-    /// This node's leadership as of the last `take_applied_changes`; a leader must report changed keys to the other nodes. The pair holds
-    /// whether this node was the leader, and the last unapplied entry that it may have committed as leader.
+    /// Decides whether this node must report changed keys to the other nodes, as it must for entries that it committed as leader. The first
+    /// value says whether it was the leader at the last `take_applied_changes`. The second is the last entry that it may have committed as
+    /// leader but had not applied by then.
     led: (bool, Option<LogIndex>),
     /// The writer of each key that an unapplied entry changes, by log index and key. The value is `None` if the key has several writers in
     /// that entry, or an unknown one.
     writers: BTreeMap<(LogIndex, Bytes), Option<ChangeAuthor>>,
-    /// The last entry whose writers `poll_writers` has returned.
+    /// The last log entry for which `poll_writers` has reported which client wrote each key.
     told: LogIndex,
-    /// The writers that leaders have reported, by entry and key.
+    /// Which client wrote each key of each log entry, as leaders have reported it to this node.
     heard: BTreeMap<(LogIndex, Term), BTreeMap<Bytes, Origin>>,
 }
 
 impl ChangeTracker {
-    /// Turns the collection on or off.
+    /// Starts or stops collecting changed keys for CLIENT TRACKING.
     pub(crate) fn set_change_reporting(&mut self, wanted: bool) {
         *self = ChangeTracker {
             changes: wanted.then(|| self.changes.take().unwrap_or_default()),
@@ -61,13 +63,14 @@ impl ChangeTracker {
         };
     }
 
-    /// Forgets the writers of unapplied entries after a step-down. These entries are dropped, or will come from another leader.
+    /// Forgets which clients wrote the keys of the unapplied log entries, after this node loses leadership. Those entries are either
+    /// discarded or delivered again by the next leader.
     pub(crate) fn forget_writers(&mut self) {
         self.writers.clear();
         self.told = LogIndex::ZERO;
     }
 
-    /// Whether changed keys are being collected.
+    /// Whether the replica is collecting changed keys for CLIENT TRACKING.
     pub(crate) fn is_on(&self) -> bool {
         self.changes.is_some()
     }
@@ -83,8 +86,8 @@ impl ChangeTracker {
         }
     }
 
-    /// Attributes `change`, a log index and a key, to the client `writer`. Does nothing unless the currently recorded writer equals
-    /// `known`.
+    /// Records that the client `writer` wrote a key, but only if the author recorded so far equals `known`. `change` holds the log index of
+    /// the write, and the key.
     pub(crate) fn replace_writer(&mut self, change: (LogIndex, Bytes), known: Option<ChangeAuthor>, writer: Origin) {
         self.writers
             .get_mut(&change)
@@ -93,7 +96,8 @@ impl ChangeTracker {
             .for_each(|it| *it = Some(ChangeAuthor::Client(writer)));
     }
 
-    /// The next entry up to `last` whose writers are not reported yet, with its keys and their writers.
+    /// Returns the index of the next unreported log entry, and which client wrote each of its keys, so that the leader can tell those
+    /// clients' nodes. Entries after `last` are left for a later call.
     pub(crate) fn poll_writers(&mut self, last: LogIndex) -> Option<(LogIndex, Vec<(Bytes, Origin)>)> {
         let untold = self.writers.range((self.told.next(), Bytes::new())..);
         self.told = untold.clone().next().map(|((index, _), _)| *index).filter(|index| *index <= last)?;
@@ -101,7 +105,7 @@ impl ChangeTracker {
         Some((self.told, of_entry.filter_map(|((_, key), writer)| Some((key.clone(), (*writer)?.client()?))).collect()))
     }
 
-    /// Stores the writers of an entry, as reported by the leader.
+    /// Stores the leader's report of which client wrote each key of a log entry.
     pub(crate) fn record_reported_writers(&mut self, entry: Position, writers: BTreeMap<Bytes, Origin>) {
         self.heard.insert((entry.index, entry.term), writers);
         if self.heard.len() > ENTRIES_WITH_KNOWN_WRITERS_MAX {
@@ -109,7 +113,8 @@ impl ChangeTracker {
         }
     }
 
-    /// The user keys that an entry changes, and their writers. `ownership` is the state before the entry.
+    /// Returns the user keys that a log entry changes, each with the client that wrote it, if known. `ownership` holds the range's
+    /// boundaries and transaction locks before the entry is applied.
     pub(crate) fn changes_of_entry(
         &self,
         Position { index, term }: Position,
@@ -117,7 +122,7 @@ impl ChangeTracker {
         ownership: Option<&Ownership>,
     ) -> AppliedEntry {
         let mut entry = AppliedEntry { index, touched: Touched::default(), finished: Vec::new() };
-        // The changes so far that belong to no transaction.
+        // The changed keys not yet attributed to a transaction.
         let mut touched = Touched::default();
         for op in ops {
             match op {
@@ -143,7 +148,7 @@ impl ChangeTracker {
         entry
     }
 
-    /// Drops the writers of the entries up to `index`, which are applied.
+    /// Forgets which clients wrote the keys of the log entries up to `index`, once those entries are applied.
     pub(crate) fn forget_writers_up_to(&mut self, index: LogIndex) {
         self.heard.retain(|(entry, _), _| *entry > index);
         if !self.writers.is_empty() {
@@ -164,8 +169,8 @@ impl ChangeTracker {
         }
     }
 
-    /// Returns and clears the changes applied since the last call, if any. The caller passes the commit index as `unapplied` if that index
-    /// is ahead of `applied`, and otherwise `None`.
+    /// Returns the keys that applied log entries have changed since the previous call, if any. `unapplied` must be the commit index if some
+    /// committed entries are not applied yet, and `None` otherwise.
     pub(crate) fn take_applied_changes(
         &mut self,
         leads: bool,
@@ -199,8 +204,8 @@ fn take_committed_changes(
     let record = transaction_record::decode(record.clone()).filter(|record| record.is_committed)?;
     let parts =
         record.part.participants.iter().filter(|participant| participant.range != METADATA_RANGE).count() as u32;
-    // If a Prepare and its commit are applied together, the replica cannot tell which keys are the transaction's, and reports them without
-    // waiting for other ranges.
+    // If a transaction's prepare and commit are applied together, its keys are unknown here. Their invalidations then go out without
+    // waiting for its other ranges.
     let unknown = KeySet::default();
     let writes = ownership.prepared_write_keys(id).unwrap_or(&unknown);
     let keys = Vec::from_iter(before.keys.extract_if(.., |(key, _)| writes.has(key)));

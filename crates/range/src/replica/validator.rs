@@ -25,10 +25,10 @@ pub(crate) struct EntryValidator {
     /// The spans of all keys that the range may ever own. The current span would be too strict, because an entry can arrive before earlier
     /// splits and merges are applied.
     spans: Spans,
-    /// The keys that entries must not write: the applied state, the members, and the descriptor. Only an entry's last
-    /// operation may write the descriptor.
+    /// The storage keys of the range's applied state, membership and descriptor. A log entry must not write these keys, except that its
+    /// last operation may write the descriptor.
     reserved: [Bytes; 3],
-    /// The last accepted entry, and the highest timestamp up to it.
+    /// The last log entry that passed validation, and the highest timestamp in the log up to that entry.
     known: Option<(EntryId, Stamp)>,
     /// The last rejected entry.
     refused: Option<EntryId>,
@@ -43,7 +43,7 @@ pub(crate) enum EntryRejection {
     /// An operation changes a key outside the range, or a reserved key.
     #[error("operation {0} of the entry changes a key that it may not")]
     Key(u32),
-    /// An operation stores a record that this build cannot read.
+    /// The log entry writes a record that this binary cannot decode. The value is the number of the offending operation.
     #[error("operation {0} of the entry stores a record that this binary cannot read")]
     Record(u32),
     /// The entry's timestamp is not above that of the previous entry.
@@ -89,7 +89,8 @@ impl EntryValidator {
         true
     }
 
-    /// Validates an entry, and returns its last timestamp. `before` is the last timestamp of the previous entry, if known.
+    /// Validates a log entry, and returns the highest timestamp that the entry uses. The entry's timestamps must exceed `before`, the
+    /// previous entry's highest timestamp, if that is known.
     fn validate_entry(&self, before: Option<Stamp>, payload: &Bytes) -> Result<Stamp, EntryRejection> {
         let (mut wrong, mut has_shape) = (None, false);
         let (stamp, last) = entry::visit_ops(payload, |number, look| {

@@ -62,7 +62,8 @@ pub(crate) enum VectorSearchKind {
 /// The counters of a vector search, for FT.PROFILE.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub struct VectorSearchStats {
-    /// A `VectorSearchKind`. If a query uses several kinds, the highest value wins.
+    /// How the vectors were searched, as the number of a `VectorSearchKind`. If a query uses several kinds, this is the highest of their
+    /// numbers.
     #[prost(int32, tag = 1)]
     search: i32,
     #[prost(uint64, tag = 2)]
@@ -118,7 +119,7 @@ impl PartialResult {
         PartialResult { items: items.into_iter().collect(), ..PartialResult::default() }
     }
 
-    /// Merges in the partial result of a later key range.
+    /// Merges in another shard's partial result. That shard's keys must sort after the keys that this result already covers.
     pub fn append(&mut self, later: PartialResult) {
         self.counts.add(later.counts);
         self.items.extend(later.items);

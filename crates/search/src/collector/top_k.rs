@@ -39,7 +39,7 @@ impl<R: Ord, T> TopK<R, T> {
             }
             budget.release(self.heap.pop().map_or(0, |worst| worst.held_bytes));
         }
-        // The charge covers both the heap insertion and the row's share of the final sort.
+        // Charge CPU time for the heap insertion and for this row's share of the final sort.
         budget.spend((40 + bytes / 16) * (self.heap.len() + 2).ilog2() as usize)?;
         let held_bytes = bytes + 2 * size_of::<Ranked<R, T>>();
         budget.hold(held_bytes)?;

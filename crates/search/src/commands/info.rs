@@ -36,7 +36,7 @@ const EXCEEDS_LIMITS_MESSAGE: &str = "The indexed fields of the document need to
 struct IndexingFailures {
     #[prost(int64, tag = 1)]
     count: i64,
-    /// The highest key of a failed document.
+    /// Among the documents that could not be indexed, the key that sorts last.
     #[prost(bytes = "bytes", tag = 2)]
     key: Bytes,
     #[prost(bytes = "bytes", tag = 3)]
@@ -76,10 +76,10 @@ pub(crate) struct IndexStats {
     failures: IndexingFailures,
     #[prost(message, repeated, tag = 3)]
     field_failures: Vec<IndexingFailures>,
-    /// The size of the segments, prorated by their share of live, indexed rows.
+    /// The estimated size of the index in bytes. Each segment's size is scaled by the fraction of its documents that are live and indexed.
     #[prost(uint64, tag = 4)]
     bytes: u64,
-    /// `changed` and `unscanned` count the documents that wait to be indexed, as in [`IndexingBacklog`].
+    /// The number of recently written keys that are waiting to be indexed.
     #[prost(uint64, tag = 5)]
     changed: u64,
     #[prost(uint64, tag = 6)]

@@ -1,5 +1,5 @@
-//! A *shard request* runs a command over the documents of an index that lie in one key range. The coordinator merges the partial results;
-//! see [`Documents::exchange`].
+//! Runs a search command on one shard: the documents of an index that lie in one key range. The node that coordinates the search sends such
+//! a *shard request* to each remote shard and merges the results; see [`Documents::exchange`].
 
 use bytes::Bytes;
 use dstore_resp::CommandId;
@@ -12,8 +12,9 @@ use crate::error::{Error, refuse};
 use crate::execute::{indexed_keys, list_matches};
 use crate::index::IndexDefinition;
 
-/// Runs a command on one shard's `documents`, and returns a partial result for the coordinator to merge. The shard passes its scoring
-/// statistics to [`Documents::exchange`]. `has_global_stats` is true if that call returns the statistics of the whole index.
+/// Runs a search command on the `documents` of one key range, and returns a partial result for the coordinating node to merge. The command
+/// reports this range's scoring statistics through [`Documents::exchange`]. Set `has_global_stats` if `exchange` answers with the
+/// statistics of the whole index.
 ///
 /// # Errors
 ///

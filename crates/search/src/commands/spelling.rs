@@ -65,7 +65,8 @@ pub fn spell_check(
     })
 }
 
-/// FT.SPELLCHECK on a remote shard: passes the document frequencies of similar words to [`Documents::exchange`].
+/// Runs one shard's part of FT.SPELLCHECK. It finds the indexed words that resemble the query's terms, and reports their document
+/// frequencies through [`Documents::exchange`].
 pub(crate) fn report_similar_term_counts(
     index: &IndexDefinition,
     args: &[Bytes],

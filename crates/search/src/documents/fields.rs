@@ -1,4 +1,5 @@
-//! [`FieldsToLoad`]: the fields that a command needs from each document. Only these fields count against the command's budget.
+//! [`FieldsToLoad`]: the fields that a command needs from each document. A document's other fields do not count towards the command's CPU
+//! and memory limits.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,7 +10,7 @@ use dstore_json::Path;
 /// The set of hash fields or JSON paths to load from a document.
 #[derive(Clone, Debug, Default)]
 pub struct FieldsToLoad {
-    /// The fields by identifier, each with its JSON path. The path is `None` for a hash field.
+    /// The fields to load, keyed by hash field name or by JSON path text. The value is the parsed JSON path, or `None` for a hash field.
     named: BTreeMap<Bytes, Option<FieldPath>>,
     is_whole_hash: bool,
 }
@@ -24,7 +25,8 @@ pub struct FieldPath {
 }
 
 impl FieldsToLoad {
-    /// Adds a field. If a path is added twice, its values are parsed if either use needs them parsed.
+    /// Adds a field to load. If the same JSON path is added both for display only and for a use that needs parsed values, its values are
+    /// parsed.
     pub(crate) fn add(&mut self, identifier: &Bytes, path: Option<FieldPath>) {
         let known = self.named.entry(identifier.clone()).or_default();
         if path.is_some() && known.as_ref().is_none_or(|known| known.is_only_shown) {
@@ -49,12 +51,12 @@ impl FieldsToLoad {
         self.is_whole_hash
     }
 
-    /// Whether this field of a hash is read.
+    /// Whether the hash field `name` must be loaded.
     pub fn has(&self, name: &[u8]) -> bool {
         self.is_whole_hash || self.named.contains_key(name)
     }
 
-    /// The named fields of a hash.
+    /// Returns the names of the hash fields that were requested individually.
     pub fn names(&self) -> impl ExactSizeIterator<Item = &Bytes> {
         self.named.keys()
     }

@@ -17,7 +17,8 @@ use crate::segment::{PageSource, Segment};
 pub enum SelectedJson {
     /// A fully parsed JSON value.
     Parsed(Value),
-    /// The serialized text of an array or object that is only copied into the reply. Parsed, it could take a hundred times the memory.
+    /// A JSON array or object that is kept as text, because it is only copied into the reply. Its parsed form could take a hundred times as
+    /// much memory.
     Compact(Bytes),
 }
 
@@ -42,7 +43,7 @@ pub struct Document<'a> {
     pub version: u64,
     /// The fields that were loaded.
     pub content: Content<'a>,
-    /// Whether reading the fields that the index uses exceeded the per-document limits. `content` is then empty.
+    /// Whether the document's indexed fields were too large to load within the per-document limits. If so, `content` is empty.
     pub exceeds_limits: bool,
 }
 
@@ -62,8 +63,8 @@ impl<'a> Document<'a> {
 /// A callback for documents. Returning an error ends the iteration.
 pub type DocumentVisitor<'v> = dyn FnMut(Document<'_>) -> Result<(), Error> + 'v;
 
-/// A consistent snapshot of an index's documents: the keys that have its type and one of its prefixes. A command may
-/// read them several times, so they must not change meanwhile.
+/// A consistent snapshot of the documents that an index covers: the keys of the indexed type (hash or JSON) that start with one of the
+/// index's prefixes. The documents must not change during a command, which may read them several times.
 ///
 /// Each document is in exactly one state: live in one local segment; not yet indexed, and matched directly; or on a
 /// remote shard, reached through [`Documents::exchange`]. A [`DocumentVisitor`] callback may call any method except `visit`.
@@ -72,20 +73,21 @@ pub trait Documents: PageSource {
     fn segments(&self) -> Result<&[Segment], Error>;
     /// Calls `each` once for every unindexed document, in key order, with the fields that the index uses.
     fn visit(&self, each: &mut DocumentVisitor<'_>) -> Result<(), Error>;
-    /// Calls `each` with the document at `key`, if there is one, with the fields that the index uses.
+    /// Loads the fields that the index uses from the document at `key`, and passes the document to `each`. Does nothing if there is no such
+    /// document.
     fn load(&self, key: &[u8], each: &mut DocumentVisitor<'_>) -> Result<(), Error>;
     /// Calls `each` with the document at `key`, if there is one, with `fields` loaded. Fails if these fields exceed the limits of the
     /// command.
     fn load_fields(&self, key: &[u8], fields: &FieldsToLoad, each: &mut DocumentVisitor<'_>) -> Result<(), Error>;
-    /// Takes the local scoring statistics, and returns the merged responses to the [shard requests](crate::execute_shard_request())
-    /// together with the statistics of the whole index. The caller can then load the documents at the returned keys; the result is `None`
-    /// if the whole index is local. The shards are asked only once per command, so a second call returns the same results.
+    /// Runs the command on the remote parts of the index through [shard requests](crate::execute_shard_request()), or returns `None` if the
+    /// whole index is local. Given the local scoring statistics, it returns those of the whole index along with the shards' merged results,
+    /// whose documents the caller can then load. A second call returns the same results without asking the shards again.
     fn exchange(&self, _own: &dyn Fn() -> CorpusStatistics) -> Result<Option<PartialResult>, Error> {
         Ok(None)
     }
     /// Records vector search counters for FT.PROFILE.
     fn note(&self, _work: VectorSearchStats) {}
-    /// The indexing backlog, as observed by the last `visit`.
+    /// Returns how many documents were still waiting to be indexed when `visit` last ran.
     fn backlog(&self) -> IndexingBacklog {
         IndexingBacklog::default()
     }

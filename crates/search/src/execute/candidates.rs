@@ -1,4 +1,4 @@
-//! [`Candidates`]: the rows of a segment that may match a query, found by operations on bitmaps.
+//! [`Candidates`]: uses bitmap operations to narrow a segment down to the rows (doc ids) that may match a query.
 
 use std::ops::Range;
 
@@ -27,8 +27,8 @@ const COLUMN_SCAN_ROWS_MAX: u64 = 16;
 /// The cost of seeking to a posting and decoding it, in budget units. A long position list is charged extra.
 pub(super) const POSTING_COST: usize = 20;
 const LONG_POSTING_BYTES: usize = 32;
-/// The maximum number of words in a phrase that `filter_by_slop` checks, since it opens one postings cursor per word. Longer phrases are
-/// left to the matcher, where repeated words share a cursor.
+/// `filter_by_slop` skips phrases with more words than this, because it opens one postings cursor for each word. Such phrases are checked
+/// later, one document at a time, with one cursor for each distinct word.
 const PHRASE_WORDS_MAX: usize = 32;
 
 /// A query term that was found in a segment's term dictionary, with the rows that contain it.
@@ -80,7 +80,7 @@ pub(super) fn find_terms(
 /// A superset of the rows (doc ids) that match a query. Only an approximate VECTOR_RANGE may miss a match.
 pub(super) struct Candidates {
     pub(super) rows: RoaringBitmap,
-    /// Whether every row is known to match.
+    /// Whether all of `rows` are known to match the query, so that they need no further check.
     pub(super) are_exact: bool,
 }
 
@@ -90,13 +90,13 @@ impl Candidates {
     }
 }
 
-/// Finds the candidates of one query in one segment.
+/// Finds the rows (doc ids) of one segment that may match a query.
 pub(super) struct CandidateFinder<'a> {
     pub(super) index: &'a IndexDefinition,
     pub(super) query: &'a Query,
     pub(super) segment: &'a Segment,
     pub(super) pages: &'a dyn Documents,
-    /// For each entry of `Query::probes`, the terms of this segment that match that query leaf.
+    /// The terms in this segment that each TEXT or TAG condition of the query matches, in the order of `Query::probes`.
     pub(super) probes: Vec<Vec<&'a StoredTerm>>,
 }
 
@@ -160,7 +160,8 @@ impl CandidateFinder<'_> {
         })
     }
 
-    /// Intersects the children. Each is evaluated only on the rows that the earlier ones have left, so conditions with a per-row cost run last.
+    /// Returns the rows of `among` that may match all `children` of an AND node. Conditions whose cost grows with the number of rows run
+    /// last, after the others have narrowed the rows down.
     fn intersection(&self, children: &[Node], among: &RoaringBitmap) -> Result<Candidates, Error> {
         let mut children = Vec::from_iter(children);
         children.sort_by_key(|child| match child.condition {
@@ -233,7 +234,8 @@ impl CandidateFinder<'_> {
         near.map(Candidates::exact)
     }
 
-    /// The rows that may be within a vector radius. An approximate IVF scan may miss a few matches.
+    /// Returns the rows of `among` whose vector may lie within `radius` of the query vector. If the approximate IVF index is used, a few
+    /// true matches may be missing.
     fn rows_within_radius(
         &self,
         clause: &VectorClause,
@@ -268,8 +270,9 @@ impl CandidateFinder<'_> {
         })
     }
 
-    /// Returns the rows of `among` that pass a numeric or geo filter. If `among` is small, `in_items` tests each row's column values.
-    /// Otherwise `in_term` tests each term in the ordinal range `terms`, and the rows come from the postings of the accepted terms.
+    /// Returns the rows of `among` that pass a numeric or geo filter. If there are few rows, it tests each row's stored values with
+    /// `in_items`. Otherwise it tests each indexed value whose term ordinal is in `terms` with `in_term`, and reads the postings of those
+    /// that pass.
     fn filter_by_range(
         &self,
         field: usize,

@@ -17,7 +17,7 @@ use crate::schema::FieldKind;
 use crate::segment::Segment;
 use crate::segment::format::Norms;
 
-/// A match that is not yet scored: its scoring inputs and vector distances.
+/// What is kept about a matching document until it can be scored: the inputs of the scoring formula, and the document's vector distances.
 pub(super) struct UnscoredMatch {
     pub(super) scoring_inputs: ScoringInputs,
     pub(super) distances: Distances,
@@ -137,7 +137,8 @@ impl<'a> DocumentMatcher<'a> {
             .transpose()
     }
 
-    /// Loads and matches an indexed document that the scoring statistics already include.
+    /// Loads the document at `key`, and matches it against the query. The document is not added to the scoring statistics, which must
+    /// already include it.
     pub(super) fn match_key(&mut self, key: &[u8]) -> Result<Option<UnscoredMatch>, Error> {
         let (documents, mut found) = (self.documents, None);
         let fields =
@@ -168,7 +169,7 @@ impl<'a> DocumentMatcher<'a> {
     }
 }
 
-/// The fields that decide whether a document matches, and its score.
+/// Returns the fields that must be loaded to match a document against the query and to score it.
 fn fields_for_matching(index: &IndexDefinition, query: &Query, needs_tokenizing: bool) -> FieldsToLoad {
     let mut named = BTreeSet::from_iter(query.probes.iter().filter_map(|probe| probe.tag_field));
     named.extend(query.nearest.as_ref().map(|nearest| nearest.clause.field));

@@ -17,26 +17,26 @@ use crate::error::Error;
 use crate::query::{VectorClause, VectorFilterPolicy};
 use crate::segment::{IvfGroup, Segment};
 
-/// Brute force is used if the filter matches at most `BRUTE_FORCE_BASE_ROWS + BRUTE_FORCE_ROWS_PER_NEIGHBOUR * max(K, EF_RUNTIME)` rows. An
-/// IVF scan would be no faster.
+/// A vector search uses brute force if the query's filter leaves so few documents that the IVF index would be no faster. The threshold is
+/// `BRUTE_FORCE_BASE_ROWS + BRUTE_FORCE_ROWS_PER_NEIGHBOUR * max(K, EF_RUNTIME)`.
 const BRUTE_FORCE_BASE_ROWS: u64 = 2_000;
 const BRUTE_FORCE_ROWS_PER_NEIGHBOUR: u64 = 8;
-/// The number of blocks in a typical IVF list.
+/// The assumed length of an IVF list, in blocks of 16 vectors. It is used to estimate the cost of a vector search.
 const TYPICAL_LIST_BLOCKS: usize = 7;
-/// IVF lists with a larger total size miss the CPU cache, so the cost of scanning them is multiplied by
+/// The assumed size of the CPU cache. If the IVF lists together are larger than this, the estimated cost of scanning them is multiplied by
 /// `CPU_CACHE_MISS_COST_FACTOR`.
 const PROCESSOR_CACHE_BYTES: usize = 16 << 20;
 const CPU_CACHE_MISS_COST_FACTOR: usize = 3;
-/// If the segments can provide finer, 2-bit distance estimates, an IVF scan widens its confidence margin by this many standard deviations,
-/// and so keeps more candidates. The extra candidates are cheap, because the 2-bit estimates rule out most of them before their documents
-/// are loaded.
+/// To improve recall, an IVF scan allows this many more standard deviations of error in its distance estimates if the segments also store
+/// 2-bit quantized vectors. The extra candidates are cheap, because the 2-bit vectors rule out most of them before their documents are
+/// loaded.
 const REFINEMENT_MARGIN_STDDEVS: f32 = 0.8;
-/// The cost per byte of computing a 2-bit distance estimate, which uses no SIMD, in budget units.
+/// The CPU cost, in budget units per byte, of estimating a distance from a 2-bit quantized vector. This computation uses no SIMD.
 const REFINEMENT_BYTE_COST: usize = 2;
 
-/// Runs an IVF scan and returns its candidates, or returns none if brute force is the better plan. A scan removes the rows that the IVF
-/// lists cover from the bitmaps in `segments`, leaving the rows that the caller must compare directly. Each candidate's `source` is an
-/// index into `segments`, and the result's memory is charged to `scope`.
+/// Searches the segments' IVF indexes for candidate vectors, or returns an empty list if brute force is the better plan. A search removes
+/// the rows that those indexes cover from the bitmaps in `segments`, and the caller must check the remaining rows by brute force. Each
+/// candidate's `source` is an index into `segments`, and the result's memory is charged to `scope`.
 pub(super) fn take_ivf_candidates(
     segments: &mut [(&Segment, &mut RoaringBitmap)],
     (clause, estimator): (&VectorClause, &DistanceEstimator),
@@ -93,12 +93,13 @@ fn scan_ivf_indexes(
     let lists: usize = sizes.clone().sum();
     let mut blocks = 0;
     if let SearchGoal::Nearest { count, effort } = &mut goal {
-        // Probe more lists to keep up the recall: segments overlap in vector space, so their clusters are wider than in one merged segment.
+        // With several segments, probe more IVF lists for the same recall: each segment is clustered separately, so the clusters are
+        // coarser.
         let overlap = lists as f64 / sizes.fold(1, usize::max) as f64;
         *effort = (*effort as f64 * overlap.sqrt().sqrt()).round() as usize;
         blocks = effort.saturating_mul(3 * lists.isqrt()).saturating_add(*count).min(TYPICAL_LIST_BLOCKS * lists);
     }
-    // The expected work is charged in advance, so that a long search moves to another thread before it has blocked the event loop.
+    // Charge the expected CPU cost up front, so that an expensive search moves to a background thread before it blocks the event loop.
     let block_bytes = block_bytes(numbers.len());
     let slowness =
         if lists * TYPICAL_LIST_BLOCKS * block_bytes > PROCESSOR_CACHE_BYTES { CPU_CACHE_MISS_COST_FACTOR } else { 1 };

@@ -41,7 +41,7 @@ use crate::query::{Query, Scorer};
 use crate::segment::Column;
 use crate::segment::format::{KEYS_TABLE, SortValue, sort_table};
 
-/// The memory limit for matches that are buffered until the corpus statistics are complete: about 15,000 matches.
+/// The memory limit for buffering matches, which cannot be scored until all documents have been counted. It allows about 15,000 matches.
 const MATCH_BUFFER_BYTES_MAX: usize = 4 << 20;
 
 /// A document that matches.
@@ -92,8 +92,8 @@ impl MatchedKey<'_> {
     }
 }
 
-/// Calls `each` for every match, with `fields` loaded: in key order, or nearest first for KNN. Scoring costs extra, so every score is 0 unless
-/// `with_scores` is set.
+/// Loads `fields` from every matching document, and passes the match to `each`. Matches come in key order, or nearest first for a KNN
+/// query. To save time, every score is 0 unless `with_scores` is set.
 pub(crate) fn for_each_match(
     index: &IndexDefinition,
     query: &Query,
@@ -120,10 +120,11 @@ pub(crate) fn for_each_match(
 #[derive(Clone, Copy, Default)]
 pub(crate) struct CollectOptions {
     pub(crate) scores: bool,
-    /// Whether the callback must receive the matches in key order. If true, each match also carries the terms that it matched.
+    /// Whether the matching documents must be delivered in key order. If so, each also comes with the query terms that it matched.
     pub(crate) in_order: bool,
     pub(crate) sort_field: Option<usize>,
-    /// If set, only the top-k matches by score are needed. The others may just be counted.
+    /// If set, the caller needs only this many of the highest-scoring matches. The search may count the other matches without delivering
+    /// them.
     pub(crate) best: Option<usize>,
 }
 
@@ -236,15 +237,15 @@ pub fn indexed_keys(index: &IndexDefinition, documents: &dyn Documents) -> Resul
     Ok(keys)
 }
 
-/// A match with its key.
+/// The Redis key of a matching document, and the data needed to score the document later.
 type BufferedMatch = (Vec<u8>, UnscoredMatch);
 
 /// A search that has its scoring statistics, and is ready to emit matches.
 struct Searcher<'a> {
     document_matcher: DocumentMatcher<'a>,
     selections: Vec<SegmentCandidates<'a>>,
-    /// The matches that are already known: all results of a KNN query, or otherwise the matches among documents that are in no segment. If
-    /// this is `None`, `emit_matches` must scan these documents itself.
+    /// The matches found while the search was being prepared. For a KNN query these are all results; for other queries they are the matches
+    /// among unindexed documents. If this is `None`, `emit_matches` must scan the unindexed documents itself.
     kept: Option<Vec<BufferedMatch>>,
     /// The merged partial results of the remote shards.
     remote: PartialResult,
@@ -286,7 +287,7 @@ impl<'a> Searcher<'a> {
         let mut delivery =
             MatchEmitter { wanted, each, listed: &remote.items, streams: Vec::new(), heap: BinaryHeap::new() };
         if !wanted.in_order {
-            // Charge the budget in advance, so that an expensive search is stopped before it blocks the event loop.
+            // Charge the CPU cost up front, so that an expensive search exceeds its budget before it blocks the event loop.
             document_matcher
                 .documents
                 .spend(selections.iter().map(|it| 40 * it.candidates.rows.len() as usize).sum())?;
@@ -319,8 +320,9 @@ fn fetch_remote_results(document_matcher: &mut DocumentMatcher<'_>) -> Result<Pa
     }
 }
 
-/// Calls `each` for every matching document that is in no segment. If `direct_lookup_keys` returns keys, the documents at these keys are
-/// checked instead. `is_first` marks the first pass, which also adds every visited document to the scoring statistics.
+/// Calls `each` for every unindexed document that matches the query. If the search loads its INKEYS directly (see `direct_lookup_keys`),
+/// those documents are checked instead. Set `is_first` on a search's first call, so that each document is added to the scoring statistics
+/// exactly once.
 fn for_each_unindexed_match<'a>(
     document_matcher: &mut DocumentMatcher<'a>,
     is_first: bool,
@@ -338,7 +340,8 @@ fn for_each_unindexed_match<'a>(
     }
 }
 
-/// Scans the unindexed documents for the first time, and buffers the matches. `None` if the matches exceed `MATCH_BUFFER_BYTES_MAX`.
+/// Adds the unindexed documents to the scoring statistics, and returns those that match so that they need not be scanned again. Returns
+/// `None` if the matches take more than `MATCH_BUFFER_BYTES_MAX`.
 fn buffer_unindexed_matches(
     document_matcher: &mut DocumentMatcher<'_>,
     budget: &dyn Budget,
@@ -360,11 +363,12 @@ fn buffer_unindexed_matches(
     Ok(kept)
 }
 
-/// Emits matches to the callback. If key order is required, it merges the rows of all segments with the unindexed and remote documents.
+/// Passes a search's matches to the callback `each`. If the caller wants key order, it merges the matches from segments, unindexed
+/// documents and remote shards by key.
 struct MatchEmitter<'a, 'r> {
     wanted: CollectOptions,
     each: &'a mut MatchCallback<'r>,
-    /// The keys from remote ranges that are still to be emitted.
+    /// The matching keys that remote shards have returned, and that have not yet been passed to `each`.
     listed: &'a [Bytes],
     /// The inputs of the merge by key. Each holds one segment's row matcher, its key column, and the candidate rows that have not yet
     /// entered `heap`.

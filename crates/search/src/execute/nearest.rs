@@ -1,6 +1,6 @@
-//! K-nearest-neighbour (KNN) search. It computes a lower bound on the distance of each match in a segment, then loads documents from the
-//! lowest bound upwards until no remaining one can enter the top-k. A bound is guaranteed if it comes from the vector's 8-bit quantization
-//! (its *code*), and probabilistic if it comes from an IVF list.
+//! K-nearest-neighbour (KNN) search. To load few documents, it first computes a lower bound on each candidate's distance, and then loads
+//! candidates in that order until no remaining one can be among the K nearest. Bounds from 8-bit quantized vectors (*codes*) always hold;
+//! bounds from the IVF index hold with high probability.
 
 use dstore_vectors::{DistanceBounds, DistanceEstimator, SearchGoal};
 
@@ -19,9 +19,9 @@ use crate::segment::format::{KEYS_TABLE, value_table};
 pub(super) struct KnnCollector<'a> {
     nearest: &'a KnnClause,
     prefers_short_keys: bool,
-    /// The top-k, ordered by distance, then by key length if `prefers_short_keys`, then by key.
+    /// The K nearest documents so far. Ties in distance are broken by key length if `prefers_short_keys` is set, and then by key.
     best: TopK<(u64, (usize, Vec<u8>)), UnscoredMatch>,
-    /// Accounts for the memory of `best`.
+    /// The budget to which the memory of `best` is charged.
     budget: &'a dyn Budget,
 }
 
@@ -37,7 +37,7 @@ impl<'a> KnnCollector<'a> {
         self.best.offer((distance, (length, key.to_vec())), found, bytes, self.budget)
     }
 
-    /// Finds the nearest matches in the segments, and adds them to the top-k.
+    /// Searches the segments for the matching documents that are nearest to the query vector, and adds them to `best`.
     pub(super) fn collect_segments<'s>(
         &mut self,
         mut selections: Vec<SegmentCandidates<'s>>,
@@ -49,8 +49,8 @@ impl<'a> KnnCollector<'a> {
         selections.iter_mut().try_for_each(|selection| selection.verify_candidates(document_matcher))?;
         let (scope, documents) = (ScopedBudget::new(self.budget), document_matcher.documents);
         let (clause, estimator) = (&self.nearest.clause, self.nearest.clause.origin.distance_estimator());
-        // Checking the quantized vector first pays off only if the document needs JSON parsing or tokenizing. Loading a hash field costs no
-        // more than that check, and evicts no IVF lists from the segment cache.
+        // Use quantized vectors to rule out candidates only if their documents need JSON parsing or tokenizing. Otherwise loading the exact
+        // vector is as cheap, and evicts no IVF lists from the cache.
         let tries_codes =
             document_matcher.index.document_type() == DocumentType::Json || document_matcher.needs_tokenizing();
         for KnnCandidate { low, at, row, is_from_list } in
@@ -84,7 +84,7 @@ impl<'a> KnnCollector<'a> {
 /// A KNN candidate whose exact distance has not been computed yet.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct KnnCandidate {
-    /// The lower bound on the row's distance, as a sortable integer (`sortable_bits`).
+    /// A lower bound on the candidate's distance from the query vector, converted by `sortable_bits` to an integer with the same order.
     low: u64,
     /// The row's segment, as an index into the search's list of `SegmentCandidates`.
     at: usize,

@@ -1,5 +1,5 @@
-//! Matching within one segment. [`SegmentCandidates`] holds the candidate rows (doc ids), and [`RowMatcher`] verifies each and
-//! collects its scoring inputs.
+//! Matches a query against one segment. [`SegmentCandidates`] holds the rows (doc ids) that may match. [`RowMatcher`] checks whether each
+//! row really matches, and collects the data needed to score it.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -20,7 +20,7 @@ use crate::segment::format::{
 use crate::segment::postings::PostingsCursor;
 use crate::segment::{Column, Segment};
 
-/// The candidates of a query in a segment.
+/// The rows (doc ids) of one segment that may match a query.
 pub(super) struct SegmentCandidates<'a> {
     pub(super) segment: &'a Segment,
     pub(super) documents: &'a dyn Documents,
@@ -60,7 +60,7 @@ impl<'a> SegmentCandidates<'a> {
         Ok(Some(SegmentCandidates { segment, documents, candidates, terms }))
     }
 
-    /// Removes the candidates that do not match.
+    /// Checks each candidate row against the query, and removes the rows that do not match.
     pub(super) fn verify_candidates(&mut self, document_matcher: &mut DocumentMatcher<'a>) -> Result<(), Error> {
         if !self.candidates.are_exact {
             let mut reader = RowMatcher::new(self, false, document_matcher)?;
@@ -78,8 +78,8 @@ pub(super) enum RowMatcher<'a> {
     /// Every candidate matches, and neither scores nor matched terms are needed.
     AllMatch,
     Postings(Box<PostingReader<'a>>),
-    /// Each candidate is verified by loading its document, because the query needs shapes, exact vectors or payloads that the segment does
-    /// not store. The column gives each row's key.
+    /// Loads each candidate's document to check it, because the query needs data that segments do not store: shapes, exact vectors or
+    /// payloads. The `Column` maps each row to its document's key.
     Documents(Column<'a>),
 }
 
@@ -141,9 +141,9 @@ impl<'a> RowMatcher<'a> {
     }
 }
 
-/// Feeds the matcher from a row's postings and columns, so that the document need not be loaded.
+/// Reads a document's terms and field values from a segment, so that the query can be checked without loading the document.
 pub(super) struct PostingReader<'a> {
-    /// Accounts for the memory of the cursors.
+    /// The budget to which the memory of `cursors` is charged.
     scope: ScopedBudget<'a>,
     cursors: Vec<(TermId, PostingsCursor<'a>)>,
     /// A min-heap of `(current row, cursor index)` for the cursors that are not exhausted.

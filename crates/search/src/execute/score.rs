@@ -26,7 +26,7 @@ pub(crate) struct ScoringInputs {
     pub(crate) proximity_penalty: u32,
 }
 
-/// The level of term detail that the matcher must collect for the query's scorer.
+/// Returns what the query's scorer needs to know about each document's terms, such as their frequencies or positions.
 pub(crate) fn required_term_detail(query: &Query) -> TermDetail {
     fn has_terms(node: &Node) -> bool {
         match node.condition {
@@ -45,8 +45,8 @@ pub(crate) fn required_term_detail(query: &Query) -> TermDetail {
     }
 }
 
-/// The document's static score. For the HAMMING scorer, `1 / (1 + distance)` between the payloads of query and
-/// document.
+/// Returns the part of a document's score that does not depend on its terms. This is normally `score`. For the HAMMING scorer it is `1 / (1
+/// + d)`, where `d` is the Hamming distance between the query's payload and the document's.
 pub(crate) fn static_score(options: &QueryOptions, score: f32, payload: Option<&[u8]>) -> f64 {
     match (options.scorer, &options.payload, payload) {
         (Scorer::Hamming, Some(wanted), Some(own)) if wanted.len() == own.len() && !own.is_empty() => {

@@ -1,4 +1,4 @@
-//! Top-k pruning for BM25STD: finds the best rows of a segment without running the matcher on all its matches.
+//! Top-k pruning for the BM25STD scorer: finds a segment's highest-scoring documents without computing the exact score of every match.
 //!
 //! A row's score is at most the sum of its terms' contributions, whether or not their subqueries match. Computing these
 //! upper bounds takes one pass over each term's postings. Only a row whose bound reaches the top-k threshold is scored
@@ -15,7 +15,8 @@ use crate::query::{Condition, Node, Scorer};
 use crate::segment::format::{KEYS_TABLE, NORMS_TABLE, Norms, POSTINGS_TABLE, PostingPayload};
 use crate::segment::postings::PostingsCursor;
 
-/// A safety factor for upper bounds. A bound is summed in a different order than the score, so rounding may leave it slightly too low.
+/// Upper bounds on scores are multiplied by this factor. A bound adds up its terms in a different order than the real score does, so
+/// rounding could otherwise leave it below the score.
 const SCORE_BOUND_SAFETY_FACTOR: f64 = 1.0 + 1e-9;
 
 /// The effective weights of a query's leaves: each multiplied by the weights of its ancestors.
@@ -24,7 +25,7 @@ struct LeafWeights {
     probes: Vec<f64>,
     /// The sum of the weights of the query's match-all (`*`) leaves.
     everything: f64,
-    /// Whether any node has a weight other than 1.
+    /// Whether any node of the query tree has a weight other than 1.
     are_uneven: bool,
 }
 
@@ -41,7 +42,7 @@ impl LeafWeights {
     }
 }
 
-/// Accumulates the upper bound on one row's score.
+/// An upper bound on one document's score, which is summed up term by term.
 struct ScoreBound {
     row: u32,
     static_score: f32,
@@ -49,8 +50,8 @@ struct ScoreBound {
     sum: f64,
 }
 
-/// Removes the matches outside the segment's top `count`, if pruning applies. Returns how many were removed. The scoring statistics must be
-/// complete.
+/// Keeps only the `count` highest-scoring matches of a segment, and returns how many it removed. Does nothing unless the scorer is BM25STD,
+/// all candidates are known to match, and there are many more than `count`. The scoring statistics must already cover the whole index.
 pub(super) fn prune_to_top_k(
     selection: &mut SegmentCandidates<'_>,
     count: usize,
@@ -72,7 +73,7 @@ pub(super) fn prune_to_top_k(
         .prefers_short_keys
         .then(|| selection.segment.column(KEYS_TABLE, selection.documents))
         .transpose()?;
-    // If score and key length tie, the first row wins: rows are sorted by key.
+    // Rows are sorted by key, so the row number can stand in for the key in a tie.
     for ScoreBound { row, static_score, sum, .. } in score_bounds {
         let bound = f64::from(static_score.abs()) * sum * margin;
         let highest = if bound.is_nan() { 0 } else { sortable_bits(-bound) };
@@ -95,7 +96,8 @@ pub(super) fn prune_to_top_k(
     Ok(matches - selection.candidates.rows.len())
 }
 
-/// The upper bounds on the candidates' scores, and the safety factor that covers their rounding errors.
+/// Returns an upper bound on each candidate row's score, and the factor by which the caller must multiply the bounds to allow for rounding
+/// errors.
 fn score_bounds(
     selection: &SegmentCandidates<'_>,
     document_matcher: &DocumentMatcher<'_>,
@@ -129,7 +131,7 @@ fn score_bounds(
         while let Some(next) = rest.first().filter(|_| weight != 0.0)
             && let Some(row) = cursor.advance_to_row(next.row)?
         {
-            // Rows ascend strictly, so `row` is at most `row - next.row` entries ahead. That limits the binary search.
+            // `rest` holds distinct, sorted rows, so only its first `row - next.row` entries can be below `row`.
             let near = rest.len().min((row - next.row) as usize);
             let skipped = rest[..near].partition_point(|bound| bound.row < row);
             let found = rest.get_mut(skipped).filter(|bound| bound.row == row);
@@ -142,6 +144,6 @@ fn score_bounds(
         }
         scope.spend(POSTING_COST * steps)?;
     }
-    // Adding at most two unweighted scores rounds the same in either order, so no safety factor is needed.
+    // A sum of at most two unweighted term scores does not depend on their order, so the bound needs no safety factor.
     Ok((score_bounds, if parts <= 2.0 && !weights.are_uneven { 1.0 } else { SCORE_BOUND_SAFETY_FACTOR }))
 }

@@ -35,7 +35,7 @@ impl Evaluator<'_, '_> {
             Node::Chain(first, rest) => self.evaluate_operator_chain(first, rest)?,
             Node::Call(function, arguments) => self.evaluate_call(function, arguments)?,
         };
-        // This charge also pays for the operator or function that receives the value to read it once.
+        // Charge here for reading the value once, so that operators and functions need not do so.
         self.budget.spend(value.bytes_len())?;
         Ok(value)
     }

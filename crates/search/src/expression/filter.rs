@@ -25,7 +25,8 @@ impl Filter {
         }
     }
 
-    /// Whether the expression is true for a document. An error, such as a missing field, keeps the document out of the index.
+    /// Whether a document passes the index's FILTER expression. Returns false if the expression cannot be evaluated, for example because a
+    /// field is missing.
     pub(crate) fn accepts(&self, schema: &Schema, document: Document<'_>, budget: &dyn Budget) -> Result<bool, Error> {
         let scope = ScopedBudget::new(budget);
         let mut values = Vec::new();

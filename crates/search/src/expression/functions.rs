@@ -1,4 +1,4 @@
-//! The table of functions. A new function is one row in it.
+//! The functions that APPLY and FILTER expressions can call. To add a function, add one row to the table in this module.
 
 use std::ops::RangeInclusive;
 
@@ -98,7 +98,7 @@ impl Function {
 pub(super) struct Call<'a> {
     pub(super) name: &'static str,
     pub(super) values: &'a [Value],
-    /// Memory charged to this budget is released when the function returns.
+    /// The CPU and memory budget for this function call. Memory charged to it is released when the call returns.
     pub(super) budget: &'a dyn Budget,
 }
 

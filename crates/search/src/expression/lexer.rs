@@ -41,7 +41,7 @@ pub(super) struct Lexer<'a> {
     /// `start..end` is the byte range of `token` in the input. At the end of the input, it remains the range of the last token.
     start: usize,
     end: usize,
-    /// The last name or literal, which errors quote.
+    /// The last name or literal that the lexer has read. Syntax errors quote it to show where they occurred.
     near: &'a [u8],
 }
 

@@ -24,7 +24,7 @@ pub const EXPRESSION_BYTES_MAX: usize = 128 << 10;
 /// The maximum nesting depth of an expression, which bounds the stack. A chain such as `a || b || c` counts as one level.
 pub const EXPRESSION_DEPTH_MAX: usize = 128;
 
-/// The property that holds a document's key.
+/// The name by which an expression refers to a document's Redis key, as in `@__key`.
 pub(crate) const KEY_PROPERTY: &[u8] = b"__key";
 /// The internal property from which the `matched_terms()` function reads a document's matched terms. An expression cannot refer to it with
 /// `@name`.
@@ -33,7 +33,7 @@ pub(crate) const MATCHED_TERMS_PROPERTY: &[u8] = b"(matched terms)";
 #[derive(Clone, Debug)]
 pub(crate) struct Expression {
     root: Node,
-    /// The names of the properties, each once, in the order of their first use.
+    /// The distinct names that the expression refers to as `@name`, in order of first use.
     pub(crate) properties: Vec<Bytes>,
 }
 

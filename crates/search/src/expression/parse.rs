@@ -53,7 +53,7 @@ struct Parser<'a> {
     lexer: Lexer<'a>,
     depth: usize,
     properties: Vec<Bytes>,
-    /// The position in `properties` for each name.
+    /// Maps each `@name` seen so far to its index in `properties`.
     positions: BTreeMap<Bytes, usize>,
 }
 

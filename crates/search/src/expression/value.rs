@@ -60,7 +60,8 @@ impl Value {
         Value::Text(Bytes::copy_from_slice(text))
     }
 
-    /// The value that expressions compute with: the inner value of `Printed`, or else `self`.
+    /// Returns the value to compute with. For a `Printed` value, this drops the JSON text that is only shown in replies. Any other value is
+    /// returned unchanged.
     pub(crate) fn without_printed_form(&self) -> &Value {
         if let Value::Printed(value, _) = self { value } else { self }
     }

@@ -17,9 +17,11 @@ use crate::schema::distance::Vector;
 use crate::schema::{Field, FieldKind, TagOptions};
 use crate::tokenizer::{Language, lowercase_in_place};
 
-/// The memory limit for reading one document's indexed fields, and separately for its `FieldValues`. A search's default budget is larger.
+/// The memory limit for loading one document's indexed fields. The `FieldValues` extracted from them may take the same amount again. The
+/// default memory limit of a whole search is higher.
 pub const FIELD_VALUES_BYTES_MAX: usize = 128 << 20;
-/// The work limit for filtering one document and extracting its field values: about a second.
+/// The CPU limit, in budget units, for applying the index's FILTER to one document and extracting its field values. It corresponds to about
+/// one second.
 const EXTRACTION_WORK_MAX: usize = 1 << 30;
 
 /// One value of a field. Its variant follows from the field's type.
@@ -38,8 +40,8 @@ type FieldValueList<'a> = SmallVec<[FieldValue<'a>; 1]>;
 pub(crate) struct FieldValues<'a> {
     /// Each field's values in schema order; `None` if the field is missing. A null or an empty array is not missing, but has no items.
     fields: Vec<Option<FieldValueList<'a>>>,
-    /// The version of the last SKIPINITIALSCAN command at or before the document's last write; see `InitialScanSkips::latest_cutoff_at`. It
-    /// decides which synonyms apply, because a synonym added with that option does not apply to older documents.
+    /// Decides which synonyms apply to this document, since a synonym added with SKIPINITIALSCAN does not apply to older documents. It is
+    /// the version of the last command with that option that ran no later than the document's last write.
     pub(crate) epoch: u64,
     pub(crate) language: Language,
     pub(crate) score: f32,
@@ -56,7 +58,7 @@ pub(crate) enum IndexingOutcome<'a> {
         field: usize,
         reason: String,
     },
-    /// The document's indexed fields exceed the per-document limit on memory or work.
+    /// Extracting the document's indexed fields takes more memory or CPU time than one document is allowed.
     ExceedsLimits,
 }
 
@@ -81,8 +83,8 @@ pub(crate) fn fields_to_read(index: &IndexDefinition, wanted: impl Fn(usize) -> 
 }
 
 impl<'a> FieldValues<'a> {
-    /// Decides whether a document belongs in the index, and extracts its field values. Their memory is charged to `budget`, which should be
-    /// a `ScopedBudget` that is dropped with the result.
+    /// Decides whether a document belongs in the index, and if so extracts its field values. The values' memory is charged to `budget`, so
+    /// pass a `ScopedBudget` that lives only as long as the result.
     pub(crate) fn extract_within_limits(
         index: &IndexDefinition,
         document: Document<'a>,

@@ -33,8 +33,8 @@ use crate::tokenizer::{Language, StopWords, into_lowercase};
 /// The maximum size of a serialized index definition, including synonyms. Parsing a definition is not charged to any budget, so this limit
 /// bounds the parsing time.
 pub const DEFINITION_BYTES_MAX: usize = 256 << 10;
-/// The maximum length of the name of an index or a synonym group. Long names would be costly, because they are copied into the definition's
-/// stored commands and into synonym terms.
+/// The maximum length of an index name or a synonym group name. Long names would waste space: each command stored in an index definition
+/// repeats the index name, and each synonym term contains its group's name.
 const NAME_BYTES_MAX: usize = 1024;
 const DEFINITION_FORMAT_VERSION: u8 = 1;
 
@@ -49,8 +49,8 @@ pub struct IndexDefinition {
     /// The synonym groups of each word.
     pub(crate) synonyms: BTreeMap<Bytes, BTreeSet<Bytes>>,
     pub(crate) skips: InitialScanSkips,
-    /// The index, fields or synonyms that the last command added, if that command had SKIPINITIALSCAN. `set_initial_scan_cutoff` moves them
-    /// to `skips`.
+    /// What the last command added with SKIPINITIALSCAN: the index itself, fields or synonyms. They wait here until
+    /// `set_initial_scan_cutoff` supplies the first document version that they apply to, and moves them to `skips`.
     pending_skips: Option<Vec<IndexDefinitionPath>>,
 }
 
@@ -75,8 +75,8 @@ pub(crate) struct IndexOptions {
 }
 
 impl IndexOptions {
-    /// Parses FT.CREATE's options, up to and including SCHEMA. For each SKIPINITIALSCAN, adds the option's distance from the end of the
-    /// arguments to `skips_at`.
+    /// Parses FT.CREATE's options, up to and including the keyword SCHEMA. Records in `skips_at` where each SKIPINITIALSCAN occurs, counted
+    /// from the end of the arguments.
     fn parse(args: &mut Arguments<'_>, skips_at: &mut BTreeSet<usize>) -> Result<IndexOptions, Error> {
         let mut options = IndexOptions { score: 1.0, ..IndexOptions::default() };
         let (mut language_field, mut score_field, mut payload_field) = (None, None, None);

@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
-/// Identifies a part of a definition: `[]` for the whole index, `[name]` for a field, or `[word, group]` for a synonym.
+/// Identifies the part of an index definition that was added with SKIPINITIALSCAN: `[]` for the whole index, `[name]` for a field, or
+/// `[word, group]` for a synonym.
 pub(crate) type IndexDefinitionPath = Vec<Bytes>;
 
 #[derive(Clone, Debug, Default)]
@@ -13,7 +14,8 @@ pub(crate) struct InitialScanSkips {
     /// For each index, field or synonym that was added with SKIPINITIALSCAN: the lowest document version that it applies
     /// to.
     since: BTreeMap<IndexDefinitionPath, u64>,
-    /// The distinct versions in `since`, sorted for the lookup in `latest_cutoff_at`.
+    /// The versions at which commands with SKIPINITIALSCAN ran. These are the values of `since`, sorted so that `latest_cutoff_at` can
+    /// search them.
     versions: BTreeSet<u64>,
 }
 
@@ -27,8 +29,8 @@ impl InitialScanSkips {
         self.since.iter()
     }
 
-    /// Returns the version of the latest SKIPINITIALSCAN command at or before `version`, or 0 if there is none. If two documents' versions
-    /// give the same cutoff, the same fields and synonyms apply to both.
+    /// For a document written at `version`, returns the version of the last command with SKIPINITIALSCAN up to then, or 0 if there was
+    /// none. Documents with the same result are indexed with the same fields and synonyms.
     pub(crate) fn latest_cutoff_at(&self, version: u64) -> u64 {
         self.versions.range(..=version).next_back().copied().unwrap_or(0)
     }

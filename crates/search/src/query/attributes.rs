@@ -11,7 +11,8 @@ use crate::error::{Error, excerpt, refuse};
 use crate::numbers::{parse_float, parse_integer};
 use crate::schema::{Algorithm, FieldKind};
 
-/// The maximum number of named distances in a query, since each match carries all of them.
+/// The maximum number of vector distances that a query may return as result fields (with AS or YIELD_DISTANCE_AS). The limit exists because
+/// every match stores all of them.
 const NAMED_DISTANCES_MAX: usize = 64;
 /// The largest K that a KNN clause accepts, as in Redis. In practice, the search's memory budget allows far fewer neighbours.
 const NEIGHBOURS_MAX: usize = 1 << 58;
@@ -108,7 +109,8 @@ impl<'a> Parser<'a> {
         Ok(KnnClause { count, clause })
     }
 
-    /// Applies one attribute to a vector clause. Attributes that only tune Redis's graphs or shards are validated and ignored.
+    /// Applies one attribute, such as EF_RUNTIME, to a KNN or VECTOR_RANGE clause. Attributes that only tune Redis's graph indexes or its
+    /// sharding are validated, but have no effect.
     fn apply_vector_attribute(
         &mut self,
         clause: &mut VectorClause,

@@ -17,14 +17,14 @@ impl Parser<'_> {
 
     /// Tokenizes a text in the same way as a Chinese document.
     fn tokenize_chinese<'t>(&self, text: &'t [u8]) -> Result<Vec<&'t [u8]>, Error> {
-        // Charge the budget twice: a bigram may become two query leaves.
+        // Charge for two query terms per bigram, since the query may use it twice.
         word_ranges(text, Language::Chinese)
             .map(|word| self.charge_leaf(0).and(self.charge_leaf(0)).map(|()| &text[word]))
             .collect()
     }
 
-    /// Builds a term query for each token that is not a stop word. A single Han character becomes a prefix query over
-    /// the bigrams.
+    /// Builds a term query for each token that is not a stop word. Chinese text is indexed as character pairs, so a single Han character
+    /// becomes a prefix query.
     fn chinese_term_nodes(&mut self, words: &[&[u8]], expands: bool) -> Vec<Node> {
         let mut leaves = Vec::new();
         for word in words.iter().map(|word| into_lowercase(unescaped(word))) {
@@ -73,7 +73,8 @@ impl Parser<'_> {
         self.chinese_phrase_node(&texts.join(&b' '))
     }
 
-    /// Builds the node for a pattern in any language. Chinese word boundaries are unknown, so a Chinese prefix or suffix matches anywhere.
+    /// Builds the query node for a prefix, suffix, infix, wildcard or fuzzy pattern. Chinese text has no marked word boundaries, so a
+    /// Chinese prefix or suffix matches anywhere in the text.
     pub(super) fn pattern_node(&mut self, kind: PatternKind, text: Vec<u8>) -> Result<Node, Error> {
         if !self.is_chinese() || han_count(&text) == 0 {
             return Ok(self.add_term_node(kind, text, false));

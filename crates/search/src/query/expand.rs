@@ -1,4 +1,5 @@
-//! Query expansion: pushes field masks down to the leaves, and adds each word's synonyms, phonetic code and stem.
+//! Expands a parsed query: applies each `@field:` restriction to the terms below it, and makes each word also match its synonyms, its
+//! phonetic code and its stem.
 
 use super::parser::LEAF_COST;
 use super::{Condition, Node, Query, TermSetQuery};

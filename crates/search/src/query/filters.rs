@@ -1,4 +1,4 @@
-//! The grammar of clauses that name a field: tags, numbers, circles, shapes and vectors.
+//! Parses the query clauses of the form `@field:...`: tag lists, numeric ranges, geo radii, shapes and vector ranges.
 
 use bytes::Bytes;
 

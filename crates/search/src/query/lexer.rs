@@ -10,7 +10,7 @@ pub(super) enum Atom<'a> {
     Number(&'a [u8]),
     /// A reference to a value of PARAMS: `$name`.
     Parameter(&'a [u8]),
-    /// The text between quotes, from dialect 2 on.
+    /// The text of a quoted string. The lexer produces this only for queries with DIALECT 2 or higher.
     Quoted(&'a [u8]),
 }
 
@@ -21,7 +21,7 @@ pub(super) enum Token<'a> {
     Pattern(PatternKind, Atom<'a>),
     /// A field name: `@name`.
     Field(&'a [u8]),
-    /// One of `==`, `!=`, `<`, `<=`, `>` and `>=`, after a field.
+    /// A comparison operator after a field name, as in `@price>=5`: one of `==`, `!=`, `<`, `<=`, `>` and `>=`.
     Comparison(&'static str),
     /// The `=>` that introduces attributes or a KNN clause.
     Arrow,

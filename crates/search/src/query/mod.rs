@@ -30,7 +30,8 @@ pub(crate) struct Query {
     pub(crate) root: Node,
     /// The KNN clause, which selects among the documents that match `root`.
     pub(crate) nearest: Option<KnnClause>,
-    /// The term sets of the tree's TEXT and TAG leaves, indexed by `Condition::TermSet`.
+    /// The terms that each TEXT or TAG condition of the query looks for. A `Condition::TermSet` in the query tree holds an index into this
+    /// list.
     pub(crate) probes: Vec<TermSetQuery>,
     pub(crate) options: QueryOptions,
     distance_names: Vec<Bytes>,

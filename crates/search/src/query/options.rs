@@ -48,7 +48,7 @@ pub(crate) struct QueryOptions {
     /// PAYLOAD: the bytes that the HAMMING scorer compares with each document's payload.
     pub(crate) payload: Option<Bytes>,
     pub(crate) in_keys: Option<BTreeSet<Bytes>>,
-    /// SLOP and INORDER: the defaults for intersections without their own attributes.
+    /// The command's SLOP and INORDER options. They apply to each AND in the query that does not set its own `$slop` or `$inorder`.
     pub(crate) proximity: Proximity,
     /// Whether the shorter key wins a tie in ranking. `doc:9` then precedes `doc:10`, which approximates Redis's
     /// insertion order.

@@ -247,8 +247,8 @@ impl<'a> Parser<'a> {
         Ok(Some(self.add_term_node(PatternKind::Exact, text, expands)))
     }
 
-    /// Parses consecutive words, which dialect 1 treats as one operand. A stop word in first or second position ends
-    /// the run.
+    /// Parses a run of consecutive words into one AND node, as DIALECT 1 requires. If the first or second word is a stop word, the run ends
+    /// there.
     fn parse_consecutive_words(&mut self) -> ParseResult {
         let mut parts = Vec::new();
         while let Token::Atom(_) = self.lexer.token {
@@ -313,7 +313,8 @@ pub(super) fn phrase_of(words: Vec<Node>) -> Node {
     Condition::And(words, Proximity { is_phrase: true, ..Proximity::default() }).into()
 }
 
-/// Combines operands. As in Redis, `(a b) c` becomes `a b c`, which matters for SLOP.
+/// Joins subqueries with AND or OR. As in Redis, a leading group with the same operator is flattened: `(a b) c` becomes `a b c`. This
+/// affects which word distances SLOP measures.
 pub(super) fn join_operands(operator: Operator, mut parts: Vec<Node>) -> ParseResult {
     let [first, _, ..] = &mut parts[..] else { return Ok(parts.pop()) };
     if first.fields == FieldMask::MAX

@@ -15,7 +15,7 @@ pub(crate) struct Node {
     pub(crate) condition: Condition,
     /// The multiplier of the node's score.
     pub(crate) weight: f64,
-    /// The TEXT fields to search. After expansion, a subset of the parent's fields.
+    /// The TEXT fields that this query node searches. Query expansion narrows them to the fields that the parent node also searches.
     pub(crate) fields: FieldMask,
     /// The `$phonetic` attribute, which turns phonetic matching on or off. `None` uses the fields' setting.
     pub(super) phonetic: Option<bool>,
@@ -28,7 +28,7 @@ pub(crate) struct Node {
 pub(crate) enum Condition {
     Everything,
     Nothing,
-    /// A TEXT or TAG leaf, as an index into `Query::probes`.
+    /// Matches terms in TEXT or TAG fields. The value is the index of those terms in `Query::probes`.
     TermSet(usize),
     Numeric {
         field: usize,
@@ -143,19 +143,20 @@ impl Interval {
 pub(crate) struct VectorClause {
     pub(crate) field: usize,
     pub(crate) origin: QueryVector,
-    /// The name of the parameter with the vector.
+    /// The name of the PARAMS entry that holds the query vector.
     pub(crate) parameter: Bytes,
-    /// The index of the clause's distance in `Query::distance_names`, if the query names that distance.
+    /// If the query returns this clause's distance under a name, this is the index of that name in `Query::distance_names`.
     pub(crate) yields: Option<usize>,
     /// EF_RUNTIME or SEARCH_WINDOW_SIZE: a higher value makes KNN probe more IVF lists.
     pub(crate) effort: usize,
     /// EPSILON: a higher value makes VECTOR_RANGE probe more IVF lists.
     pub(crate) epsilon: f64,
-    /// The plan that HYBRID_POLICY forces, if any.
+    /// The way of applying the filter that the query chose with HYBRID_POLICY, if any.
     pub(crate) plan: Option<VectorFilterPolicy>,
 }
 
-/// How a search combines a filter with an approximate index.
+/// How a filtered vector search runs: by comparing every document that passes the filter, or by scanning the IVF index and filtering its
+/// entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum VectorFilterPolicy {
     BruteForce,

@@ -51,7 +51,8 @@ pub(super) mod field {
     pub(crate) const INDEXEMPTY: u64 = 1 << 8;
     pub(crate) const INDEXMISSING: u64 = 1 << 9;
 
-    /// Each flag with its option, in the order that FT.CREATE needs. Redis does not save the language of PHONETIC.
+    /// Pairs each RDB field flag with its FT.CREATE option, in the order that FT.CREATE requires. An RDB file records that a field is
+    /// PHONETIC, but not in which language.
     pub(crate) const FLAG_KEYWORDS: [(u64, &str); 8] = [
         (NOSTEM, "NOSTEM"),
         (PHONETIC, "PHONETIC dm:en"),

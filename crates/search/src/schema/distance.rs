@@ -9,7 +9,8 @@ use dstore_json::Value;
 use dstore_vectors::{DistanceEstimator, Metric};
 use half::{bf16, f16};
 
-/// The number of partial sums. Changing it changes the last digits of distances.
+/// The number of independent partial sums used to compute a vector distance. Changing this number reorders the floating-point additions,
+/// and so changes the last digits of distances.
 const PARTIAL_SUM_LANES: usize = 16;
 
 /// The type of a vector's elements. They are little-endian.
@@ -114,7 +115,7 @@ impl ScalarType {
 /// Converts an `f16` to `f32` without branches, so that the compiler can vectorize the calling loop. The branches in `f16::to_f32` would
 /// prevent that.
 fn widen_f16(bytes: [u8; 2]) -> f32 {
-    /// The difference between the biases of the exponents: 2 to the power of 127 - 15.
+    /// The factor that corrects for the different exponent biases of `f32` and `f16`: `2^(127 - 15)`.
     const EXPONENT_BIAS_SCALE: f32 = (1u128 << 112) as f32;
     let bits = u32::from(u16::from_le_bytes(bytes));
     let magnitude = f32::from_bits((bits & 0x7FFF) << 13) * EXPONENT_BIAS_SCALE;
@@ -190,7 +191,7 @@ impl QueryVector {
         self.norm.is_finite() || self.to_f64s().iter().all(|number| number.is_finite())
     }
 
-    /// The cost of computing one distance, in budget units.
+    /// Estimates the CPU time of computing one distance to this vector, in nanoseconds.
     pub(crate) fn distance_cost(&self) -> usize {
         30 + self.dimensions()
     }

@@ -16,7 +16,7 @@ pub(crate) struct Field {
     /// The field's bit in a `FieldMask` if it is an indexed TEXT field; otherwise 0.
     pub(crate) mask: FieldMask,
     pub(crate) sortable: bool,
-    /// Whether a sortable field keeps its case for sorting: UNF.
+    /// Whether the field was declared with UNF, so that SORTBY compares its values without lowercasing them.
     pub(crate) unnormalized: bool,
     /// Whether queries can match the field. This is false if the field was declared with NOINDEX.
     pub(crate) indexed: bool,

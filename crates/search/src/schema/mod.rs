@@ -69,8 +69,8 @@ impl FieldLocator {
         self.path.as_ref().and_then(|_| json.get(&self.identifier)).map_or(&[], Vec::as_slice)
     }
 
-    /// The parsed values at this locator's JSON path. Only for paths that the index uses, which are always loaded in
-    /// parsed form.
+    /// Returns the parsed values at this JSON path. Call it only for a path that the index definition uses, because other paths may be
+    /// loaded unparsed.
     pub(crate) fn parsed_json_values<'a>(
         &self,
         json: &'a JsonSelections,
@@ -112,7 +112,7 @@ impl FieldLocator {
 pub(crate) struct Schema {
     pub(crate) source: DocumentType,
     pub(crate) fields: Vec<Field>,
-    /// The position in `fields` for each name.
+    /// Maps each field name to its index in `fields`.
     positions: BTreeMap<Bytes, usize>,
 }
 

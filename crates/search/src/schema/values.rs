@@ -99,7 +99,8 @@ pub(crate) fn first_element(selected: &SelectedJson, budget: &dyn Budget) -> Res
     })
 }
 
-/// What SORTBY compares: the field's first value, in lower case if the field is SORTABLE without UNF.
+/// Returns the value by which SORTBY orders this document: the field's first value. The value is lowercased if the field is SORTABLE and
+/// not UNF.
 pub(crate) fn sort_value(
     field: &Field,
     document: Document<'_>,

@@ -8,7 +8,7 @@ use crate::arguments::{Arguments, OptionError, uppercase_keyword};
 use crate::error::{Error, excerpt, refuse};
 use crate::schema::distance::ScalarType;
 
-/// The maximum dimension of a vector: eight times that of large embeddings.
+/// The maximum number of elements in a vector. It leaves ample room, since large embeddings have about 4,096.
 pub const DIMENSIONS_MAX: usize = 32_768;
 
 /// Redis's defaults for EF_RUNTIME and EPSILON.
@@ -69,9 +69,10 @@ pub(crate) struct VectorOptions {
     pub(crate) metric: Metric,
     /// The options of the algorithm that FT.INFO shows.
     pub(crate) tuning: Vec<(&'static str, Reply)>,
-    /// The field's default EF_RUNTIME or SEARCH_WINDOW_SIZE. A query may override it.
+    /// The field's EF_RUNTIME or SEARCH_WINDOW_SIZE option: a higher value makes KNN searches slower but more accurate. A query may
+    /// override it.
     pub(crate) effort: usize,
-    /// The field's default EPSILON. A query may override it.
+    /// The field's EPSILON option: a higher value makes VECTOR_RANGE searches slower but more accurate. A query may override it.
     pub(crate) epsilon: f64,
 }
 

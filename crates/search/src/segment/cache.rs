@@ -14,8 +14,8 @@ use crate::error::Error;
 
 /// The memory overhead of one cache entry.
 const ENTRY_OVERHEAD_BYTES: usize = 200;
-/// Pages that are cached as one entry are evicted together, so such an entry may take at most about `1 / BUNDLE_CAPACITY_DIVISOR`
-/// of the cache.
+/// Consecutive pages are cached as a single entry only if the cache is at least about this many times their size, because such pages are
+/// all evicted together.
 const CACHE_TO_PAGE_BUNDLE_RATIO_MIN: usize = 8;
 
 /// A content hash: SHA-256, truncated to 128 bits.
@@ -27,13 +27,13 @@ pub(super) enum CacheKey {
     Page(u32),
     /// The concatenated pages of a multi-page chunk, by the number of the first page.
     Pages(u32),
-    /// Consecutive pages as one entry, by the number of the first page. See [`SegmentCache::bundle_pages`].
+    /// Consecutive pages that are cached together, so that a reader needs only one lookup. The value is the first page's number.
     PageBundle(u32),
     Footer,
     /// The rows whose keys a user is not allowed to read. The entry is keyed by the digest of the user's ACL permissions.
     Forbidden(ContentHash),
-    /// The ordinal of the first expiry-time term whose postings include a live document. Deletions can change that ordinal, so the entry is
-    /// keyed by the digest of the live-row bitmap.
+    /// The term ordinal of the earliest expiry time among the segment's live documents. The key holds a hash of the live-row bitmap,
+    /// because deleting documents can change that ordinal.
     FirstDeadline(ContentHash),
 }
 

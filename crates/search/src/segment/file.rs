@@ -17,7 +17,7 @@ use crate::error::{Error, damaged_segment_error};
 /// The size at which the writer closes a page. It is smaller than a full chunk of a table, so different tables rarely share a page.
 const PAGE_TARGET_BYTES: usize = 6 << 10;
 const PAGE_BYTES_MAX: usize = 128 << 10;
-/// The cost of one cache lookup, in budget units.
+/// The approximate CPU time of one cache lookup, in nanoseconds.
 const CACHE_LOOKUP_COST: usize = 150;
 
 /// The storage from which the pages of segment files are read.

@@ -39,7 +39,7 @@ pub(crate) const fn value_table(field: usize) -> usize {
     5 + 2 * field
 }
 
-/// The first byte of a field's value column in a row that has the field.
+/// A document's entry in a field's value column starts with this byte if the document has that field.
 pub(crate) const FIELD_PRESENT_MARKER: u8 = 1;
 
 /// A segment's metadata, which the caller persists.
@@ -83,8 +83,8 @@ pub(super) struct Footer {
 
 pub(crate) type Term = SmallVec<[u8; 32]>;
 
-/// A pseudo field position for [`TermKind::Failed`]: the document's indexed fields exceed the per-document limits. No schema has this position, so
-/// older versions ignore the term.
+/// The field number that a [`TermKind::Failed`] term uses when no single field is at fault, because the document as a whole exceeds the
+/// indexing limits. No real field has this number, so older versions ignore the term.
 pub(crate) const WHOLE_DOCUMENT_PSEUDO_FIELD: usize = 0x7fff;
 
 /// The type of a term, stored as its first byte.

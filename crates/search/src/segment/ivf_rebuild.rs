@@ -10,8 +10,8 @@ use super::lists::{IvfField, IvfGroupWriter};
 use super::table::Column;
 use crate::error::Error;
 
-/// The target maximum number of regions into which a merge divides the vector space, in order to cluster each region separately. The
-/// regions' centroids are trained on a sample of up to `TRAINING_SAMPLE_ROWS_MAX` vectors per region.
+/// If a field's vectors do not fit in memory, a segment merge divides them into at most about this many regions and clusters each region
+/// separately. It chooses the regions from a sample of up to `TRAINING_SAMPLE_ROWS_MAX` vectors per region.
 const CLUSTERING_REGIONS_MAX: usize = 16;
 const TRAINING_SAMPLE_ROWS_MAX: usize = 1_000;
 
@@ -28,13 +28,13 @@ pub(super) struct LiveRow {
 #[derive(Debug)]
 pub(super) struct IvfRebuild {
     pub(super) ivf_field: IvfField,
-    /// The total size of the field's 8-bit codes in the live rows.
+    /// The total size of the field's 8-bit quantized vectors in all live documents.
     codes_bytes: usize,
     /// The centroids of the coarse regions that are clustered separately. `None` until computed; empty if all vectors
     /// fit in memory at once.
     regions: Option<Vec<Vec<u8>>>,
-    /// Where `next_codes_to_cluster` resumes: the current region of the vector space, and the number of live rows already scanned for that
-    /// region.
+    /// The region of the vector space that the merge is currently clustering. The next field counts the live rows already scanned for this
+    /// region, so that the merge can resume there.
     region: usize,
     rows_read: usize,
 }

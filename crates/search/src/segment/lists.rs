@@ -23,12 +23,12 @@ const LIST_TARGET_ENTRIES: usize = 128;
 const LIST_PAGE_BYTES: usize = 96 << 10;
 /// The minimum number of IVF lists that clustering aims for, even with few vectors.
 const IVF_LISTS_MIN: usize = 4;
-/// The maximum number of vectors that are clustered together in memory. `BATCHES_PER_CLUSTERING_MAX` also limits the total size of their
-/// 8-bit codes, as a multiple of the indexing batch size (`step_bytes`).
+/// The maximum number of vectors that are clustered together in memory. Their total quantized size is limited too, to
+/// `BATCHES_PER_CLUSTERING_MAX` times the bytes of one indexing step (`step_bytes`).
 const VECTORS_PER_CLUSTERING_MAX: usize = 1 << 17;
 const BATCHES_PER_CLUSTERING_MAX: usize = 8;
-/// Determines when a vector field is too small for IVF lists, and is searched by brute force. That is the case if the field's 8-bit codes
-/// in a segment take at most `1 / IVF_THRESHOLD_DIVISOR` of the indexing batch size.
+/// A segment with few vectors in a field gets no IVF index for it, and is searched by brute force. The threshold for the vectors' quantized
+/// size is the bytes of one indexing step (`step_bytes`) divided by this number.
 const BRUTE_FORCE_BATCH_SIZE_DIVISOR: usize = 32;
 
 /// A vector field that is indexed with IVF lists: one declared HNSW or SVS-VAMANA.
@@ -40,7 +40,7 @@ pub struct IvfField {
 }
 
 impl IvfField {
-    /// Whether `codes_bytes` bytes of codes are too few to be worth IVF lists.
+    /// Whether a field whose quantized vectors total `codes_bytes` is too small to benefit from an IVF index.
     pub(crate) fn is_too_small_for_ivf(codes_bytes: usize, step_bytes: usize) -> bool {
         codes_bytes <= step_bytes / BRUTE_FORCE_BATCH_SIZE_DIVISOR
     }
@@ -51,7 +51,7 @@ impl IvfField {
             .clamp(1, VECTORS_PER_CLUSTERING_MAX * code_bytes(self.dimensions))
     }
 
-    /// The 8-bit codes in one row of the field's value column.
+    /// Splits a document's entry in this field's value column into its 8-bit quantized vectors.
     pub(super) fn split_into_codes(self, items: &[u8]) -> impl Iterator<Item = &[u8]> {
         items.get(1..).unwrap_or_default().chunks_exact(code_bytes(self.dimensions))
     }
@@ -68,7 +68,7 @@ pub(super) struct StoredIvfGroup {
     /// The centroids of all lists, in one chunk.
     #[prost(message, optional, tag = 3)]
     centroids: Option<Extent>,
-    /// The location of each IVF list. An entry's id is its row number.
+    /// Where each IVF list is stored in the segment file. The lists identify each vector by its document's row number.
     #[prost(message, repeated, tag = 4)]
     lists: Vec<Extent>,
     /// A bitmap of the rows whose vectors cannot be quantized, and so are in no list. Searches compare them by brute
@@ -93,7 +93,7 @@ pub(crate) struct IvfGroupWriter {
 }
 
 impl IvfGroupWriter {
-    /// Creates a writer with capacity for `bytes` bytes of codes, plus one code.
+    /// Creates a writer whose buffer has room for `bytes` bytes of quantized vectors, plus one more vector.
     pub(crate) fn new(ivf_field: IvfField, bytes: usize) -> IvfGroupWriter {
         IvfGroupWriter {
             ivf_field,
@@ -106,7 +106,7 @@ impl IvfGroupWriter {
         self.codes.len()
     }
 
-    /// Adds the codes of a row. `items` is the row's entry in the field's value column.
+    /// Buffers the quantized vectors of the document in `row`. `items` is that document's entry in the field's value column.
     pub(crate) fn push(&mut self, row: u32, items: &[u8]) {
         for code in self.ivf_field.split_into_codes(items) {
             self.codes.extend_from_slice(code);
@@ -163,12 +163,13 @@ pub(crate) struct IvfGroup<'a> {
 }
 
 impl<'a> IvfGroup<'a> {
-    /// The number of lists in the group.
+    /// Returns the number of inverted lists in this IVF index.
     pub(crate) fn list_count(self) -> usize {
         self.stored.lists.len()
     }
 
-    /// The 8-bit codes of the centroids, and the 1-bit index over these centroids.
+    /// Reads the centroids in both stored forms: quantized to 8 bits per element, and as the 1-bit index that finds the nearest centroids
+    /// quickly.
     pub(crate) fn read_centroids_and_index(self) -> Result<(Chunk, Chunk), Error> {
         let Some((centroids, centroid_index)) = self.stored.centroids.zip(self.stored.centroid_index) else {
             return Ok(Default::default());
@@ -199,7 +200,7 @@ impl<'a> IvfGroup<'a> {
             .map_or_else(|| Ok(RoaringBitmap::new()), |unquantized_rows| read_bitmap(self.file, unquantized_rows))
     }
 
-    /// Reads every chunk of the group, to detect damage, and returns the rows that the group covers.
+    /// Reads this whole IVF index to detect corruption, and returns the rows that it covers.
     pub(super) fn verify_and_collect_rows(self) -> Result<RoaringBitmap, Error> {
         let (mut rows, dimensions) = (self.unquantized_rows()?, self.stored.dimensions as usize);
         let lists = self.open_lists()?;

@@ -16,13 +16,13 @@ use crate::error::{Error, damaged_segment_error};
 /// The entry in `SegmentMerger::row_maps` for a deleted row.
 const DELETED_ROW: u32 = u32::MAX;
 
-/// A merge that is under way.
+/// The state of an incremental merge of several search segments into one.
 #[derive(Debug)]
 pub struct SegmentMerger {
     inputs: Vec<Segment>,
-    /// For each input: the row number in the merged segment of each row read so far.
+    /// For each input segment, maps the rows read so far to their row numbers in the merged segment.
     row_maps: Vec<Vec<u32>>,
-    /// For each input: the number of its terms that have been read.
+    /// How many terms the merge has read from each input segment.
     terms_read: Vec<u32>,
     rows: u32,
     /// The state of rebuilding the IVF lists, for each field that has them.
@@ -45,8 +45,8 @@ impl SegmentMerger {
         }
     }
 
-    /// Writes about `bytes` more bytes, and appends the completed pages to `written`. `bytes` must be the same in every call. Returns true if only
-    /// [`SegmentMerger::finish`] is left.
+    /// Writes about `bytes` more bytes of the merged segment, and appends the completed pages to `written`. Pass the same `bytes` in every
+    /// call. Returns true once it is time to call [`SegmentMerger::finish`].
     ///
     /// # Errors
     ///

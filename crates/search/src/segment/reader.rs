@@ -176,9 +176,9 @@ impl Segment {
         Ok(rows & &*self.visible)
     }
 
-    /// Returns the ordinal of the first expiry-time term in `terms` that has a live row according to the stored bitmap, or 0 if the segment
-    /// stores no bitmap. The result is cached because finding it can be slow: keys are removed in expiry order, so many leading terms may
-    /// have no live row.
+    /// Returns the ordinal in `terms` of the earliest expiry time that still has a live document, or 0 if the segment has no persisted
+    /// deletions. Only persisted deletions count. The result is cached, because keys are deleted in expiry order and the search may have to
+    /// skip many terms.
     fn first_live_expiry_term(&self, terms: Range<u32>, pages: &dyn PageSource) -> Result<u32, Error> {
         let Some(mask) = &self.stored.mask else { return Ok(0) };
         let first = self.file_reader(pages).get_or_load(CacheKey::FirstDeadline(mask.digest()?), || {
@@ -220,8 +220,8 @@ impl Segment {
         )
     }
 
-    /// Applies a user's ACL: marks the rows whose keys `allows` rejects as deleted in this reader. The bitmap is cached
-    /// under `rights`, the user's permissions, which must fully determine `allows`.
+    /// Hides from this reader the documents that a user's ACL forbids, which are those whose keys `allows` rejects. The result is cached by
+    /// the user's permissions, `rights`, so `allows` must depend on nothing else.
     pub fn hide_acl_denied_rows(
         &mut self,
         rights: &[u8],

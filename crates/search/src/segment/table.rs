@@ -15,10 +15,10 @@ use crate::error::{Error, damaged_segment_error};
 const CHUNK_BYTES: usize = 8 << 10;
 const VARIABLE_WIDTH: u16 = u16::MAX;
 
-/// The directory of a table: parallel vectors with one entry per chunk.
+/// Locates the chunks of a table, like the block index of an SSTable. Each field has one element per chunk.
 #[derive(Clone, prost::Message)]
 pub(super) struct TableDirectory {
-    /// The exclusive end row of each chunk.
+    /// For each chunk of the table, the row number just past its last row.
     #[prost(uint32, repeated, tag = 1)]
     ends: Vec<u32>,
     #[prost(message, repeated, tag = 2)]
@@ -87,7 +87,7 @@ pub(crate) struct Column<'a> {
     pub(super) file: FileReader<'a>,
     table: &'a TableDirectory,
     chunk: Chunk,
-    /// The rows in `chunk`.
+    /// The row numbers that the currently loaded chunk covers.
     rows: Range<u32>,
 }
 

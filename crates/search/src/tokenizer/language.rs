@@ -7,8 +7,8 @@ use rphonetic::{DoubleMetaphone, Encoder};
 
 use crate::error::{Error, refuse};
 
-/// The maximum length of a word that gets a stem or a phonetic code. Natural words are shorter, and the limit bounds the time spent in the
-/// libraries, which cannot be charged to a budget.
+/// The maximum length of a word that gets a stem or a phonetic code. Real words are shorter. The limit bounds the time spent in the
+/// stemming and phonetic libraries, which a command's CPU budget cannot track.
 const WORD_BYTES_MAX: usize = 128;
 
 /// A language that Redis supports. The Cargo features of the `frostem` dependency select the available stemmers.

@@ -21,7 +21,7 @@ pub(super) fn restore_points_directory(cluster: &str) -> String {
 pub(super) struct LogFileEnd {
     /// The index of the file's last entry. In a file without entries, this index equals `LogFile::after`.
     pub(super) last: u64,
-    /// The entries up to `last` contain every write that was acknowledged until this time.
+    /// Every write that the cluster acknowledged up to this time is in the Raft log at or before index `last`.
     pub(super) covered_ms: u64,
 }
 
@@ -39,7 +39,7 @@ pub(super) struct LogFile {
     pub(super) writer: u64,
     /// The end position in the file's name. None for an appendable file, whose name has no end.
     pub(super) end: Option<LogFileEnd>,
-    /// The log index just before the first entry of the same writer's next file, if there is such a file.
+    /// The log index after which the same archiver's next file begins, or `None` if this is that archiver's latest file.
     pub(super) next_after: Option<u64>,
     pub(super) listed: DirEntry,
 }

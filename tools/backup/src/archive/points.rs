@@ -44,7 +44,8 @@ use crate::transactions::{TransactionResolution, TransactionTracker};
 const RESTORE_POINT_KEY: &[u8] = b"point";
 const RESTORE_POINT_DETAILS_KEY: &[u8] = &[u8::MAX; 16];
 
-/// Buffered entries are written as a frame when they reach this size, or with the next restore point.
+/// The archiver writes out its buffered Raft log entries as one compressed frame when they reach this size, or earlier if it adds a restore
+/// point.
 const FRAME_TARGET_BYTES: usize = 1 << 20;
 
 fn next_frame_number(previous: u64, at_ms: u64) -> u64 {
@@ -61,7 +62,7 @@ fn earliest_restore_point_ms(file: &LogFile) -> u64 {
 #[derive(Debug)]
 pub(crate) struct MultiRangeWriter {
     pub(crate) archive: ArchiveWriter,
-    /// The records of the next frame.
+    /// The encoded records that are buffered until the next frame is written to the archive.
     records: Vec<u8>,
 }
 
@@ -71,7 +72,8 @@ impl MultiRangeWriter {
         MultiRangeWriter::begin_at(files, &backup.cluster, &backup.restore_point())
     }
 
-    /// Starts a multi-range archive at a complete restore point, which becomes its first frame.
+    /// Starts a log archive for a cluster with several ranges, and writes `point` as its first frame. That restore point must be consistent
+    /// across all ranges.
     pub(crate) fn begin_at(
         files: Arc<dyn StorageBackend>,
         cluster: &str,
@@ -120,10 +122,11 @@ struct Frame {
     point: Option<RestorePoint>,
 }
 
-/// The archive files that lead from a backup to a restore point.
+/// The archived log files that a restore must replay on top of a backup to reach a restore point.
 #[derive(Debug, Default)]
 pub struct ReplayPlan {
-    /// The segments to replay, in order. Only the last segment may end at a partial restore point.
+    /// The stretches of archived log to replay, in order. All but the last must end at a restore point that is consistent across all
+    /// ranges.
     segments: Vec<ReplaySegment>,
     /// The name of a file that follows a gap in the archive, if the plan stopped at one. The file has later restore points within the
     /// requested time, but the entries that connect them to the plan's last segment are missing.
@@ -140,7 +143,7 @@ struct ReplaySegment {
     end: RestorePoint,
 }
 
-/// Whether one writer's consecutive files can extend a replay plan.
+/// Whether a restore can reach a later restore point by also replaying one archiver's consecutive log files.
 enum PlanExtension {
     Nothing,
     ReplaySegment(ReplaySegment),
@@ -203,8 +206,8 @@ impl Store {
     pub fn plan_replay(&self, backup: &Manifest, until_ms: u64) -> Result<ReplayPlan, StoreError> {
         let route = self.plan_replay_until_gap(backup, until_ms)?;
         let Some(next) = &route.gap else { return Ok(route) };
-        // The gap may not be real. An archiver dates its first restore point at the last write before its backup, which may fall between
-        // another archiver's restore points. Plan past `until_ms` to see if the other one covers that time.
+        // Archivers can overlap: a new one backdates its first restore point to the last write before its backup, which can look like a
+        // gap. The gap is not real if replay can continue to `until_ms` or beyond.
         if self.plan_replay_until_gap(backup, u64::MAX)?.end_ms().is_some_and(|end_ms| end_ms >= until_ms) {
             return Ok(route);
         }
@@ -227,8 +230,7 @@ impl Store {
         loop {
             let (mut segments, now_ms) = (Vec::new(), reached.at_ms.max(backup.snapshot_time_ms()));
             route.gap = None;
-            // Each archiver restart begins a new series of files. Drop a series that has nothing to add to the plan now, since it never
-            // will.
+            // Each run holds one archiver's consecutive files. A run that has nothing to replay now never will, so drop it.
             for run in std::mem::take(&mut runs) {
                 match self.find_replay_segment(&run, (&reached, now_ms), until_ms, &mut partial_ends)? {
                     PlanExtension::Nothing => continue,
@@ -253,9 +255,9 @@ impl Store {
         Ok(route)
     }
 
-    /// Finds the part of `run` (one writer's consecutive files) to replay next. That part starts from `state`, the log positions reached at
-    /// `now_ms`, and ends at the last complete restore point at or before `until_ms`. If a partial restore point (one that is not
-    /// consistent across all ranges) follows, a segment that ends there is added to `partial_ends`.
+    /// Finds what to replay next from `run`, one archiver's consecutive files, after the restore has reached `state` at time `now_ms`. The
+    /// result ends at the last restore point up to `until_ms` that is consistent across all ranges. If an inconsistent restore point
+    /// follows, adds an alternative that ends there to `partial_ends`.
     fn find_replay_segment(
         &self,
         run: &[LogFile],
@@ -285,8 +287,8 @@ impl Store {
             .map_or(Ok(PlanExtension::Nothing), |last| self.trim_replay_segment_start(last, (state, now_ms)))
     }
 
-    /// Drops the leading files and frames of a segment that a replay from `state` does not need. `state` holds the log positions that the
-    /// plan has reached at time `now_ms`.
+    /// Drops the leading files and frames that a restore no longer needs from a stretch of archived log. `state` holds the log positions
+    /// that the restore has already reached, at time `now_ms`.
     fn trim_replay_segment_start(
         &self,
         ReplaySegment { files, to, end, .. }: ReplaySegment,
@@ -308,8 +310,9 @@ impl Store {
         })
     }
 
-    /// Finds where in `run` to start replaying from the log positions in `state`. The start is the last complete restore point that is
-    /// neither later than `now_ms` nor ahead of `state`. Returns the index of that restore point's file in `run`, and the frame number.
+    /// Finds where a restore that has reached `state` should start reading the archive files in `run`. It picks the last restore point that
+    /// is consistent across all ranges, no later than `now_ms`, and not ahead of `state`. Returns that restore point's file index and frame
+    /// number.
     fn find_replay_start(
         &self,
         run: &[LogFile],
@@ -345,7 +348,7 @@ impl Store {
         Ok(None)
     }
 
-    /// Passes each non-empty entry between a backup and the end of its replay plan to `take`.
+    /// Reads the archived Raft log from a backup to the end of the replay plan, and calls `take` with each non-empty entry.
     ///
     /// # Errors
     ///
@@ -358,7 +361,8 @@ impl Store {
         self.replay_with_log_positions((backup, route), |(range, _), entry| take(RangeId(range), entry))
     }
 
-    /// Passes each non-empty entry between a backup and the end of its replay plan to `take`, with the entry's range and log index.
+    /// Reads the archived Raft log from a backup to the end of the replay plan. Calls `take` with the range id, log index and content of
+    /// each non-empty entry.
     pub(crate) fn replay_with_log_positions<E: From<StoreError>>(
         &self,
         (backup, route): (&Manifest, &ReplayPlan),
@@ -370,9 +374,9 @@ impl Store {
         .map(drop)
     }
 
-    /// Returns the open transactions that a restore must resolve after [`Store::replay`], and the ranges that it must report because their
-    /// archived logs end early. Returns `None` unless the plan ends at a partial restore point, one that is not consistent across all
-    /// ranges.
+    /// Works out how to finish a restore that ends at a restore point which is not consistent across all ranges. Returns the transactions
+    /// left open after [`Store::replay`], and the ranges to report because their archived logs end early. Returns `None` for any other
+    /// restore.
     ///
     /// # Errors
     ///
@@ -392,7 +396,7 @@ impl Store {
                 .map_err(|why| self.damaged_file_error(&restore_points_directory(&backup.cluster), why))
         })?;
         let complete_ms = complete.at_ms.max(backup.snapshot_time_ms());
-        // A range that is in the backup but was never archived also counts as lagging.
+        // Also report ranges that are in the backup but have no archived log at all.
         let unseen = reached.into_keys().filter(|range| !last.end.indexes.contains_key(range));
         let behind = behind.iter().map(|(range, end_ms)| (*range, complete_ms.max(*end_ms)));
         Ok(Some(
@@ -403,8 +407,8 @@ impl Store {
         ))
     }
 
-    /// Replays only the plan's last segment: passes each entry's range, index, payload and decoded form to `take`.
-    /// Returns the last index of each range.
+    /// Replays only the last stretch of archived log in the plan, calling `take` with each entry's range, log index, raw bytes and decoded
+    /// form. Returns the last log index reached in each range.
     pub(crate) fn replay_last_segment<E: From<StoreError>>(
         &self,
         start: &RestorePoint,
@@ -443,7 +447,7 @@ impl Store {
                 })?;
                 Ok::<_, E>(ControlFlow::Continue(()))
             })?;
-            // The replay must have reached `end`. It can be past `end` if the backup is newer than `end`.
+            // Every range must have reached the restore point `end`. A newer backup may be past it.
             if !end.is_at_or_before(&reached) {
                 let name = files.last().map_or("", |file| &file.listed.name);
                 return Err(self.damaged_file_error(name, "entries before its point are missing".to_owned()).into());
@@ -452,8 +456,8 @@ impl Store {
         Ok(reached)
     }
 
-    /// Verifies all files of the multi-range archives, and checks that no entry is missing after `backups`. Returns the
-    /// number of files.
+    /// Verifies every archived log file of clusters with several ranges, and checks that no Raft entry written after `backups` is missing.
+    /// Returns the number of files.
     pub(super) fn verify_multi_range_archives(&self, backups: &[Manifest]) -> Result<usize, StoreError> {
         let mut count = 0;
         for directory in self.backend().list(RESTORE_POINTS_DIR)?.iter().filter(|listed| listed.is_directory) {
@@ -493,7 +497,7 @@ impl Store {
         })
     }
 
-    /// Removes the files that no backup of their cluster needs.
+    /// Deletes the archived log files of multi-range clusters that no restore from `backups` would need.
     pub(super) fn prune_multi_range_archives(&self, backups: &[Manifest]) -> Result<(), StoreError> {
         for directory in self.backend().list(RESTORE_POINTS_DIR)?.iter().filter(|listed| listed.is_directory) {
             let is_own = |backup: &&Manifest| {
@@ -517,18 +521,18 @@ impl Store {
         Ok(())
     }
 
-    /// Counts the leading files of one writer's series, `run`, that a restore from `backup` does not need.
+    /// Returns how many files at the start of `run`, one archiver's consecutive log files, a restore from `backup` does not need.
     fn count_obsolete_leading_files(&self, run: &[LogFile], backup: &Manifest) -> Result<usize, StoreError> {
         let state @ RestorePoint { at_ms, .. } = &backup.restore_point();
         let Some(last) = run.last() else { return Ok(0) };
-        // In object storage, only the last file's age shows that its writer has stopped.
+        // Object storage has no open file to check, so judge the archiver by its last file's age.
         let has_writer_stopped = is_abandoned(&LogFile { end: None, ..last.clone() });
         if has_writer_stopped
             && self.find_last_restore_point(run, |_| true)?.is_none_or(|(_, _, end)| end.at_ms < *at_ms)
         {
             return Ok(run.len());
         }
-        // Search from the time of the backup's last write, not its start: a restore to a time in between needs earlier files.
+        // Keep files back to the last write before the backup began, because a restore may target any time after that write.
         Ok(self.find_replay_start(run, (state, *at_ms))?.map_or(0, |(first, _)| first))
     }
 

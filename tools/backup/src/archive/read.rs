@@ -31,8 +31,8 @@ pub(super) fn is_abandoned(file: &LogFile) -> bool {
 /// How far the archived log after a backup extends without a gap.
 struct GaplessLogExtent<'a> {
     end: LogFileEnd,
-    /// The file that follows the first gap in the log. The flag is true if the archiver that wrote this file also wrote files before the
-    /// gap.
+    /// The first file after a gap in the archived log, if there is a gap. The `bool` is true if the same archiver wrote files on both sides
+    /// of the gap.
     gap: Option<(&'a LogFile, bool)>,
 }
 
@@ -136,7 +136,8 @@ impl Store {
         }))
     }
 
-    /// The last index and the last timestamp that the archive of an unsplit cluster's range reaches without a gap.
+    /// Returns the last log index and timestamp that can be restored from a single-range backup, by replaying its archived log up to the
+    /// first gap.
     pub(crate) fn last_index_and_timestamp(
         &self,
         backup @ (_, range): (&Manifest, &RangeBackup),
@@ -173,7 +174,8 @@ impl Store {
         Ok(files)
     }
 
-    /// The log index and the time at which each file ends. A file is read only if the file names do not give its end.
+    /// Returns the log index and time at which each archive file ends. A file is read only if neither its own name nor the next file's name
+    /// gives its last index.
     fn log_file_ends(&self, files: &[LogFile]) -> Result<Vec<LogFileEnd>, StoreError> {
         let end = |file: &LogFile| match file.end.or(file.next_after.map(|last| LogFileEnd { last, covered_ms: 0 })) {
             Some(end) => Ok(end),

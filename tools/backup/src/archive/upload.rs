@@ -13,7 +13,7 @@ use crate::files::{StorageBackend, lock};
 /// Pause before an upload is repeated, after the S3 client has used up its retries or the service has refused the file.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The durable progress of an archive, and the state of its upload queue.
+/// How much of the log archive is durably stored, and the size and errors of the uploads still pending.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct UploadStatus {
     /// Every write that was acknowledged until this time is durably stored.
@@ -22,7 +22,7 @@ pub(crate) struct UploadStatus {
     pub(crate) backlog_bytes: usize,
     /// The last upload error of the first queued file.
     pub(crate) failure: Option<String>,
-    /// Failed uploads of the first queued file. Each includes the S3 client's own retries.
+    /// How many attempts to upload the first queued file have failed. The S3 client's own retries are not counted separately.
     pub(crate) failures: u64,
 }
 
@@ -69,7 +69,7 @@ impl UploadQueue {
         uploads
     }
 
-    /// Adds a file. The caller bounds the backlog.
+    /// Queues an archive file for upload. The queue is unbounded, so the caller must limit how much it adds.
     pub(super) fn push(&self, name: String, mut content: Vec<u8>, covered_ms: u64) {
         content.shrink_to_fit();
         let upload = Upload { name, content, covered_ms };

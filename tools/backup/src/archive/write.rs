@@ -17,7 +17,8 @@ const FILE_ROTATION_BYTES: usize = 4 << 20;
 /// each S3 request costs money.
 const UPLOAD_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The writer of an archived log. It syncs each frame to a directory, or batches frames into files for a bucket.
+/// Appends Raft log entries to the archive. In a local directory, each append is synced to disk. For an S3 bucket, the entries are buffered
+/// and uploaded as whole files.
 #[derive(Debug)]
 pub(crate) struct ArchiveWriter {
     files: Arc<dyn StorageBackend>,
@@ -30,11 +31,11 @@ pub(crate) struct ArchiveWriter {
     /// In a multi-range archive, the time of the last complete restore point, at which all ranges are consistent. After this time, the
     /// archive may lack the writes of some ranges.
     complete_ms: Option<u64>,
-    /// The frames that await upload to a bucket. None for a local directory, where each frame is written at once.
+    /// The log entries that await upload to a bucket. It is `None` for a local directory, where entries are written immediately.
     batch: Option<UploadBatch>,
 }
 
-/// The frames for the next file in a bucket.
+/// Buffers encoded log entries until they are uploaded to the bucket as one file.
 #[derive(Debug)]
 struct UploadBatch {
     frames: Vec<u8>,
@@ -48,8 +49,8 @@ impl ArchiveWriter {
         ArchiveWriter::in_directory(files, range_log_directory(cluster, range), after)
     }
 
-    /// Creates a writer for a multi-range archive. Its positions, such as `after`, are frame numbers instead of log
-    /// indexes.
+    /// Creates a writer for an archive that holds the logs of several ranges. These logs have no common index, so positions such as `after`
+    /// count the appended blocks of entries (frames).
     pub(super) fn new_multi_range(files: Arc<dyn StorageBackend>, cluster: &str, after: u64) -> ArchiveWriter {
         ArchiveWriter::in_directory(files, restore_points_directory(cluster), after)
     }
@@ -66,22 +67,25 @@ impl ArchiveWriter {
         self.end.last
     }
 
-    /// The time until which all acknowledged writes are appended, though perhaps not uploaded yet.
+    /// The time, in Unix milliseconds, up to which this writer has been given every write that the cluster acknowledged. Some of these
+    /// writes may not be uploaded yet.
     pub(crate) fn appended_until_ms(&self) -> u64 {
         self.end.covered_ms
     }
 
-    /// The time until which the writes of all ranges are appended.
+    /// The time, in Unix milliseconds, up to which this writer has been given the writes of every range. Some ranges may be archived
+    /// further.
     pub(crate) fn all_ranges_appended_until_ms(&self) -> u64 {
         self.complete_ms.unwrap_or(u64::MAX).min(self.end.covered_ms)
     }
 
-    /// Notes that the next frame has a complete restore point (a consistent snapshot of all ranges) at the time `at_ms`.
+    /// Records that the next append makes the archive consistent across all ranges at the time `at_ms`.
     pub(super) fn set_next_complete_point_ms(&mut self, at_ms: u64) {
         self.complete_ms = Some(at_ms);
     }
 
-    /// Appends the entries up to index `last` as one frame. The archive then has every write that was acknowledged until `covered_ms`.
+    /// Appends the log entries up to index `last` to the archive. The caller guarantees that the archive then has every write that the
+    /// cluster acknowledged up to `covered_ms`.
     pub(crate) fn append(&mut self, last: u64, covered_ms: u64, entries: &[u8]) -> Result<(), StoreError> {
         // Keep the archive's time monotonic despite clock skew between nodes.
         let covered_ms = covered_ms.max(self.end.covered_ms);
@@ -101,12 +105,12 @@ impl ArchiveWriter {
         Ok(())
     }
 
-    /// Whether it is time for [`ArchiveWriter::flush`].
+    /// Whether the upload interval has passed, so that the caller should upload the buffered log entries with [`ArchiveWriter::flush`].
     pub(crate) fn is_flush_due(&self) -> bool {
         self.batch.as_ref().is_some_and(|batch| Instant::now() >= batch.due)
     }
 
-    /// Queues the buffered frames for upload, as one file. Does nothing for a directory.
+    /// Queues the buffered log entries for upload as one file. Does nothing for an archive in a local directory, which is not buffered.
     pub(crate) fn flush(&mut self) {
         let complete_ms = self.all_ranges_appended_until_ms();
         let Some(batch) = self.batch.as_mut().filter(|batch| !batch.frames.is_empty()) else { return };

@@ -49,7 +49,8 @@ impl Endpoint {
     }
 }
 
-/// The `endpoint_url` for S3 in the profile's `[services NAME]`. `reqsign` reads that section only for STS.
+/// Reads the S3 `endpoint_url` from the `[services NAME]` section that the AWS profile refers to. The `reqsign` crate cannot do this,
+/// because it reads only the STS endpoint from that section.
 fn services_endpoint_url(context: &Context, profile: &Profile) -> Option<String> {
     let header = format!("[services {}]", profile.get("services")?);
     let path = context.env_var("AWS_CONFIG_FILE").unwrap_or_else(|| "~/.aws/config".to_owned());

@@ -31,7 +31,8 @@ pub(super) fn non_empty_env_vars() -> HashMap<String, String> {
     all.map(|(name, value)| (name, value.trim().to_owned())).filter(|(_, value)| !value.is_empty()).collect()
 }
 
-/// A `reqsign` context with these environment variables. It has no HTTP client yet: the client's CAs are read from the profile first.
+/// Creates a `reqsign` context with these environment variables. The context has no HTTP client yet, because creating one needs the CA
+/// settings from the AWS profile.
 pub(super) fn signing_context(variables: HashMap<String, String>) -> Context {
     let env = StaticEnv { home_dir: variables.get("HOME").map(Into::into), envs: variables };
     Context::new()
@@ -45,7 +46,7 @@ pub(super) fn signing_context(variables: HashMap<String, String>) -> Context {
 /// needless indentation, which `reqsign` would parse as continuation lines.
 fn normalize_aws_config(text: &str) -> String {
     let mut out = String::new();
-    // While in nested settings, the indentation of their parent line, such as `s3 =`.
+    // The indentation of the line, such as `s3 =`, that opened the current nested block.
     let mut parent = None;
     let lines = text.trim_start_matches('\u{feff}').lines();
     let has_profiles = lines.clone().any(|line| line.trim_start().starts_with('['));

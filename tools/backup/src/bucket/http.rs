@@ -48,7 +48,8 @@ fn root_certificates(file: Option<&str>) -> io::Result<RootCerts> {
     }
 }
 
-/// The proxy that the environment names for an address. By itself, `ureq` would use `HTTPS_PROXY` for plain HTTP too.
+/// Returns the proxy that the environment variables specify for `uri`. The choice is not left to `ureq`, which would use `HTTPS_PROXY` for
+/// plain HTTP too.
 fn proxy_for(uri: &Uri) -> Option<Proxy> {
     let proxy = Proxy::try_from_env().filter(|proxy| !proxy.is_no_proxy(uri))?;
     if uri.scheme_str() == Some("https") {
@@ -70,7 +71,7 @@ fn io_error(error: ureq::Error) -> io::Error {
 }
 
 impl HttpClient {
-    /// Trusts the CAs in the file `ca_bundle`; without it, those that this machine trusts.
+    /// Creates an HTTP client that trusts the CA certificates in the file `ca_bundle`, or the system's CA certificates if no file is given.
     pub(super) fn new(ca_bundle: Option<&str>) -> io::Result<HttpClient> {
         #[expect(deprecated, reason = "it has no post-quantum key exchange; providers that do take minutes to compile")]
         let provider = Arc::new(ring::default_provider());

@@ -52,7 +52,7 @@ pub(crate) struct Bucket {
     known: Mutex<HashMap<String, HashSet<String>>>,
 }
 
-/// Tracks the background requests in flight.
+/// Tracks the S3 uploads and deletions that run on background threads.
 #[derive(Debug, Default)]
 struct InFlightRequests {
     state: Mutex<InFlightState>,
@@ -62,7 +62,7 @@ struct InFlightRequests {
 #[derive(Debug, Default)]
 struct InFlightState {
     count: usize,
-    /// The first failure, until it is returned to a caller.
+    /// The first error of a background S3 request, kept until it is returned to a caller.
     failure: Option<StoreError>,
     /// Whether any background request has failed. This is sticky: all later writes, removals and syncs fail.
     has_failed: bool,
@@ -74,7 +74,7 @@ impl Bucket {
         Ok(Bucket { remote, running: Arc::default(), known: Mutex::default() })
     }
 
-    /// Runs a request on another thread, as soon as fewer than [`CONCURRENT_REQUESTS_MAX`] run.
+    /// Runs an S3 request on a new thread. First waits until fewer than [`CONCURRENT_REQUESTS_MAX`] requests are in flight.
     fn spawn_request(
         &self,
         request: impl FnOnce(&S3Client) -> Result<(), StoreError> + Send + 'static,
@@ -197,7 +197,8 @@ struct NoLease;
 
 impl StoreLock for NoLease {}
 
-/// A lease on a bucket. A thread renews its file, and removes the file on drop.
+/// This process's lease on a backup store in S3, represented by a file in the bucket. A background thread renews the lease by rewriting the
+/// file, and deletes the file when this value is dropped.
 #[derive(Debug)]
 struct BucketLease {
     running: Arc<InFlightRequests>,
@@ -243,7 +244,7 @@ impl StoreLock for BucketLease {
 
 impl Drop for BucketLease {
     fn drop(&mut self) {
-        // Requests in flight may remove files, so the lease must outlast them.
+        // Keep the lease until all S3 requests finish, as they may be deleting files.
         let _ = self.running.wait_until_below(1);
         self.stop_sender = None;
         if let Some(thread) = self.thread.take() {

@@ -30,7 +30,7 @@ type ProviderResult = anyhow::Result<Option<Credential>>;
 /// The chain of AWS credential providers.
 pub(super) struct CredentialProviderChain {
     context: Context,
-    /// The context for the EC2 and ECS metadata services, which are never reached through a proxy.
+    /// The `reqsign` context for fetching credentials from the EC2 and ECS metadata services. Its HTTP client never uses a proxy.
     local: Context,
     region: String,
 }

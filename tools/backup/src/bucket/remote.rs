@@ -40,7 +40,7 @@ const CREDENTIAL_ERROR_CODES: [&str; 5] =
 const TRANSIENT_CODES: [&str; 5] =
     ["BadDigest", "IncompleteBody", "OperationAborted", "RequestTimeout", "XAmzContentSHA256Mismatch"];
 
-/// Why an attempt has failed.
+/// The error of one attempt at an S3 request, and whether a retry may succeed.
 #[derive(Debug)]
 struct RequestFailure {
     error: io::Error,
@@ -110,11 +110,11 @@ impl S3Client {
         Ok(none_if_missing(self.send(Method::GET, &self.url(name), &[], bytes_max))?.map(HttpResponse::into_body))
     }
 
-    /// Writes a file. `warn` is told why an attempt is repeated.
+    /// Uploads a file to the bucket, retrying after transient errors. Passes the reason for each retry to `warn`.
     pub(super) fn put(&self, name: &str, bytes: &[u8], warn: &dyn Fn(String)) -> Result<(), StoreError> {
         self.retry(("write", name), warn, || {
             let answer = self.send(Method::PUT, &self.url(name), bytes, 0)?;
-            // S3 confirms a PUT with an ETag and an empty body. After any other answer, the file is read back.
+            // S3 confirms a PUT with an ETag and an empty body. Otherwise, verify the upload by reading it back.
             let is_confirmed = answer.headers().contains_key("etag") && answer.body().is_empty();
             if is_confirmed || self.get_once(name, bytes.len() as u64)?.as_deref() == Some(bytes) {
                 return Ok(());
@@ -125,7 +125,7 @@ impl S3Client {
 
     pub(super) fn delete(&self, name: &str) -> Result<(), StoreError> {
         self.retry(("remove", name), &|_| {}, || {
-            // Confirm the deletion by status 204 or a listing. Otherwise a manifest could outlive its chunks.
+            // Make sure that the file is gone, or a manifest could remain after its chunks are deleted.
             let is_confirmed = self.send(Method::DELETE, &self.url(name), &[], 0).map(|answer| answer.status() == 204);
             if none_if_missing(is_confirmed)? == Some(true) || self.fetch_listing_page(name, "")?.lacks_file(name) {
                 return Ok(());
@@ -197,7 +197,7 @@ impl S3Client {
                 FileTooLarge => false,
                 _ => was_reached,
             };
-            // Renew the credentials: a service that rejects them may disconnect mid-upload, so its error is lost.
+            // S3 may reject credentials by disconnecting mid-upload, with no readable error. Renew them in case.
             if matches!(error.kind(), BrokenPipe | ConnectionReset) {
                 lock(&self.credentials).mark_credentials_refused();
             }

@@ -11,13 +11,14 @@ use super::http::SMALL_RESPONSE_BYTES_MAX;
 use crate::files::{DirEntry, now_ms};
 use crate::hash::sha256;
 
-/// Maximum size of a page, which has up to a thousand names of up to 1 KiB.
+/// The maximum size of one page of an S3 listing. A page has up to a thousand object names of up to 1 KiB each.
 pub(super) const PAGE_BYTES_MAX: u64 = 4 << 20;
-/// Maximum number of elements and texts in a document.
+/// The maximum number of element and text nodes in an XML response from S3.
 const XML_NODES_MAX: u32 = 200_000;
-/// Maximum memory of a listing: about four million files.
+/// The maximum memory for the result of listing a bucket, which is enough for about four million files.
 const LISTING_BYTES_MAX: usize = 512 << 20;
-/// Maximum number of pages. Some may be empty, where a bucket has many delete markers.
+/// The maximum number of pages in one S3 listing. The limit allows for empty pages, which S3 may return if a bucket has many delete
+/// markers.
 const PAGES_MAX: usize = 20_000;
 /// The code and the message of an S3 error are each truncated to this length.
 const ERROR_TEXT_CHARS_MAX: usize = 500;
@@ -41,7 +42,8 @@ pub(super) struct S3Error {
 }
 
 impl S3Error {
-    /// Parses an error document; none for any other body. No file of a store is XML, so a file is never mistaken for an error.
+    /// Parses a response body as an S3 `<Error>` document, or returns `None` if it is not one. A backup store has no XML files, so a
+    /// downloaded file is never mistaken for an error.
     pub(super) fn parse(body: &[u8]) -> Option<S3Error> {
         let document = Some(body).filter(|body| body.len() as u64 <= SMALL_RESPONSE_BYTES_MAX).and_then(parse)?;
         let root = Some(document.root_element()).filter(|root| root.tag_name().name() == "Error")?;
@@ -61,7 +63,7 @@ impl S3Error {
 #[derive(Debug)]
 pub(super) struct ListObjectsPage {
     files: Vec<DirEntry>,
-    /// The continuation token.
+    /// The continuation token that requests the listing's next page, or `None` on the last page.
     next: Option<String>,
 }
 
@@ -112,13 +114,14 @@ impl ListObjectsPage {
 pub(super) struct Listing {
     files: Vec<DirEntry>,
     bytes: usize,
-    /// Hashes of the continuation tokens, and of the first file of each page. A repeated hash shows a loop.
+    /// Hashes of the continuation tokens seen so far; `firsts` has those of each page's first file name. A repeated hash means that the S3
+    /// listing is looping.
     tokens: HashSet<[u8; 32]>,
     firsts: HashSet<[u8; 32]>,
 }
 
 impl Listing {
-    /// Adds a page. Returns the token for the next one, if there is one.
+    /// Adds one page of an S3 listing. Returns the continuation token for the next page, if any.
     pub(super) fn add(&mut self, page: ListObjectsPage) -> Result<Option<String>, &'static str> {
         let first = page.files.iter().find(|file| !file.is_directory);
         let repeats = first.is_some_and(|file| !self.firsts.insert(sha256(file.name.as_bytes())))
@@ -134,7 +137,7 @@ impl Listing {
         Ok(page.next)
     }
 
-    /// All files, in order.
+    /// Returns the files of all collected pages, sorted by name.
     pub(super) fn finish(mut self) -> Vec<DirEntry> {
         self.files.sort_unstable();
         self.files

@@ -23,18 +23,18 @@ use crate::point::RestorePoint;
 use crate::standby::SpareConnections;
 use crate::take::{BackupProgress, BackupSession, CATCH_UP_TIMEOUT, request_restore_point};
 
-/// Taking a restore point may block writers. So the pause after each is this multiple of the time spent taking it, up to
-/// `RESTORE_POINT_PAUSE_MAX`.
+/// Asking the cluster for a restore point may block writers. To limit that cost, the archiver then pauses for this multiple of the
+/// request's duration, up to `RESTORE_POINT_PAUSE_MAX`.
 const PAUSE_TO_RESTORE_POINT_RATIO: u32 = 10;
 const RESTORE_POINT_PAUSE_MAX: Duration = Duration::from_secs(2);
-/// When complete restore points have failed for this long, the archiver writes partial ones, in which some ranges may lag.
-/// The delay is enough for an election, or for failover to another node.
+/// If the cluster cannot give consistent log positions for all ranges for this long, the archiver writes partial restore points, in which
+/// some ranges may lag. The delay allows for an election, or for a switch to another node.
 const PARTIAL_POINT_DELAY: Duration = Duration::from_secs(2);
 /// While some range has no leader, the archiver requests a complete restore point (consistent log positions of all ranges) at this
 /// interval. After a failed request it switches to another node, which may reach more ranges.
 const RESTORE_POINT_RETRY_INTERVAL: Duration = Duration::from_secs(30);
-/// The minimum time in which a range can fail and go through disaster recovery. If two complete restore points are closer together, no
-/// recovery fits between them, so the archiver need not check idle logs for divergence.
+/// The shortest time in which a range can fail and go through disaster recovery. If all ranges were available more recently than this, the
+/// archiver need not check whether a recovery has truncated a log that looks idle.
 const RANGE_RECOVERY_TIME_MIN: Duration = Duration::from_secs(3);
 /// Interval at which the archiver looks for new nodes.
 const NODE_DISCOVERY_INTERVAL: Duration = Duration::from_secs(30);
@@ -45,15 +45,15 @@ const TOLERATED_CLOCK_SKEW_MS: u64 = 100;
 pub(super) struct MultiRangeArchiverState {
     pub(super) logs: MultiRangeArchiver,
     pub(super) standby: SpareConnections,
-    /// When the current series of failed requests for a complete restore point began.
+    /// Since when the archiver's requests for consistent log positions of all ranges have been failing.
     failing_since: Option<Instant>,
-    /// No complete restore point is requested before this time.
+    /// The earliest time at which the archiver asks again for consistent log positions of all ranges.
     retry_at: Instant,
     /// After the archiver resumes, it must check that each range's log matches the archive's last restore point. This is that restore
     /// point, reduced to the ranges that are still unchecked.
     unconfirmed: Option<RestorePoint>,
-    /// Whether the archiver can try a later backup if it fails to resume from the current one. The flag is cleared once the archiver
-    /// reaches its first complete restore point.
+    /// Whether the archiver can try a later backup if it fails to continue the current backup's archive. The flag is cleared once all
+    /// ranges have been archived up to a consistent restore point.
     has_fallback: bool,
 }
 
@@ -72,7 +72,8 @@ impl MultiRangeArchiverState {
         }
     }
 
-    /// Checks once for each range, as soon as it has a leader, that its log matches the end of the resumed archive.
+    /// After the archiver restarts, checks that each range's Raft log still matches the end of the archive. Each range is checked once, as
+    /// soon as it has a leader.
     fn verify_resume_position(&mut self, client: &mut Client) -> anyhow::Result<()> {
         let Some(RestorePoint { at_ms, indexes, .. }) = &mut self.unconfirmed else { return Ok(()) };
         for (range, index) in indexes.clone() {
@@ -173,8 +174,8 @@ impl BackupSession<'_> {
         }
     }
 
-    /// Archives all logs up to the complete restore point `point`. If `is_forced` is set, the restore point is written even when no log has
-    /// new entries, and logs without new entries are checked for divergence from the archive.
+    /// Archives each range's log up to `point`, at which all ranges are consistent. With `is_forced`, it writes the restore point even if
+    /// there are no new entries, and checks that idle logs still match the archive.
     fn archive_restore_point(
         &mut self,
         client: &mut Client,
@@ -201,8 +202,8 @@ impl BackupSession<'_> {
         self.flush_and_limit_backlog(&mut points.logs.sequence.archive, control)
     }
 
-    /// Archives each range up to its commit index, as a partial restore point. Returns false if the node reaches no
-    /// leader.
+    /// Archives each range's log up to its commit index, for use when the cluster cannot give consistent positions for all ranges. Returns
+    /// false if the connected node reaches no range's leader.
     fn archive_partial_restore_point(
         &mut self,
         client: &mut Client,

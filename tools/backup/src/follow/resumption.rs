@@ -19,7 +19,8 @@ use crate::reporter::BackupStatusReporter;
 use crate::store::Store;
 use crate::take::{BackupProgress, BackupSession, PROGRESS_TIMEOUT, SourceCluster};
 
-/// Of the backups after the end of the archive, only this many of the newest are tried. Nodes are unlikely to have the log of older backups.
+/// If backups were taken after the log archive ends, the archiver tries to resume from at most this many of the newest. The nodes are
+/// unlikely to still have the log entries that follow older backups.
 const LATER_BACKUP_CANDIDATES_MAX: usize = 3;
 
 /// The position at which a restarted archiver continues the archive of a backup.
@@ -58,15 +59,15 @@ impl ArchiveResumePosition {
         Ok(names)
     }
 
-    /// Finds the end of the log archive that follows the backup `name`. Set `is_last` if there is no later backup to fall back on. If one
-    /// range's log is lost during an outage, the archiver continues with the other ranges only if `is_last` is set.
+    /// Finds the end of the log archive that follows the backup `name`. Set `is_last` if there is no later backup to resume from. Only then
+    /// does the archiver carry on with the other ranges when one range's log is lost during an outage.
     ///
     /// # Errors
     ///
     /// The store cannot be read or written.
     pub fn find_for_backup(store: &Store, name: &str, is_last: bool) -> anyhow::Result<ArchiveResumePosition> {
         let backup = store.manifest(name)?;
-        // Damage to an older part of the archive must not stop the resumption.
+        // Ignore errors: damage to older archive files must not stop new archiving.
         let mut gaps = store.find_archive_gaps(backup.cluster_id()).ok();
         if let Some(Gaps { permanent, trailing, .. }) = &mut gaps {
             permanent.extend(trailing.drain(..).filter(|gap| *gap.backup <= *name));

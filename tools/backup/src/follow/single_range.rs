@@ -50,7 +50,7 @@ impl SingleRangeArchiver {
         })
     }
 
-    /// Resumes at the end of a backup's archive.
+    /// Creates an archiver that continues after the last log entry that is archived for `backup`.
     pub(super) fn resume(store: &Store, backup: &Manifest) -> anyhow::Result<SingleRangeArchiver> {
         let range = backup.ranges.first().context("the backup has no range")?;
         let (index, stamp) = store.last_index_and_timestamp((backup, range))?;
@@ -62,7 +62,8 @@ impl SingleRangeArchiver {
         ArchivedLogEnd { range: self.range, index: self.archive.last_index(), term: self.term }
     }
 
-    /// After a resumption, checks once that the node's log matches the last archived entry.
+    /// After the archiver restarts, checks that the node's Raft log still matches the last archived entry. Does nothing once the check has
+    /// passed.
     fn verify_resume_position(
         &mut self,
         client: &mut Client,
@@ -129,10 +130,9 @@ impl BackupSession<'_> {
         control: &mut ArchiverControl<'_>,
     ) -> anyhow::Result<u64> {
         loop {
-            // Read the stop flag first, so that the last round archives every write acknowledged before the stop.
+            // Read the stop flag before the log, so that every write acknowledged before the stop is archived.
             let (ends, asked) = (control.should_stop.load(Ordering::Relaxed), Instant::now());
-            // Read the time before the timestamp, so that the log up to `stamp` has every write acknowledged until
-            // `now_ms`.
+            // Read the node's clock first, so that the log up to `stamp` has every write acknowledged by `now_ms`.
             let now_ms = node_time_ms(client)?;
             let stamp = client.call_text(&["KV.STAMP"])?.parse()?;
             log.verify_resume_position(client, "LOG", log.archived_log_end())?;
@@ -155,7 +155,7 @@ impl BackupSession<'_> {
             self.cluster.spool.discard_if_caught_up(asked.elapsed());
             let archive = &mut log.archive;
             let (is_due, idle_ms) = (archive.is_flush_due(), now_ms.saturating_sub(archive.appended_until_ms()));
-            // Append an empty frame, to record that the archive is complete up to `now_ms`.
+            // Even without new entries, record that the archive is complete up to `now_ms`.
             if idle_ms > 0 && (ends || is_due || idle_ms >= IDLE_FRAME_INTERVAL_MS) {
                 archive.append(archive.last_index(), now_ms, &[])?;
             }

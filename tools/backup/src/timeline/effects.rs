@@ -19,9 +19,9 @@ use prost::Message as _;
 pub enum RemovalCause {
     /// A command has deleted or renamed the key, or has removed its last member.
     Deleted,
-    /// The key's TTL has expired, or that of its last field.
+    /// The key has expired, or its last remaining field has expired.
     Expired,
-    /// The key was evicted from a full database. Below feature level 14, the log does not tell evictions from
+    /// The key was evicted from a full database. Until all nodes are upgraded to feature level 14, the log records evictions as ordinary
     /// deletions.
     Evicted,
     /// FLUSHDB or FLUSHALL.
@@ -53,8 +53,8 @@ pub(super) enum KeyEffect<'a> {
 /// The writes that a cross-range transaction has prepared in one range.
 struct PreparedWrites {
     stamp: Stamp,
-    /// The records that the commit will write, or delete if the value is none. A database flush appears as the start of
-    /// its key span.
+    /// The records that the transaction will write when it commits; a value of `None` deletes the record. A FLUSHDB or FLUSHALL appears as
+    /// the start of the key span that it deletes.
     changes: HashMap<Bytes, Option<Bytes>>,
 }
 
@@ -90,8 +90,7 @@ impl EffectReader {
                     (&start[..start.len().min(2 - usize::from(causes.flushes_all))], None)
                 }
             };
-            // Compare the value too: a later command in the same entry may have replaced the transaction's write to
-            // this key.
+            // Match the value as well as the key: a later command in this log entry may have overwritten the transaction's write.
             let part = prepared.values().find(|part| part.changes.get(key).map(Option::as_ref) == Some(record));
             effects.push((part.map_or(entry.last_stamp, |part| part.stamp), effect));
         }
@@ -110,7 +109,7 @@ impl EffectReader {
     }
 }
 
-/// The evidence in a log entry for why its keys were removed: expiry, eviction or FLUSHALL.
+/// Tells which of a log entry's key removals were caused by expiry, eviction or FLUSHALL.
 #[derive(Default)]
 struct RemovalCauses<'a> {
     /// The keys that this log entry removes from the expiry index after their expiry time has passed.

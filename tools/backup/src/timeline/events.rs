@@ -19,7 +19,7 @@ use crate::store::Store;
 /// omitted.
 const LISTED_EVENTS_MAX: usize = 10_000;
 
-/// Which events to list.
+/// Selects which mass deletions to list from the log archive.
 #[derive(Clone, Debug)]
 pub struct EventFilter {
     /// The period to search.
@@ -28,7 +28,7 @@ pub struct EventFilter {
     pub db: Option<u8>,
     /// A glob pattern that restricts which deleted keys are counted. FLUSHDB and FLUSHALL are listed regardless.
     pub pattern: Option<Vec<u8>>,
-    /// Minimum number of deletions in a burst.
+    /// A burst of deletions is listed only if it has at least this many deletions.
     pub keys_min: usize,
 }
 
@@ -50,20 +50,20 @@ pub enum Event {
     Gap(Period),
 }
 
-/// The events of a period.
+/// The mass deletions and archive gaps that were found in a period of time.
 #[derive(Debug)]
 pub struct EventsInPeriod {
     /// The events, oldest first.
     pub listed: Vec<Event>,
     /// The number of older events that were omitted to keep `listed` within its size limit.
     pub omitted: u64,
-    /// The number of deletions that pass the filter, within bursts or not.
+    /// The total number of key deletions that match the search filter, including those outside any listed burst.
     pub deletions: u64,
     /// The part of the requested period that the backups and their archives cover.
     pub searched: Period,
 }
 
-/// The state of a search for events.
+/// The state of a search of the log archive for mass deletions and gaps.
 #[derive(Default)]
 struct EventSearch {
     effects: EffectReader,
@@ -144,7 +144,7 @@ impl EventSearch {
                         self.add_bursts(detector.add_deletion(stamp, name.db, &name.key), filter.period);
                     }
                 }
-                // Count each database's flush once per entry: `key_counts` does not yet reflect this entry's earlier flushes.
+                // Count only a database's first flush in this log entry: a second one would count the same keys again.
                 KeyEffect::Flushed { db, .. }
                     if db.is_none_or(is_wanted) && filter.period.contains(stamp.ms()) && !flushed.contains(&db) =>
                 {

@@ -15,7 +15,7 @@ use crate::store::Store;
 pub struct KeyState {
     /// The key's type and expiry times.
     pub head: Head,
-    /// The bytes after the header. For a small value, this is the whole value.
+    /// The bytes of the key's main record that follow its metadata header. For a small value, this is the whole value.
     pub value: Bytes,
 }
 
@@ -32,7 +32,7 @@ pub struct KeyChange {
     pub removal: Option<RemovalCause>,
     /// Number of sub-records of a large value that were written: members, pages or chunks.
     pub records_written: u64,
-    /// Number of sub-records that were removed.
+    /// The number of a large value's separately stored records (members, pages or chunks) that were removed.
     pub records_removed: u64,
 }
 
@@ -135,8 +135,8 @@ fn key_change_from_effects(
         }
         first.get_or_insert(*stamp);
     }
-    // Ignore garbage collection, which no client sees: it removes the sub-records of the key's earlier values, and a
-    // sorted set's detached pages.
+    // Ignore garbage collection, which clients cannot see. It deletes records left over from the key's earlier values, and a sorted set's
+    // unused pages.
     let head = change.after.as_ref().map(|state| state.head).filter(|it| first.is_some() || it.kind != Kind::SortedSet);
     let generation = head.and_then(|head| head.sub_records());
     for (stamp, effect) in effects {

@@ -11,10 +11,10 @@ use crate::error::StoreError;
 use crate::manifest::{Manifest, RangeBackup};
 use crate::store::Store;
 
-/// The number of keys in each range and database, at the current position of a replay.
+/// The number of keys in each range and database, as of the last archived log entry that was read.
 #[derive(Default)]
 pub(super) struct KeyCounts {
-    /// The ranges whose counts are not yet loaded from the backup. They are read on first use.
+    /// The ranges whose key counts have not been loaded from the backup yet. A range's counts are loaded when first needed.
     unread: BTreeMap<RangeId, RangeBackup>,
     counts: BTreeMap<RangeId, BTreeMap<u8, u64>>,
 }
@@ -45,7 +45,7 @@ impl KeyCounts {
         Ok(wanted.fold(0, |sum, (_, count)| count.saturating_add(sum)))
     }
 
-    /// Updates the counts from a range's next entry.
+    /// Updates the key counts of `range` from its next log entry.
     pub(super) fn apply_entry(&mut self, range: RangeId, entry: &Entry) {
         let (counts, prefix) = (self.counts.entry(range).or_default(), local::count_span(range).start);
         for op in &entry.ops {

@@ -15,7 +15,7 @@ use crate::error::StoreError;
 use crate::manifest::Manifest;
 use crate::store::Store;
 
-/// A client's change at or after the start timestamp of a `ChangeReader`. Keys are in the engine's encoding.
+/// A write or deletion by a client, as a `ChangeReader` finds it in the log archive. Keys are in the storage engine's encoding.
 #[derive(Debug)]
 pub enum ClientChange<'a> {
     /// A key, or one of its members, was written.
@@ -28,14 +28,14 @@ pub enum ClientChange<'a> {
 
 type ChangeSink<'a> = dyn FnMut(ClientChange<'_>) -> anyhow::Result<()> + 'a;
 
-/// Reads the changes from a given timestamp on, while the archive grows.
+/// Follows a growing log archive, and reports the keys that clients have changed from a given timestamp on.
 #[derive(Debug)]
 pub struct ChangeReader {
     cluster: String,
     start: Stamp,
     /// The name of the newest backup whose manifest was read.
     last_name: String,
-    /// The position reached in the archive. It starts as a backup's manifest, and each read advances the log positions in this copy.
+    /// How far each range's archived log has been read. This is a copy of a backup's manifest, whose log positions advance with each read.
     position: Option<Manifest>,
     /// The time until which the archive was read, in milliseconds since the Unix epoch.
     pub end_ms: u64,
@@ -67,7 +67,7 @@ impl ChangeReader {
                 continue;
             }
             let backup = match store.manifest(&name) {
-                // Skip a damaged backup instead of failing: the undo may not need it.
+                // Skip a damaged backup instead of failing: `dstore undo` may not need it.
                 Err(StoreError::Damaged { .. }) => continue,
                 backup => backup?,
             };
@@ -118,7 +118,7 @@ impl ChangeReader {
     }
 }
 
-/// Passes an entry's client changes with timestamps from `start` on to `take`. Skips expirations and evictions.
+/// Calls `take` with each change that clients made in a log entry, if its timestamp is at least `start`. Skips expirations and evictions.
 fn emit_client_changes(
     effects: &[(Stamp, KeyEffect<'_>)],
     entry: &Entry,

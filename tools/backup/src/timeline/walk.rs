@@ -12,16 +12,16 @@ use crate::error::StoreError;
 use crate::manifest::Manifest;
 use crate::store::Store;
 
-/// The scan reads this far past the end of its period, because a transaction's commit is logged later than its
-/// timestamp.
+/// The archive is read this far past the end of the requested period, because a transaction with a timestamp in the period may log its
+/// commit later.
 const LATE_COMMIT_MARGIN_MS: u64 = 60_000;
 
 /// A span of time in milliseconds since the Unix epoch, including both ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Period {
-    /// The first millisecond.
+    /// The start of the period, inclusive, in milliseconds since the Unix epoch.
     pub from_ms: u64,
-    /// The last millisecond.
+    /// The end of the period, inclusive, in milliseconds since the Unix epoch.
     pub to_ms: u64,
 }
 
@@ -31,7 +31,7 @@ impl Period {
     }
 }
 
-/// An item that `walk_archive` passes to its callback.
+/// A backup, log entry or gap that `walk_archive` has found in the archive.
 pub(super) enum ArchiveItem<'a> {
     /// A backup. The log entries that follow apply on top of its snapshot.
     Backup(&'a Manifest),

@@ -23,15 +23,15 @@ use crate::quorum::{QuorumStatus, describe_unreachable};
 use crate::stalls::{LaggingReplica, STUCK_STATE_PREFIX, StallDetector};
 use crate::upgrade::UpgradeProgress;
 
-/// A healthy node may be this many entries behind.
+/// A node still counts as healthy if it has up to this many committed log entries left to apply.
 const HEALTHY_LAG_ENTRIES_MAX: u64 = 1000;
 
-/// While all problems may be transient, the tool polls the status again every `POLL_INTERVAL`, for at most this long.
+/// How long the tool keeps polling the cluster's status, every `POLL_INTERVAL`, to see whether its problems are only transient.
 const POLL_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Followers keep reporting a failed leader for a while. So a verdict that relies on indirect reports is checked again
-/// after this delay, which covers two election timeouts and the peers' liveness timeout.
+/// If the tool knows of a leader or of live voters only from other nodes, it checks the cluster's health again after this delay, since
+/// nodes take time to notice a failure. The delay covers two election timeouts, and the time after which peers consider a silent node down.
 const VERDICT_RECHECK_DELAY: Duration = Duration::from_secs(2);
 
 /// The status of a cluster.
@@ -47,7 +47,8 @@ pub struct ClusterStatus {
     pub nodes: Vec<NodeStatus>,
     /// The summary of replica placement; none until sharding is enabled.
     pub placement: Option<PlacementSummary>,
-    /// The cluster's feature level and the state of its rolling upgrade; none if no node reports them.
+    /// The version of the data formats that the cluster writes (its feature level), and the state of its rolling upgrade. `None` if no node
+    /// reports them.
     pub upgrade: Option<UpgradeProgress>,
     /// Whether the verdict on some range is inferred, because its leader or a majority of its voters could not be
     /// queried.
@@ -84,9 +85,10 @@ pub struct NodeStatus {
     pub address: String,
     /// The address at which other nodes reach this node; empty if unknown.
     pub peer_address: String,
-    /// The node's Raft membership in the ranges that every node replicates: `voter`, `learner` or `none`.
+    /// Whether the node is a Raft `voter`, a `learner` or neither (`none`) in the cluster-wide ranges, such as the one that stores the
+    /// member list.
     pub part: String,
-    /// The Raft membership shown to operators: `voter` if the node votes in any range, and otherwise the value of the field `part`.
+    /// The Raft membership shown to operators: `voter` if the node votes in any range, and otherwise `learner` or `none`, as in `part`.
     pub overall_part: String,
     /// `ok`, or a description of the node's problem.
     pub state: String,
@@ -102,8 +104,8 @@ impl NodeStatus {
         (self.state != "ok").then(|| format!("node {} {}", self.node, self.state))
     }
 
-    /// Whether the node's state is stable enough to display: the node is healthy, or its problem has persisted. An unreachable node is
-    /// displayed without delay. So is a stuck replica, because detecting it has already taken several polls.
+    /// Whether the node's state can be displayed without raising a false alarm: the node is healthy, is unreachable, or has a persistent
+    /// problem. A stuck replica counts as persistent, because detecting it has already taken several polls.
     pub fn is_state_stable(&self, lasting: &ProblemDebouncer) -> bool {
         self.info.is_none()
             || self.state.starts_with(STUCK_STATE_PREFIX)
@@ -162,13 +164,14 @@ impl ClusterStatus {
         self.down.iter().map(|range| format!("range {range} is down"))
     }
 
-    /// One problem name for each under-replicated range.
+    /// Returns a label for each under-replicated range, under which `ProblemDebouncer` tracks how long the problem has lasted.
     pub fn under_replication_problems(&self) -> impl Iterator<Item = String> {
         let short = self.placement.iter().flat_map(|all| all.notable.iter().filter(|it| it.live_copies < all.copies));
         short.map(|short| format!("range {} lacks copies", short.range))
     }
 
-    /// Whether the verdict is stable: the cluster is healthy, or a problem behind the verdict has persisted.
+    /// Whether the cluster's health can be reported without raising a false alarm: the cluster is healthy, or a problem that makes it
+    /// unhealthy has persisted.
     pub fn is_verdict_stable(&self, lasting: &ProblemDebouncer) -> bool {
         match self.verdict {
             HealthVerdict::Healthy => true,
@@ -198,7 +201,7 @@ impl ClusterStatus {
                 std::thread::sleep(VERDICT_RECHECK_DELAY);
                 continue;
             }
-            // With several ranges, rebalancing may have moved a leader between the replies of two nodes.
+            // With several ranges, nodes may disagree only because rebalancing moved a leader between their replies.
             let may_pass = status.verdict == HealthVerdict::NoQuorum
                 || discovery.nodes.iter().all(|asked| asked.answer.as_ref().is_ok_and(|info| !info.ranges.is_empty()));
             if !may_pass || status.is_verdict_stable(&lasting) || begun.elapsed() >= POLL_TIMEOUT {
@@ -245,8 +248,8 @@ impl ClusterStatus {
         }
     }
 
-    /// Records that the metadata range, or an unsplit cluster's only range, has no quorum. Also marks the system range as down unless a
-    /// majority of the voters has replied. Nodes do not report the system range's state, but both ranges have the same voters.
+    /// Records that the metadata range, or an unsplit cluster's only range, has no quorum. The system range has the same voters, but nodes
+    /// do not report its state. It is therefore marked as down too, unless a majority of those voters has replied.
     fn record_metadata_outage(&mut self, is_split: bool) {
         self.down.insert(if is_split { METADATA_RANGE.0 } else { USER_RANGE.0 });
         let voters = || self.nodes.iter().filter(|node| node.part == VOTER);
@@ -273,19 +276,19 @@ impl ClusterStatus {
         text
     }
 
-    /// Whether the cluster may soon promote a learner to voter. That is the case if it has a learner, and the number of voters is even or
-    /// below three.
+    /// Whether the cluster may soon promote a learner to voter. The cluster aims for an odd number of voters, and at least three, so this
+    /// is true if it has a learner and has not met that aim.
     pub fn may_promote_learner_soon(&self) -> bool {
         let count = |part| self.nodes.iter().filter(|node| node.part == part).count();
         count(LEARNER) > 0 && (count(VOTER) < 3 || count(VOTER).is_multiple_of(2))
     }
 
-    /// The rolling upgrade, if one has begun and is not final yet.
+    /// The progress of the rolling upgrade, if one has begun and has not been finalized.
     pub fn unfinished_upgrade(&self) -> Option<&UpgradeProgress> {
         self.upgrade.as_ref().filter(|upgrade| upgrade.is_unfinished())
     }
 
-    /// The table and the verdict as text.
+    /// Formats the table of nodes and the summary of the cluster's health for the terminal.
     pub fn format_report(&self) -> String {
         let head = ["node", "address", "peers", "part", "role", "term", "commit", "applied", "lag", "state"];
         let head = head.map(str::to_owned);
@@ -329,7 +332,8 @@ impl ClusterStatus {
     }
 }
 
-/// Evaluates the answers of a cluster's nodes. The worst range decides the verdict, and the state of each node.
+/// Evaluates a cluster's health from its nodes' INFO replies. The cluster is only as healthy as its worst range, and each node as its worst
+/// replica.
 pub fn evaluate_health(asked: &[NodeQueryResult]) -> ClusterStatus {
     let replicas = Replicas::from_replies(asked);
     // Begin with the range that every node replicates: the metadata range, or an unsplit cluster's only range.
@@ -340,8 +344,7 @@ pub fn evaluate_health(asked: &[NodeQueryResult]) -> ClusterStatus {
     let (view, overview) = (MembershipView::from_replies(&core), newest_placement(asked));
     let live_nodes = overview.iter().flat_map(|it| &it.nodes).filter(|node| node.silent_ms.is_none());
     let live_nodes = BTreeSet::from_iter(live_nodes.map(|node| node_text(NodeId(node.node))));
-    // Use the metadata range's own voter list, because `Member::part` lags: it says `voter` only once the node votes in the system range
-    // too.
+    // Use the metadata range's own voter list: the member list shows a new voter late, only once it also votes in the system range.
     let (core_voters, _) = replicas.voters_and_learners(METADATA_RANGE.0, None);
     let mut status = evaluate_range_health(
         &core,
@@ -361,8 +364,8 @@ pub fn evaluate_health(asked: &[NodeQueryResult]) -> ClusterStatus {
     {
         status.summary += " in the system range";
     }
-    // Prefer the placement's list of ranges: a reported replica may belong to a deleted range, and a range whose nodes
-    // are all down has no reported replica.
+    // Prefer the cluster's list of ranges to the nodes' lists of replicas, which may include deleted ranges and miss those whose nodes are
+    // all down.
     let ids = if placed.is_empty() { replicas.range_ids() } else { placed.keys().copied().collect() };
     for range in ids {
         let (voters, learners) = replicas.voters_and_learners(range, placed.get(&range).copied());
@@ -435,8 +438,8 @@ impl<'a> Replicas<'a> {
         self.0.get(&range).into_iter().flat_map(BTreeMap::values).copied()
     }
 
-    /// Returns a range's voters, and the learners that should be caught up. The learners of a moving range are left
-    /// out, since they may lag.
+    /// Returns the node ids of a range's voters and learners. Omits the learners if the range is moving to other nodes, since they are then
+    /// expected to lag.
     fn voters_and_learners(&self, range: u64, placed: Option<&PlacedRange>) -> (Vec<String>, Vec<String>) {
         let names = |nodes: &[u64]| Vec::from_iter(nodes.iter().map(|node| node_text(NodeId(*node))));
         let newest = self.of_range(range).max_by_key(|replica| (replica.commit, replica.role == "leader"));
@@ -466,7 +469,8 @@ impl<'a> Replicas<'a> {
     }
 }
 
-/// Copies a node's reply, with the top-level Raft fields replaced by those of `replica`.
+/// Copies a node's INFO reply, but with the role, term, leader and log indexes of `replica`, so that the reply describes that replica's
+/// range.
 fn with_replica_raft_state(asked: &NodeQueryResult, replica: Option<&RangeInfo>) -> NodeQueryResult {
     let RangeInfo { role, term, leader, commit, applied, .. } = replica.cloned().unwrap_or_default();
     let answer = asked.answer.as_ref().map_err(Clone::clone).map(|info| NodeInfo {
@@ -559,7 +563,7 @@ struct MembershipView<'a> {
     best: Option<&'a NodeInfo>,
     /// Nodes that were removed.
     removed: BTreeSet<&'a str>,
-    /// The highest commit index.
+    /// The highest commit index that any node has reported for the range.
     commit: u64,
     /// The range's voters. If empty, the voters in the cluster's member list apply.
     voters: &'a [String],
@@ -581,7 +585,7 @@ impl<'a> MembershipView<'a> {
         asked.answer.is_ok() || !self.removed.contains(&*asked.node)
     }
 
-    /// Looks up a node in the member list of the most authoritative reply.
+    /// Looks up `node` in the member list reported by the leader, or by the most up-to-date node if no leader has replied.
     fn member(&self, node: &str) -> Option<&Member> {
         self.best?.members.iter().find(|member| member.node == node)
     }

@@ -55,7 +55,7 @@ fn format_ms(ms: f64) -> String {
 /// The statistics of a running workload: for the current second, and in total.
 pub(crate) struct LiveStats {
     begun: Instant,
-    /// When the current second began.
+    /// The start of the interval that the next progress line will cover.
     since: Instant,
     second: Stats,
     whole: Stats,
@@ -77,7 +77,7 @@ impl LiveStats {
         self.second.record_errors(error, times);
     }
 
-    /// Prints a line if a second has passed.
+    /// Prints the benchmark's next progress line, if a second has passed since the last one.
     pub(super) fn print_if_due(&mut self, now: Instant) {
         if now >= self.since + PROGRESS_INTERVAL {
             self.finish_interval(now);

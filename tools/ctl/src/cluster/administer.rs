@@ -66,14 +66,16 @@ impl FromStr for NodeSelector {
 /// Interval between polls of an operation in progress.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Maximum number of consecutive failed polls of a running operation. A new leader is elected within seconds.
+/// The client stops waiting for an administrative operation after this many status polls in a row have failed. The limit allows for a
+/// leader election, which takes a few seconds.
 const FAILED_POLLS_MAX: usize = 50;
 
-/// Maximum number of retries while the reported leader is unreachable and a new one may be elected.
+/// How many times to retry a request that the nodes redirect to an unreachable leader. The retries give the cluster time to elect a new
+/// leader.
 const ELECTION_WAIT_RETRIES_MAX: usize = 50;
 
-/// How long a consistency check waits for the checked range to elect a leader. Other administrative requests need a leader of the system
-/// range, and wait twice as long for one.
+/// How long a consistency check waits for the checked range to elect a leader. Other administrative requests wait twice as long, for a
+/// leader of the range that manages the cluster (the system range).
 const LEADER_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// How long to wait for the cluster to finalize an upgrade. Finalizing is quick, because each node only writes one small file.
@@ -111,12 +113,12 @@ enum Transport {
 /// A client for the peer protocol, which authenticates with the cluster's secret.
 struct PeerClient {
     non_member: NonMember,
-    /// The cluster secrets with which `non_member` authenticates. The client reads them from `secret_file`.
+    /// The cluster's shared secrets, read from `secret_file`. This client uses them to authenticate to the nodes.
     secrets: Secrets,
     secret_file: PathBuf,
     /// The seed addresses, and the peer addresses learned from replies.
     peers: Vec<PeerAddress>,
-    /// The node that handled the last request. It is tried first.
+    /// The node that handled the last request. The client sends its next request to this node first.
     last_responder: Option<PeerAddress>,
 }
 
@@ -222,7 +224,8 @@ impl AdminClient {
         Ok(if has_waited { text } else { format!("nothing had to move: {text}") })
     }
 
-    /// Lists the unfinished splits, merges, moves and removals, and the in-doubt transactions.
+    /// Lists the unfinished range splits, range merges, replica moves and node removals. Also lists the transactions that are in doubt,
+    /// meaning prepared but still without a known outcome.
     ///
     /// # Errors
     ///
@@ -243,7 +246,7 @@ impl AdminClient {
         outcome_text(&self.poll_until_done(request, |_, _| Ok(()))?)
     }
 
-    /// Cancels the removal of a node that still drains. Returns a description of the result.
+    /// Cancels the removal of a node whose replicas are still being moved away. Returns a description of the result.
     ///
     /// # Errors
     ///
@@ -254,8 +257,8 @@ impl AdminClient {
         outcome_text(&self.poll_until_done(Administer { cancel, ..Administer::default() }, |_, _| Ok(()))?)
     }
 
-    /// Recovers the ranges that have no majority without the `lost` nodes. Unless `is_confirmed` is set, this is a dry
-    /// run that returns the plan.
+    /// Recovers the ranges that no longer have a Raft quorum because the nodes in `lost` are gone. Unless `is_confirmed` is set, this is a
+    /// dry run that only describes what it would do.
     ///
     /// # Errors
     ///
@@ -390,7 +393,7 @@ impl AdminClient {
                     pending.done
                 );
             }
-            // A leader change aborts the check. The reply then has the check id 0, and sending 0 starts a new check.
+            // Poll with the check id from the reply. If a leader change aborted the check, that id is 0, which starts a new one.
             *next = request(pending.check);
             // Skip progress messages that list checksums, since the final result lists them too.
             let has_checksums = pending.replicas_missing.is_some();
@@ -484,7 +487,8 @@ impl PeerClient {
         Ok(Err(AllNodesFailed { why: silent.join("; "), names_leader }))
     }
 
-    /// Asks a node, and follows its redirections. On failure returns the last node asked, and the reason.
+    /// Sends an administrative request to `peer`, and follows redirections to the leader. If no node handles the request, the inner error
+    /// holds the last node's address and the reason.
     fn send_following_redirects(
         &mut self,
         peer: PeerAddress,
@@ -519,8 +523,8 @@ fn outcome_text(answer: &Administered) -> anyhow::Result<String> {
     if answer.error.is_empty() { Ok(answer.done.clone()) } else { bail!("{}", answer.error) }
 }
 
-/// Whether a pending consistency check is waiting for the range to elect a leader. Such a reply has progress text but no check id, a
-/// combination that a leader never sends.
+/// Whether a reply says that the consistency check is waiting for the range to elect a leader. Only such a reply has progress text but no
+/// check id.
 fn is_waiting_for_leader(answer: &Administered) -> bool {
     answer.check == 0 && !answer.done.is_empty()
 }

@@ -13,7 +13,8 @@ use super::ranges::{Range, ShardingClient, SplitKey, escape, format_key};
 /// Random splits and merges keep the number of ranges within these bounds.
 const RANGES_MIN: usize = 4;
 const RANGES_MAX: usize = 12;
-/// On average, one change in this many moves a replica, provided that some node has no replica of the chosen range.
+/// On average, one in this many random range operations tries to move a replica, and the others split or merge ranges. A move needs a node
+/// that has no replica of the chosen range.
 const RANGE_CHANGES_PER_REPLICA_MOVE: usize = 3;
 /// How long to pause after a successful split, merge or move. `PAUSE_AFTER_FAILURE` applies after a failed one.
 const PAUSE_AFTER_CHANGE: Duration = Duration::from_millis(100);
@@ -41,8 +42,8 @@ impl RangeChurn {
         Ok(churn)
     }
 
-    /// Makes random changes forever, even while nodes fail. Moves replicas only if `operator` is given. `report` receives
-    /// each change and each failure.
+    /// Splits and merges ranges at random forever, even if nodes fail. Also moves replicas if `operator` is given. `report` receives a
+    /// description of each operation and each failure.
     pub(crate) fn run(mut self, mut operator: Option<AdminClient>, report: impl Fn(&str)) -> ! {
         loop {
             let moved = operator.as_mut().and_then(|operator| self.maybe_move_random_replica(operator).transpose());

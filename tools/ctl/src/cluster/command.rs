@@ -404,7 +404,7 @@ pub struct Status {
 }
 
 impl ClusterCommand {
-    /// Runs the command.
+    /// Runs the chosen subcommand of `dstore cluster`.
     ///
     /// # Errors
     ///
@@ -562,7 +562,7 @@ impl Status {
         let status = loop {
             match Status::query_cluster_status(&nodes, &credentials) {
                 Ok(status) if is_settled(&status) || Instant::now() >= until => break status,
-                // Fail at once on a password error, which retrying cannot fix.
+                // Do not retry a password error, since waiting cannot fix it.
                 Err(error) if Instant::now() >= until || format!("{error:#}").contains("password") => {
                     return Err(error);
                 }

@@ -7,7 +7,8 @@ use indicatif::{HumanBytes, HumanDuration};
 /// Tracks how much data a draining node has moved away, to estimate the time left.
 #[derive(Default)]
 pub(super) struct DrainProgress {
-    /// The highest number of remaining bytes seen so far, used as the total. Clients may add data during the drain.
+    /// The estimated total of bytes to move off the node. This is the highest remaining amount reported so far, because clients may add
+    /// data during the move.
     bytes: u64,
 }
 

@@ -38,7 +38,8 @@ pub(super) fn to_json(all: &Operations) -> Value {
     })
 }
 
-/// Formats the operations and in-doubt transactions as tables.
+/// Formats the output of `dstore cluster operations`: one table of unfinished splits, merges, moves and removals, and one of in-doubt
+/// transactions.
 pub(super) fn format_tables(all: &Operations) -> String {
     let operations = all.operations.iter().map(operation_row);
     let parts = all.in_doubt.iter().map(in_doubt_row);

@@ -17,7 +17,7 @@ use dstore_resp::Reply;
 use indicatif::{HumanBytes, HumanCount};
 use serde::Serialize;
 
-/// The bounds of the backoff between polls of a running split or merge.
+/// The shortest and the longest pause between checks of whether a range split or merge has finished.
 const BACKOFF_MIN: Duration = Duration::from_millis(2);
 const BACKOFF_MAX: Duration = Duration::from_millis(100);
 
@@ -59,7 +59,7 @@ pub(crate) struct Range {
 struct RangePlacement {
     /// The ids of the nodes with a non-voting replica.
     learners: Vec<String>,
-    /// The ids of the nodes to which the range is assigned.
+    /// The ids of the nodes that should hold the range's replicas. During a move, these differ from the nodes that hold them now.
     assigned: Vec<String>,
     /// Why the range is being moved; none if it is not moving.
     reason: Option<String>,
@@ -258,7 +258,8 @@ impl ShardingClient {
         self.try_merge_once(split_key, existed)
     }
 
-    /// Merges the two ranges that meet at a key, and retries if the cluster declines: one slow fsync is enough to abort a merge.
+    /// Merges the two ranges that meet at `split_key`. Retries if the cluster declines the merge, because the cause may be as brief as one
+    /// slow fsync.
     ///
     /// # Errors
     ///
@@ -287,7 +288,8 @@ impl ShardingClient {
         self.wait_until_serving(split_key).map(|()| done)
     }
 
-    /// Adds the unreachable nodes to a merge's error message, if the ranges are still separate.
+    /// Extends the error of a failed range merge with the list of unreachable nodes, which may be the cause. Leaves the error unchanged if
+    /// the ranges have merged after all.
     fn add_unreachable_nodes_to_error(&mut self, split_key: &SplitKey, error: anyhow::Error) -> anyhow::Error {
         if !self.link.is_open() || !self.has_range_starting_at(split_key).unwrap_or(false) {
             return error;
@@ -305,8 +307,8 @@ impl ShardingClient {
         Ok(self.ranges()?.iter().any(|range| range.start_key() == *split_key))
     }
 
-    /// Waits until the ranges on both sides of `split_key` have leaders and have finished their split or merge. After the timeout, the call
-    /// still succeeds if the ranges have leaders, because a range serves requests while it cleans up.
+    /// Waits until the ranges on both sides of `split_key` have leaders and have finished their split or merge. A timeout is an error only
+    /// if one of them has no leader, because a range already serves requests during the final cleanup.
     fn wait_until_serving(&mut self, split_key: &SplitKey) -> anyhow::Result<()> {
         let until = Instant::now() + RETRY_TIMEOUT;
         loop {

@@ -69,9 +69,9 @@ pub(super) struct NodeLayout {
     pub(super) number: usize,
     /// The address for clients.
     pub(super) listen: SocketAddr,
-    /// The address for peers.
+    /// The address on which the node accepts connections from other nodes.
     pub(super) peer: SocketAddr,
-    /// The address for metrics.
+    /// The address of the node's HTTP admin endpoint, which serves metrics and readiness checks.
     pub(super) admin: SocketAddr,
     /// The node's data directory.
     pub(super) data: PathBuf,
@@ -82,7 +82,7 @@ pub(super) struct NodeLayout {
 }
 
 impl DemoClusterLayout {
-    /// Plans the demo. Creates nothing yet.
+    /// Chooses the ports and paths for the demo cluster's nodes, without creating any files.
     ///
     /// # Errors
     ///
@@ -137,7 +137,7 @@ impl DemoClusterLayout {
         self.nodes.iter().map(|node| node.listen.to_string()).collect()
     }
 
-    /// The command that starts and adds another node.
+    /// Returns a shell command with which the user can start one more node and add it to the demo cluster.
     pub(super) fn join_command(&self) -> String {
         let last = &self.nodes[self.nodes.len() - 1];
         let (listen, peer) = (last.listen.port() + 1, last.peer.port() + 1);
@@ -283,7 +283,7 @@ impl DemoClusterLayout {
         Ok(settings)
     }
 
-    /// Deletes what the demo has created, unless it is to be kept or still in use.
+    /// Deletes the demo's files and data directories, unless the data should be kept or a node is still using it.
     pub(super) fn clean_up(&self) {
         if let Some(node) = self.nodes.iter().find(|node| DataDir::is_in_use(&node.data)) {
             say(&format!("node {} was started by hand and still runs: {} stays\n", node.number, self.dir.display()));

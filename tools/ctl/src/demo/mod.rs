@@ -39,9 +39,9 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The events that the demo waits for.
 enum Event {
-    /// The process of this node has ended and can be reaped.
+    /// The process of the node with this index has exited, and can be reaped.
     Ended(usize),
-    /// The user wants to stop.
+    /// The user has asked to stop the demo, for example with Ctrl-C.
     Stop,
 }
 
@@ -78,7 +78,7 @@ fn watch_signals(sender: Sender<Event>) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The running nodes.
+/// A running demo cluster, with one child process for each node.
 struct Demo {
     nodes: Vec<NodeProcess>,
     credentials: Credentials,
@@ -151,8 +151,7 @@ impl Demo {
     /// Enables sharding and creates the initial ranges. Then starts a thread that keeps splitting, merging and moving ranges until the
     /// process exits.
     fn start_churn(&self, layout: &DemoClusterLayout) -> anyhow::Result<()> {
-        // Connect to the last node: most users inspect the first node, whose client list and counters should show only
-        // their own activity.
+        // Connect to the last node. Users mostly inspect the first one, and should not see this connection in its client list or counters.
         let addresses = layout.client_addresses().into_iter().rev().collect();
         let target = Target { addresses, login: Login::default(), dial: dialer(self.credentials.tls.clone()) };
         let mut sharding = ShardingClient::connect(target)?;

@@ -1,5 +1,5 @@
-//! Checks the machine's clock, memory, resource limits and kernel settings. A check is skipped if the OS does not
-//! expose its input.
+//! Checks the machine's clock, memory, resource limits and kernel settings. Skips any check for which the OS does not provide the needed
+//! information.
 
 use std::io;
 use std::time::{Duration, Instant, SystemTime};
@@ -11,12 +11,13 @@ use indicatif::HumanBytes;
 
 use super::CheckResult;
 
-/// The wall clock counts as stepped if it diverges this far from the monotonic clock during the checks.
+/// `dstore doctor` reports a jump of the wall clock if, during its run, the wall clock diverges this far from the monotonic clock.
 const CLOCK_STEP_MIN: Duration = Duration::from_millis(50);
-/// The lowest `somaxconn` that causes no warning. A shorter listen backlog delays clients when many connect at once.
+/// `dstore doctor` warns if `somaxconn` is below this value. A short listen backlog delays clients when many of them connect at the same
+/// time.
 const LISTEN_BACKLOG_MIN: u64 = 1024;
 
-/// Detects a step of the wall clock while the other checks run.
+/// Detects whether the wall clock jumps during a run of `dstore doctor`.
 pub(super) struct ClockStepDetector {
     wall: SystemTime,
     steady: Instant,

@@ -37,7 +37,7 @@ struct PeerProbe {
     state: Result<PeerInfo, String>,
 }
 
-/// A peer's version and clock skew. Both are none if the peer rejects the login.
+/// Another node's software version and clock skew. Both are `None` if that node rejects the login.
 #[derive(Clone, Debug, Default, PartialEq)]
 struct PeerInfo {
     version: Option<String>,
@@ -90,7 +90,8 @@ fn probe_peer(address: &str, credentials: &Credentials) -> Result<PeerInfo, Stri
     Ok(PeerInfo { version, clock_skew: clock_skew(&address, credentials) })
 }
 
-/// A lower bound on the skew between a node's clock and the local clock, measured with TIME.
+/// Measures with TIME how far the clock of the node at `address` differs from the local clock. The result is a lower bound, because it
+/// excludes any difference that the network round trip could explain.
 fn clock_skew(address: &str, credentials: &Credentials) -> Option<Duration> {
     let mut client = credentials.connect(address, REPLY_TIMEOUT).ok()?;
     credentials.log_in(&mut client).ok()?;

@@ -29,17 +29,18 @@ pub struct KeyReverter<'a> {
     value_bytes_max: Option<usize>,
 }
 
-/// The state of one key in the loop of reads and conditional writes.
+/// Tracks the undo of one key. The undo reads the key and writes it conditionally, and repeats this until the outcome is known.
 struct KeyUndoTask {
     key: Key,
     old: Option<BackedUpKeyMetadata>,
     /// The key's version at the last read; 0 if it was missing.
     version: u64,
-    /// Whether the key has changed since the first read.
+    /// Whether the key has changed in the cluster since the undo first read it.
     has_moved: bool,
-    /// Whether the key had its old value at the last read.
+    /// Whether the key already matched the state to restore when the undo last read it.
     is_same: bool,
-    /// After a lost reply: the outcome to report if the write turns out to have been executed.
+    /// Set if the reply to the undo's write of this key was lost. Holds the outcome to report if a later read shows that the write was
+    /// executed.
     unconfirmed: Option<KeyOutcome>,
     fate: Option<KeyOutcome>,
 }
@@ -49,7 +50,7 @@ impl KeyUndoTask {
         self.old.and_then(|old| old.deadline_ms).is_some_and(|ms| ms <= now_ms)
     }
 
-    /// The key's outcome if it needs no write; none if it must be written.
+    /// Returns the outcome to report if the undo should leave this key as it is, or `None` if the undo must write the key.
     fn outcome_without_write(&self, rules: &UndoOptions, now_ms: i64) -> Option<KeyOutcome> {
         let is_protected = self.old.is_some_and(|old| old.is_protected);
         if self.has_expired(now_ms) {
@@ -93,8 +94,8 @@ impl<'a> KeyReverter<'a> {
         Ok(KeyReverter { cluster, past, rules, value_bytes_max })
     }
 
-    /// Restores keys to their old state as far as the `UndoOptions` allow; a key without an old state is deleted. `report` gets each known
-    /// outcome, even if this call fails.
+    /// Restores `keys` to their state in the backup, as far as the `UndoOptions` allow, and deletes those that the backup lacks. Calls
+    /// `report` for each key whose outcome is known, even if this method then fails.
     ///
     /// # Errors
     ///
@@ -178,7 +179,7 @@ impl<'a> KeyReverter<'a> {
         let (tasks, commands): (Vec<_>, Vec<_>) = additions.into_iter().unzip();
         for (task, written) in tasks.into_iter().zip(conditional::create_keys_if_absent(&mut self.cluster, &commands)?)
         {
-            // If not executed, a client created the key first. Leave the key alone, even if it is deleted again.
+            // `NotExecuted` means that a client created the key first. Never restore it, even if it is deleted again.
             task.has_moved |= written == ConditionalWriteOutcome::NotExecuted;
             task.record_write_outcome(written);
         }
@@ -192,9 +193,9 @@ impl<'a> KeyReverter<'a> {
         Ok(())
     }
 
-    /// Returns the single command that restores a key, so that the caller can send it in a batch. Returns `None` if the caller has nothing
-    /// to send: in a dry run, if the value has expired or exceeds the cluster's limit, or if the value is large and this method writes it
-    /// in pieces.
+    /// Returns the single command that restores a key, so that the caller can send it together with others. Returns `None` in a dry run, or
+    /// if the value has expired or exceeds the cluster's size limit. Also returns `None` for a large value, which this method writes itself
+    /// in chunks.
     fn prepare_key_revert(&mut self, task: &mut KeyUndoTask) -> anyhow::Result<Option<Command>> {
         let limit = self.value_bytes_max.unwrap_or(STRING_BYTES_MAX);
         let written = match task.old.map(|old| BackedUpValue { past: self.past, key: &task.key, old }) {
@@ -230,7 +231,8 @@ impl<'a> KeyReverter<'a> {
         Ok(None)
     }
 
-    /// One page of the names of the cluster's keys from `start` on, and before `end` unless that is empty.
+    /// Returns up to `PAGE_KEYS` key names of a database, from `start` (inclusive) to `end` (exclusive). An empty `end` means no upper
+    /// bound.
     ///
     /// # Errors
     ///
@@ -251,7 +253,7 @@ impl<'a> KeyReverter<'a> {
         let [start, end] = [':', ';'].map(|last| format!("{TEMPORARY_KEY_PREFIX}{}{last}", self.rules.id));
         loop {
             let names = match self.read_key_name_page(database, start.as_bytes(), end.as_bytes()) {
-                // A user without access to this prefix cannot have created temporary keys.
+                // A user who is denied access to the temporary keys cannot have created any.
                 Err(error) if is_permanent_error_reply(error.root_cause().to_string().as_bytes()) => return Ok(()),
                 Ok(names) if names.is_empty() => return Ok(()),
                 names => names?,
@@ -282,7 +284,7 @@ impl<'a> KeyReverter<'a> {
                     Reply::Error(text) if text.starts_with(b"NOPERM ") => {
                         Ok(Err(String::from_utf8_lossy(&text).into_owned()))
                     }
-                    // Search has no common "not found" code, so other errors mean missing.
+                    // Search commands share no "not found" error, so treat any other error as one.
                     Reply::Error(text) if !text.starts_with(b"NOQUORUM") && !text.starts_with(b"LOADING") => {
                         Ok(Ok(false))
                     }

@@ -1,5 +1,5 @@
-//! `dstore backup list` and `dstore backup verify`: report the times that stored backups can restore, and the gaps in the log archive. Both only
-//! read.
+//! `dstore backup list` and `dstore backup verify`: report the points in time to which a cluster can be restored, and the gaps in its
+//! archived Raft logs. Neither command changes the backup store.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,10 +10,10 @@ use indicatif::{HumanBytes, HumanCount};
 
 use crate::progress::ProgressLine;
 
-/// The log archiver may lag behind a new backup. A missing tail of the archive is reported as a gap only when it is older than this.
+/// How far the archived log may lag before its missing end is reported as a gap. A short lag is normal just after a new backup.
 const ARCHIVE_LAG_MS_MAX: u64 = 30_000;
 
-/// The gaps in the archives of these backups' clusters.
+/// Finds the periods that are missing from the archived Raft logs, for each cluster that has a backup in `backups`.
 fn find_archive_gaps(store: &Store, backups: &[Manifest]) -> Result<Vec<Gap>, StoreError> {
     let mut all = Vec::new();
     for cluster in BTreeSet::from_iter(backups.iter().map(Manifest::cluster_id)) {
@@ -71,15 +71,16 @@ pub(super) fn print_backups(store: &Store) -> anyhow::Result<()> {
     Ok(read?)
 }
 
-/// Describes when a backup's log archive ends, and which ranges' logs end earlier. Returns `None` if all logs end at a consistent snapshot,
-/// or if the end cannot be read.
+/// Builds a note for the user if the logs archived after `backup` do not end at a moment that is consistent across ranges. The note gives
+/// the archive's end time and the ranges that lag. Returns `None` if the end is consistent or cannot be read.
 fn describe_unaligned_log_ends(store: &Store, backup: &Manifest) -> Option<String> {
     let route = store.plan_replay_until_gap(backup, u64::MAX).ok()?;
     let RestorePoint { at_ms, behind, .. } = route.last_restore_point()?;
     Some(format!("the archive goes on until {} UTC, but {}", time(*at_ms), describe_lagging_ranges(behind.as_ref()?)))
 }
 
-/// Says which ranges lag in the log archive. `behind` maps each lagging range to the time until which it is archived.
+/// Builds a message that names the ranges whose archived logs end early. `behind` maps the id of each such range to the time at which its
+/// archived log ends.
 pub(super) fn describe_lagging_ranges(behind: &BTreeMap<u64, u64>) -> String {
     let ranges = Vec::from_iter(behind.keys().map(u64::to_string)).join(", ");
     match behind.values().min() {

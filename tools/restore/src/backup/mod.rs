@@ -101,7 +101,7 @@ enum BackupSubcommand {
 }
 
 impl Backup {
-    /// Runs the command.
+    /// Runs the given subcommand of `dstore backup`, or takes a backup if there is none.
     ///
     /// # Errors
     ///
@@ -266,8 +266,8 @@ fn read_with_retries<T>(
     }
 }
 
-/// Finds the gaps in the log archive, for the cluster's backup metrics. Returns `None` if the check fails or `place` has no archive. A
-/// missing archive is not a gap, because the cluster's log may be archived in another store.
+/// Finds the gaps in the archived Raft logs, for the cluster's backup metrics. Returns `None` if the check fails. Also returns `None` if
+/// the backup store at `place` has no archived logs, because they may be in another store.
 fn find_gaps_for_metrics(place: &StoreLocation, backup: &Manifest) -> Option<Gaps> {
     let gaps = Store::open(place, AccessMode::Reads).and_then(|store| store.find_archive_gaps(backup.cluster_id()));
     let gaps = gaps.inspect_err(|error| complain(&format!("note: the archive was not checked for gaps: {error}")));
@@ -303,7 +303,8 @@ fn is_retryable_backup_error(error: &anyhow::Error, place: &StoreLocation, is_fi
     }
 }
 
-/// Lowers this process's CPU priority, so that it does not slow a node on the same machine. Returns a rate-limited handle of the cluster to back up.
+/// Keeps a backup from slowing down the cluster. Lowers this process's CPU priority, in case a node runs on the same machine, and returns a
+/// cluster handle that reads at most `rate` bytes per second.
 pub(crate) fn lower_priority_and_throttle(target: Target, rate: ByteSize) -> SourceCluster<'static> {
     let _ = rustix::process::nice(NICENESS);
     SourceCluster {
@@ -324,8 +325,8 @@ pub(crate) fn back_up(place: &StoreLocation, cluster: &SourceCluster<'_>) -> any
     complete_or_take_backup(place, cluster, false, &mut None)
 }
 
-/// Completes the backup in `unconfirmed` if possible, and otherwise takes a new backup. `unconfirmed` holds an earlier attempt whose
-/// manifest may have reached the store although the write returned an error.
+/// Takes a new backup, unless the earlier attempt in `unconfirmed` can still be completed. That attempt got an error when it wrote its
+/// manifest, but the manifest may have reached the backup store anyway.
 fn complete_or_take_backup(
     place: &StoreLocation,
     cluster: &SourceCluster<'_>,
@@ -339,7 +340,7 @@ fn complete_or_take_backup(
         match store.commit_backup(name, &taken.manifest) {
             Ok(()) => return Ok(unconfirmed.take().expect("it was just stored")),
             Err(error @ StoreError::Unavailable { .. }) => return Err(error.into()),
-            // The earlier attempt may lack a data chunk, so take a new backup.
+            // The unconfirmed backup may be missing data, so take a new one.
             Err(_) => {}
         }
     }

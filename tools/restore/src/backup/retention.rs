@@ -7,8 +7,8 @@ use dstore_backup::{AccessMode, Store, StoreError, StoreLocation};
 use dstore_config::Period;
 use dstore_config::terminal::say;
 
-/// Of the backups that `--follow` takes automatically, only one per day counts towards its `--keep` limit. If none of them counted, a store
-/// with only such backups would grow for ever.
+/// With `--follow`, only one automatic backup per day counts towards the `--keep` limit. Some must count, or a store that holds only
+/// automatic backups would never be pruned.
 const DAY_MS: u64 = 24 * 3_600_000;
 
 /// A backup stays if any of the given rules keeps it.
@@ -80,7 +80,7 @@ impl Retention {
             }
         }
         let by_count = self.keep.map(|count| counted.into_iter().nth_back(count as usize - 1));
-        // A restore to the beginning of the period needs the last backup before it.
+        // Restoring to the start of the `--keep-for` period needs the preceding backup.
         let by_age =
             self.keep_for.map(|Period(ms)| backups.iter().rfind(|it| it.state_ms <= now_ms.saturating_sub(ms)));
         by_count.into_iter().chain(by_age).map(|oldest| oldest.map_or(0, |backup| backup.at)).min().unwrap_or(0)

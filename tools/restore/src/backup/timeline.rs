@@ -235,7 +235,7 @@ fn describe_change(change: &KeyChange) -> String {
         (0, 0) => String::new(),
         (written, removed) => format!("; records: {} written, {} removed", HumanCount(written), HumanCount(removed)),
     };
-    // Show the member count too: a record holds several members, so the record counts can hide the removal of a member.
+    // Show the member count too: several members share a storage record, so removing a member may remove no record.
     let members = match [before, Some(after)].map(|state| dstore_kv::member_count(&state?.head, &state?.value)) {
         [Some(old), Some(new)] if old != new => format!("; members: from {} to {}", HumanCount(old), HumanCount(new)),
         _ => String::new(),
@@ -256,7 +256,7 @@ fn describe_value(KeyState { head, value }: &KeyState) -> String {
     }
 }
 
-/// Describes how the expiry time of a key, and the earliest one of its hash fields, have changed.
+/// Describes any change to a key's expiry time, and to the time at which the first of its hash fields expires.
 fn describe_expiry_changes(before: Option<&KeyState>, after: &KeyState) -> String {
     let deadlines = |state: &KeyState| [state.head.expires_at_ms, state.head.members_expire_from_ms];
     let pairs = before.map_or([None; 2], deadlines).into_iter().zip(deadlines(after));

@@ -117,7 +117,8 @@ impl DataOptions {
     }
 }
 
-/// The ranges of which the node has a replica. After the first split, the initial user range may be on other nodes only.
+/// Returns the ids of the ranges that have a replica on this node. These need not include `USER_RANGE`, which can move to other nodes once
+/// the key space has been split.
 fn local_range_ids(view: &RocksView) -> anyhow::Result<BTreeSet<RangeId>> {
     let mut ranges = ranges_in(view)?;
     if ranges.last() > Some(&USER_RANGE) && RangeState::read(view, USER_RANGE)?.members.is_none() {

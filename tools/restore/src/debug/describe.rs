@@ -110,7 +110,8 @@ pub(crate) fn format_storage_key(bytes: &[u8]) -> String {
         .unwrap_or_else(|| quote_truncated(bytes, usize::MAX))
 }
 
-/// Formats the target of an expiry index record: a user key, or orphaned members of a collection that await garbage collection.
+/// Formats what a record in the expiry index schedules for deletion: either a user key, or collection members that no longer belong to any
+/// value.
 fn format_expiry_target(data_key: &[u8]) -> String {
     match key::decode(data_key) {
         Ok(user) if Generation::decode_whole(user.sub).is_some() => {
@@ -120,7 +121,7 @@ fn format_expiry_target(data_key: &[u8]) -> String {
     }
 }
 
-/// Formats a storage key of a search index, with a prefix of the index's id. None for any other key.
+/// Formats a storage key that belongs to a search index, and abbreviates the index's id to 8 hex digits. Returns `None` for any other key.
 fn format_search_index_key(bytes: &[u8]) -> Option<String> {
     let anchor = key::decode(index::mirrored(bytes)?).ok()?;
     let (id, rest): (&index::IndexId, _) = anchor.sub.split_first_chunk()?;

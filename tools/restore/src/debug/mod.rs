@@ -76,7 +76,7 @@ pub enum DebugCommand {
 }
 
 impl DebugCommand {
-    /// Runs the command.
+    /// Runs the given subcommand of `dstore debug`.
     ///
     /// # Errors
     ///

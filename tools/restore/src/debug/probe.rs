@@ -12,8 +12,8 @@ use dstore_config::{PeerAddress, secrets};
 /// Time to establish a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Probes all addresses in parallel, and returns those where a node may be running. A listener that stays silent counts, since it may be a paused
-/// node.
+/// Probes all addresses in parallel, and returns those where a node may be running. This includes an address that accepts the connection
+/// but never replies, since the node there may only be paused.
 ///
 /// # Errors
 ///

@@ -31,11 +31,11 @@ use super::{DataDirArg, data, describe, survivors};
 /// Delay before a write batch is retried after a RocksDB write stall.
 const WRITE_STALL_RETRY_INTERVAL: Duration = Duration::from_millis(5);
 
-/// The error if the one surviving node has a transaction's writes in only some of its ranges.
+/// The error message for a recovery from a single node that would keep only part of a cross-range transaction.
 const TORN_TRANSACTION_ERROR: &str = "this node has only a part of at least one transaction: the logs of its ranges end at different moments. \
     Nothing was changed. Choose another survivor, or restore a backup; or accept that with --i-know-that-transactions-are-torn";
 
-/// The error if the surviving nodes together have a transaction's writes in only some ranges.
+/// The error message for a recovery from several nodes that would keep only part of a cross-range transaction.
 const JOINT_TORN_TRANSACTION_ERROR: &str = "the survivors have only a part of at least one transaction. Nothing was changed. \
     Add another survivor, or restore a backup; or accept that with --i-know-that-transactions-are-torn";
 const LOST_RANGES_ERROR: &str = "no survivor has the keys that are marked LOST. Nothing was changed. \
@@ -169,8 +169,8 @@ impl RecoverOptions {
         Ok(ExitCode::SUCCESS)
     }
 
-    /// Whether the operator has given the confirmation flags that this recovery needs. If not, prints the command line with them. `nodes` has the ids
-    /// and addresses of the old cluster.
+    /// Returns whether the operator has passed the `--i-know-that-...` flags that this recovery needs, and otherwise prints the command to
+    /// run. An extra flag is needed if any of `nodes`, the old cluster's members, may still be running.
     fn check_confirmation_flags(&self, survivor: &Survivor, nodes: BTreeSet<(u64, &str)>) -> anyhow::Result<bool> {
         let living = self.report_running_nodes(nodes, &survivor.plan)?;
         if self.i_know_that_writes_may_be_lost && (!living || self.i_know_that_two_clusters_will_diverge) {
@@ -219,7 +219,7 @@ fn bootstrap_plan_and_members(identity: &Identity) -> anyhow::Result<(&Plan, Vec
         Membership::Member(plan) | Membership::Recovering(plan) => {
             Ok((plan, plan.founders.iter().map(|founder| founder.node.0).collect()))
         }
-        // A node that joined later knows the members only from its replicated data.
+        // A node that joined after bootstrap knows the members only from replicated data.
         Membership::Joined(plan) => Ok((plan, Vec::new())),
         Membership::Removed(_) => bail!("node {} was removed from its cluster", node_text(identity.node)),
         Membership::New | Membership::Planned(_) | Membership::Restoring | Membership::Expected(_) => {

@@ -17,7 +17,8 @@ pub(super) struct SearchCatalog {
 }
 
 impl SearchCatalog {
-    /// Reads the search definitions from restored data. If `has_search` is false, all of them go into `left_out`.
+    /// Reads the definitions of the search indexes and dictionaries from restored data. Those that the RDB file cannot hold are converted
+    /// to commands that recreate them. If `has_search` is false, all definitions are converted.
     pub(super) fn read(data: &dyn Reader, has_search: bool) -> anyhow::Result<SearchCatalog> {
         let (mut catalog, SearchDefinitions { indexes, dictionaries }) =
             (SearchCatalog::default(), SearchDefinitions::read(data)?);

@@ -78,7 +78,7 @@ enum TargetServer {
 }
 
 impl Export {
-    /// Writes the file.
+    /// Runs `dstore export`: writes the data of a running cluster or of a backup to an RDB file.
     ///
     /// # Errors
     ///
@@ -108,7 +108,7 @@ impl Export {
         let own = StoreLocation::Directory(scratch.join("backup"));
         if backups.is_none() {
             let target = self.connect.target()?;
-            // Fail fast on a wrong address, which the backup would retry for a minute.
+            // Fail fast on a wrong address; `back_up` would keep retrying for a minute.
             ClusterConnection::connect(target.clone())?.call_with_retries(&[b"PING"], false)?;
             back_up(&own, &lower_priority_and_throttle(target, self.rate))?;
         }

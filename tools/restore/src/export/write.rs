@@ -32,7 +32,7 @@ use crate::restore::OfflineView;
 const WRITE_BUFFER_BYTES: usize = 1 << 20;
 /// Maximum names that the report lists for each kind of omitted or changed data.
 const LISTED_NAMES_MAX: usize = 20;
-/// The RDB type byte of a stream with state that only Redis 8.8 knows.
+/// The RDB type byte for the stream encoding of Redis 8.8, which holds metadata that older servers do not support.
 const RDB_TYPE_STREAM_REDIS_8_8: u8 = 27;
 const RDB_TYPE_MODULE: u8 = 7;
 
@@ -84,7 +84,7 @@ pub(super) struct ExportSummary {
     pub(super) documents: u64,
     /// Hashes that are omitted, because the RDB format has no field expiry.
     pub(super) left_out: CappedListing,
-    /// Streams that are exported without the state that only Redis 8.8 knows.
+    /// The streams that lost metadata in the export, because only the RDB format of Redis 8.8 can hold that metadata.
     pub(super) downgraded_streams: CappedListing,
     /// Function libraries that are omitted because they would keep the target server from starting, each with the reason.
     pub(super) refused_libraries: CappedListing,
@@ -103,7 +103,8 @@ pub(super) struct ExportSummary {
 struct FormatTooOldError(RdbFormat);
 
 /// Writes the data, as of the timestamp `last`, to an RDB file. If `chosen` is `None`, the export uses the oldest format that can hold
-/// every value. It starts over, at most twice, when a value needs a newer format, because the file's header states the version.
+/// every value. The file's header states the format, so the export starts over (at most twice) when it meets a value that needs a newer
+/// one.
 pub(super) fn write_rdb_file(
     (engine, last): (&RocksEngine, Stamp),
     chosen: Option<RdbFormat>,
@@ -167,7 +168,8 @@ impl RdbExporter<'_> {
         Ok(self.written)
     }
 
-    /// Records that the file needs the search module. Fails if the format is older than Redis 7.4, in whose encoding the module's data is written.
+    /// Records that only a server with the search module can load the RDB file. Search data is written in the encoding of Redis 7.4, so
+    /// this fails if the file has an older format.
     fn require_search_module(&mut self) -> Result<(), FormatTooOldError> {
         self.written.needs_search = true;
         if self.written.format == RdbFormat::Common { Err(FormatTooOldError(RdbFormat::Redis74)) } else { Ok(()) }
@@ -190,7 +192,8 @@ impl RdbExporter<'_> {
         Ok(())
     }
 
-    /// Writes a function library, unless a target server would refuse it. `taken` has the function names that are already in the file.
+    /// Writes a Lua function library to the RDB file, unless a server that should load the file would reject the library. `taken` holds the
+    /// function names that are already in the file.
     fn write_library(&mut self, name: &[u8], text: &[u8], taken: &mut BTreeSet<String>) -> anyhow::Result<()> {
         let (name, mut loaded) = (name.escape_ascii(), None);
         for &dialect in self.written.format.target_lua_dialects() {

@@ -10,10 +10,12 @@ use dstore_storage_rocksdb::RocksEngine;
 pub(crate) struct OfflineView<'a>(pub &'a RocksEngine);
 
 impl OfflineView<'_> {
-    /// Calls `read` with a command context for database `db` at the timestamp `at`, without limits on reply size or work.
+    /// Calls `read` with the context needed to run read-only commands on database `db`. The commands see `at` as the current time, and have
+    /// no limit on reply size or CPU time.
     pub(crate) fn with_read_context<T>(&self, db: u8, at: Stamp, read: impl FnOnce(&dyn View, Context<'_>) -> T) -> T {
         thread_local! {
-            /// The cache and the ACL users that commands need. Each thread reuses one instance, to avoid rebuilding both for every key.
+            /// The state that commands need in order to run: a cache and the ACL users. Each thread keeps one instance, so that it is not
+            /// rebuilt for every key.
             static STATE: RangeState = RangeState::default();
         }
         let limits = &Limits { reply_bytes_max: usize::MAX, ..Limits::default() };

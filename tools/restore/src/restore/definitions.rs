@@ -10,7 +10,7 @@ use dstore_search::{Dictionary, IndexDefinition};
 use dstore_storage::layout::library::catalog::{ALIAS, DICTIONARY_SPAN, INDEX, SPAN};
 use dstore_storage::{Direction, Reader};
 
-/// The search indexes, aliases and dictionaries that a backup defines.
+/// The definitions of the search indexes, index aliases and spell-check dictionaries in a backup.
 pub(crate) struct SearchDefinitions {
     /// Each index with its aliases.
     pub indexes: Vec<(IndexDefinition, Vec<Bytes>)>,

@@ -1,6 +1,6 @@
-//! [`MultiRangeRestore`]: restores the ranges of a backup, and their logs, into *target* ranges: the single range of a new cluster, or the
-//! ranges of one of its nodes. User keys contain no range id, so only range-local records, such as key counts and the expiry index, are
-//! rewritten. Splits and merges in the log do not change the targets.
+//! [`MultiRangeRestore`]: restores a backup of several ranges, and their archived logs, into the new cluster's *target* ranges: either its
+//! only range, or the ranges of one of its nodes. User keys are copied unchanged; only records whose keys contain a range id, such as key
+//! counts and the expiry index, are rewritten. Replaying a split or merge does not change the target ranges.
 //!
 //! During a split or a merge, a key's record in the expiry index may be in two ranges. Only the record in the range that owns the key
 //! counts here. So the copying and trimming of those records changes nothing in the new index.
@@ -53,8 +53,8 @@ impl TargetRanges {
         (*end > data_key).then_some(*range)
     }
 
-    /// Rewrites a put or delete in an old range's expiry index so that it applies to the target range's index. `owned` is the old range's
-    /// key span. Returns `None` if the expiring key lies outside `owned`, or in no target range.
+    /// Converts a put or delete in a backed-up range's expiry index to the same write in the new cluster's expiry index. Returns `None` if
+    /// the expiring key lies outside `owned`, the backed-up range's key span, or is not being restored to this node.
     fn translate_expiry_index_write(&self, owned: &Range<Bytes>, key: &[u8], value: Option<Bytes>) -> Option<WriteOp> {
         let (_, data_key) = local::decode_expiry(key).filter(|(_, key)| owned.start <= *key && *key < owned.end)?;
         let key = local::moved_to(self.range_of_key(data_key)?, key);
@@ -69,8 +69,8 @@ struct SourceRange {
     keys: BTreeMap<u8, u64>,
 }
 
-/// A view that holds only the range's key counts. That is enough for `dstore_kv::settle`, which reads nothing else when it applies a
-/// transaction's write.
+/// Lets `dstore_kv::settle` apply a transaction's writes during a restore. That function reads only the range's key counts, so this view
+/// holds nothing else.
 impl View for SourceRange {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ViewError> {
         let db = local::range_of(key).and_then(|range| database_of_count_key(range, key));
@@ -99,7 +99,7 @@ impl<'a> MultiRangeRestore<'a> {
         MultiRangeRestore { targets: TargetRanges(targets.collect()), ..MultiRangeRestore::new(engine) }
     }
 
-    /// Writes the records of a backup, several ranges at a time.
+    /// Copies a backup's records into the storage engine, several ranges in parallel.
     pub(super) fn add_backup(
         &mut self,
         store: &Store,
@@ -132,7 +132,8 @@ impl<'a> MultiRangeRestore<'a> {
         Ok(())
     }
 
-    /// Restores one range's keys and expiry index, and adds their size to `added`. Returns the range's records of key counts and feature level.
+    /// Restores one range's keys and expiry index, and adds the bytes read to the progress counter `added`. Returns the records that hold
+    /// the range's key counts and the cluster's format version.
     fn add_range(
         &self,
         store: &Store,
@@ -149,7 +150,7 @@ impl<'a> MultiRangeRestore<'a> {
             } else if local::range_of(key).is_none() {
                 stage.put(key, value)?;
             } else if local::decode_expiry(key).is_some() {
-                // During a split or merge, a range's backup includes expiry records that are stored under the other range's id.
+                // Accept expiry records under any range id: a backup taken during a split or merge can hold records of both ranges.
                 batch.extend(self.targets.translate_expiry_index_write(
                     &span,
                     key,
@@ -175,7 +176,7 @@ impl<'a> MultiRangeRestore<'a> {
             let (WriteOp::Put { key, .. } | WriteOp::Delete { key } | WriteOp::DeleteRange { start: key, .. }) = &op;
             match &op {
                 _ if self.source_range_mut(range)?.span.contains(key) => {
-                    // Always keep a range delete: it may begin before a target range and still overlap it.
+                    // Always keep a `DeleteRange`: it may start outside the restored keys and still cover some.
                     if op.key().is_none_or(|key| self.targets.range_of_key(key).is_some()) {
                         batch.push(op);
                     }
@@ -202,9 +203,9 @@ impl<'a> MultiRangeRestore<'a> {
         Ok(write_batch_with_retries(self.engine, &batch)?)
     }
 
-    /// Applies one write of a committed transaction that is still in the prepared state in this range. The call is idempotent, because log
-    /// replay may have applied the write already. If a large value's records were written before the commit, `staged_at` is the timestamp
-    /// of that earlier write.
+    /// Applies one write of a transaction that has committed, but whose commit this range has not finished. The call is idempotent, because
+    /// log replay may have applied the write already. If the transaction stored a large value's records ahead of its commit, `staged_at`
+    /// says when.
     pub(super) fn roll_forward_write(
         &mut self,
         range: RangeId,
@@ -223,8 +224,8 @@ impl<'a> MultiRangeRestore<'a> {
             Change::Key { key, record, was } => {
                 *was = self.engine.get(key)?.and_then(|stored| Head::decode(&stored).ok());
                 let generation = record.as_ref().and_then(|record| Head::decode(record).ok()?.sub_records());
-                // Records written before the commit have a garbage collection entry. Remove that entry, or the new cluster would delete the
-                // records.
+                // A large value stored ahead of its commit is scheduled for garbage collection. Cancel that, or the new cluster would
+                // delete the value.
                 if let Some((generation, at)) = generation.zip(staged_at) {
                     ops.push(WriteOp::Delete { key: local::expiry_key(range, at.ms(), &generation.prefix(key)) });
                 }
@@ -247,7 +248,7 @@ impl<'a> MultiRangeRestore<'a> {
         self.ranges.get(&range).map(|owner| owner.span.clone())
     }
 
-    /// Deletes the expiry records for all keys of the old range `range` from the target ranges' expiry indexes.
+    /// Removes every key that the backed-up range `range` owns from the new cluster's expiry indexes.
     fn clear_expiry_index(&mut self, range: RangeId) -> Result<(), RestoreError> {
         let (owned, mut batch) = (self.source_range_mut(range)?.span.clone(), Vec::new());
         for (_, (target, _)) in
@@ -270,8 +271,8 @@ impl<'a> MultiRangeRestore<'a> {
         self.ranges.get_mut(&range).ok_or_else(|| RestoreError::Damaged(format!("it has no range {range}")))
     }
 
-    /// Applies a put or delete of a range-local record: a key count, the feature level or an expiry record. For an expiry record, returns the write
-    /// to the target range's index.
+    /// Replays a put or delete of a range's own bookkeeping: a key count, the cluster's format version, or a record in the expiry index.
+    /// For the expiry index, returns the equivalent write in the new cluster, which the caller must apply.
     fn apply_range_local_write(
         &mut self,
         range: RangeId,
@@ -294,8 +295,8 @@ impl<'a> MultiRangeRestore<'a> {
         Ok(None)
     }
 
-    /// Updates the key spans of the old cluster's ranges after a replayed split or merge. The key counts of `range` need no update here,
-    /// because earlier writes in the same log entry have corrected them.
+    /// Tracks which keys each range of the backed-up cluster owns, when log replay reaches a split or merge. The key counts of `range` stay
+    /// as they are, because earlier writes in the same log entry have updated them.
     fn apply_split_or_merge(&mut self, range: RangeId, shape: LocalDescriptor) -> Result<(), RestoreError> {
         match (&shape.phase, shape.split_child()) {
             (Some(SplitMergePhase::Divided(divided)), Some((child, LocalDescriptor { span, .. }))) => {
@@ -309,7 +310,8 @@ impl<'a> MultiRangeRestore<'a> {
         Ok(())
     }
 
-    /// Checks that the old ranges still cover the whole key space. Returns the newest timestamp in the restored data.
+    /// Returns the newest timestamp in the restored data. Fails if the backed-up cluster's ranges no longer cover the whole key space after
+    /// log replay.
     pub(super) fn checked_newest_timestamp(&self) -> Result<Stamp, RestoreError> {
         let ends: BTreeMap<_, _> = self.ranges.values().map(|owner| (&owner.span.start, &owner.span.end)).collect();
         let (first, end) = (Bytes::from_static(&[tag::USER]), Bytes::from_static(&[tag::USER + 1]));
@@ -321,8 +323,8 @@ impl<'a> MultiRangeRestore<'a> {
         Ok(self.last)
     }
 
-    /// The feature level (cluster format version) of the restored cluster: the backed-up level, but at least `AUTO_UPGRADE_LEVEL_MAX`. A
-    /// restore raises it no further, because only the operator may finalize an upgrade.
+    /// The format version (feature level) with which the restored cluster starts. An old backup's version is raised to the highest one that
+    /// clusters activate automatically, but no further, because only the operator may finalize an upgrade.
     pub(super) fn feature_level(&self) -> u32 {
         self.level.as_deref().map_or(0, decode_level).max(AUTO_UPGRADE_LEVEL_MAX)
     }

@@ -148,7 +148,8 @@ impl RestorePlan {
         Ok(RestorePlan { name, manifest, replay })
     }
 
-    /// The lagging ranges and unresolved transactions, if the state to restore is not a consistent snapshot.
+    /// If the restored data will not be consistent across ranges, returns which ranges' logs end early and which transactions are
+    /// unfinished.
     fn snapshot_inconsistency(&self) -> Option<&TransactionResolution> {
         match &self.replay {
             LogReplayExtent::ToPoint(_, settlement) => settlement.as_ref(),
@@ -239,7 +240,7 @@ fn byte_progress_callback(line: &mut ProgressLine, all: u64) -> impl FnMut(u64) 
     }
 }
 
-/// Shows how far a replay has come.
+/// Updates the progress line with the time that the replay of the archived log has reached.
 pub(crate) fn show_replay_progress(line: &mut ProgressLine, at: Stamp) {
     line.show(|_| format!("replaying the log: {} UTC", time(at.ms())));
 }
@@ -367,8 +368,8 @@ fn fill_data_dir(
     }
     engine.flush()?;
     drop(engine);
-    // Reopen RocksDB so that its MANIFEST holds only the final state. Otherwise a truncated MANIFEST could revert to a partial restore, and
-    // no Raft log exists yet to reveal the loss.
+    // Reopen RocksDB to drop the intermediate states from its MANIFEST. If that file were truncated later, RocksDB could fall back to a
+    // half-restored state, with no Raft log yet to reveal the loss.
     drop(RocksEngine::open(&dir.engine_dir(), &RocksOptions::default())?);
     dir.set_identity(identity)?;
     Ok((restored, keys))
@@ -429,8 +430,8 @@ pub(crate) fn newest_backup_at_or_before(
     let mut resumes_ms = None;
     for name in store.backup_names()?.into_iter().rev() {
         let manifest = store.manifest(&name)?;
-        // Use the snapshot time, not the time in the name: a restored cluster may have added a later backup that holds older data from a
-        // different history.
+        // Compare the snapshot time, not the time in the backup's name: a later backup can hold older data if it is of a cluster that was
+        // itself restored.
         if manifest.snapshot_time_ms() > until_ms {
             resumes_ms = Some(manifest.snapshot_time_ms().min(resumes_ms.unwrap_or(u64::MAX)));
         } else if fits(&manifest) {
@@ -532,7 +533,7 @@ impl<'a> SingleRangeRestore<'a> {
         self.write_records(&mut byte_progress_callback(line, self.backup.1.bytes))?;
         let &LogReplayExtent::ToTime(until_ms) = replay else { return Ok(0) };
         let entries = self.replay(until_ms, &mut |at| show_replay_progress(line, at))?;
-        // Check again: archive files may have been deleted meanwhile.
+        // Recheck the log's end: files may have been deleted since planning.
         ensure!(
             until_ms == u64::MAX || self.state_ms == until_ms,
             "{} UTC is not archived: the log ends at {} UTC",
@@ -560,7 +561,8 @@ impl<'a> SingleRangeRestore<'a> {
         Ok(stage.commit(&[])?)
     }
 
-    /// Applies a log entry's writes within the backed-up spans. The other writes concern the old cluster's own state, and are skipped.
+    /// Applies a log entry's writes to the restored data. Skips writes to keys that backups do not cover, since those keys hold the old
+    /// cluster's internal state.
     fn apply_log_writes(&self, mut ops: Vec<WriteOp>) -> Result<(), RestoreError> {
         ops.retain(|op| match op {
             WriteOp::Put { key, .. } | WriteOp::Delete { key } | WriteOp::DeleteRange { start: key, .. } => {
@@ -575,7 +577,7 @@ impl<'a> SingleRangeRestore<'a> {
         Ok(write_batch_with_retries(self.engine, &ops)?)
     }
 
-    /// Applies the archived log entries up to a time, as a node applies them. Returns their number.
+    /// Applies the archived Raft log entries up to the time `until_ms` to the restored data, and returns how many it applied.
     fn replay(&mut self, until_ms: u64, show: &mut dyn FnMut(Stamp)) -> Result<u64, RestoreError> {
         let (mut entries, mut last, mut seen_ms) = (0, self.last, self.state_ms);
         let covered_ms = self.store.read_log::<RestoreError>(self.backup, until_ms, |payload| {
@@ -584,7 +586,7 @@ impl<'a> SingleRangeRestore<'a> {
             }
             let Entry { stamp, last_stamp, ops } = Entry::decode(&Bytes::copy_from_slice(payload))?;
             seen_ms = seen_ms.max(last_stamp.ms());
-            // Omit the whole entry if its last write is after the target time: no write in the entry was acknowledged earlier.
+            // Omit the whole entry if its last write is after the target time: by that time, none of its writes had been acknowledged.
             if last_stamp.ms() > until_ms {
                 return Ok(ControlFlow::Break(()));
             }

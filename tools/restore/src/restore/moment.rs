@@ -9,11 +9,11 @@ use dstore_storage::layout::Stamp;
 
 const TIME_SYNTAX_ERROR: &str = "this is no time such as 2026-12-23 16:29:04, or 2026-12-23T17:29:04.5+01:00";
 
-/// A point in time that lies between two hybrid logical timestamps. In the text form, a plain `TIME` means the end of that millisecond.
-/// `TIME#N` means just before logical counter N within that millisecond.
+/// The point in time to restore to, precise enough to separate writes in the same millisecond. In the text form, `TIME` includes all writes
+/// of that millisecond. `TIME#N` includes only those whose hybrid timestamp has a logical counter below N.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct TimestampCutoff {
-    /// The first timestamp after the cutoff.
+    /// The exclusive upper bound: writes with this timestamp or a later one are after the cutoff.
     pub end: Stamp,
 }
 
@@ -23,7 +23,7 @@ impl TimestampCutoff {
         TimestampCutoff { end }
     }
 
-    /// The physical time of the last timestamp before the cutoff, in milliseconds since the Unix epoch.
+    /// The last millisecond that lies at least partly before the cutoff, counted from the Unix epoch.
     pub(crate) fn physical_ms(self) -> u64 {
         Stamp::from_u64(self.end.as_u64().saturating_sub(1)).ms()
     }

@@ -68,8 +68,8 @@ impl NodeRestorePart {
         NodeId(derive_cluster_id([self.nonce, number.into()].map(u64::to_be_bytes).as_flattened()).0 as u64 | 1)
     }
 
-    /// Assigns each range of the backup to a node. Range 1 and the metadata range go to the first node. The others go, largest first, to the node
-    /// with the least data.
+    /// Assigns each range of the backup to a node. The cluster's initial user range and the metadata range go to the first node. Each other
+    /// range, largest first, goes to the node with the least data so far.
     pub(super) fn assign_ranges_to_nodes(&self, manifest: &Manifest) -> anyhow::Result<Vec<NewRange>> {
         check_enough_ranges(self.count, manifest)?;
         let (mut stored, mut ranges) = (Vec::from_iter(&manifest.ranges), Vec::new());

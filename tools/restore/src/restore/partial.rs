@@ -1,5 +1,5 @@
-//! Handles a restore whose ranges' logs end at different times. Committed transactions are rolled forward, and missing data is reported. A *torn*
-//! transaction, whose writes are archived in only some ranges, needs the user's consent.
+//! Handles a restore in which the ranges' archived logs end at different times. The restore completes committed transactions, and reports
+//! missing data. It needs the user's consent if a transaction is *torn*, that is, if only some of its writes were archived.
 
 use std::ops::Range;
 
@@ -15,7 +15,8 @@ use super::RestoreError;
 use super::merge::MultiRangeRestore;
 use crate::debug::describe;
 
-/// Rolls forward the committed transactions that are still only prepared in some ranges.
+/// Completes the transactions that have committed, but whose commit is missing from some ranges' archived logs, by applying their prepared
+/// writes in those ranges.
 pub(super) fn roll_forward_transactions(
     settlement: &TransactionResolution,
     merged: &mut MultiRangeRestore<'_>,
@@ -43,7 +44,8 @@ pub(crate) fn check_torn_transactions(settlement: &TransactionResolution, accept
     Ok(())
 }
 
-/// Describes the lagging ranges and incomplete transactions of a restore. `span_of` gives a range's key span, if it is known.
+/// Builds the warning for a restore that is not consistent across ranges: which ranges' logs end early, and which transactions are
+/// incomplete. `span_of` gives a range's key span, if it is known.
 pub(crate) fn describe_inconsistency(
     settlement: &TransactionResolution,
     span_of: impl Fn(RangeId) -> Option<Range<Bytes>>,

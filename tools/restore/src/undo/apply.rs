@@ -21,7 +21,7 @@ use super::tally::OutcomeCounts;
 use crate::debug::describe::quote_truncated;
 use crate::restore::SearchDefinitions;
 
-/// A batch is sent when it reaches `BATCH_KEYS` keys or `BATCH_BYTES` bytes.
+/// The undo hands keys to its worker threads in batches. A batch is full at `BATCH_KEYS` keys or `BATCH_BYTES` bytes.
 const BATCH_KEYS: usize = 512;
 const BATCH_BYTES: u64 = 256 << 10;
 
@@ -30,7 +30,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// Appended to the key prefix to form the upper bound of the scan for newly created keys.
 const SCAN_UPPER_BOUND_SUFFIX: [u8; 1024] = [u8::MAX; 1024];
 
-/// Keys of one database, each with its old state if it has one.
+/// A database number, and keys to revert in that database. Each key comes with its metadata at the undo's target time, or `None` if the key
+/// did not exist then.
 type UndoKeyBatch = (u8, Vec<(Bytes, Option<BackedUpKeyMetadata>)>);
 type BatchSink<'a> = dyn FnMut(UndoKeyBatch) -> anyhow::Result<()> + 'a;
 
@@ -53,7 +54,7 @@ impl UndoWritePhase<'_> {
         let mut writer = KeyReverter::new(self.target, self.state, self.rules)?;
         self.remove_temporary_keys(&mut writer)?;
         self.run_batches_in_parallel(|send| self.send_keys_to_restore(send))?;
-        // Delete newer keys only if no old key failed to restore: after a RENAME, a newer key may hold a value's only copy.
+        // Delete keys created after the target time only if all restores succeeded: a RENAME may have left a value's only copy in one.
         if removes_newer && lock(self.tally).failures() == 0 {
             self.run_batches_in_parallel(|send| self.send_keys_created_after_cutoff(&mut writer, send))?;
         }
@@ -94,7 +95,7 @@ impl UndoWritePhase<'_> {
         writer: &mut KeyReverter<'_>,
         send: &mut BatchSink<'_>,
     ) -> anyhow::Result<()> {
-        // The scan's end key must keep the prefix, since the user's ACL may allow only keys with that prefix.
+        // The scan's end key must start with the `--match` prefix too: the user's ACL may forbid other keys.
         let end = [self.scope.literal_key_prefix(), &SCAN_UPPER_BOUND_SUFFIX].concat();
         for db in self.scope.databases.clone() {
             let mut start = self.scope.literal_key_prefix().to_vec();
@@ -106,7 +107,7 @@ impl UndoWritePhase<'_> {
                     }
                 }
                 send((db, keys))?;
-                // Stop at a short page: an empty one may never come while clients add keys.
+                // Stop at a page that is not full: if clients keep adding keys, none may be empty.
                 if names.len() < KeyReverter::PAGE_KEYS {
                     break;
                 }
@@ -116,7 +117,8 @@ impl UndoWritePhase<'_> {
         Ok(())
     }
 
-    /// Runs one worker thread per connection on the batches that `produce` sends. The first error stops all workers.
+    /// Reverts the batches of keys that `produce` sends, on several worker threads with one connection each. The first error stops all
+    /// workers.
     fn run_batches_in_parallel(
         &self,
         produce: impl FnOnce(&mut BatchSink<'_>) -> anyhow::Result<()>,

@@ -1,5 +1,5 @@
-//! [`ArchiveWatcher`]: follows the log archive during an undo, which must not revert newer changes. Most changes raise a key's version, but
-//! deletions and consumer group updates show only in the log.
+//! [`ArchiveWatcher`]: keeps an undo from reverting the changes that clients make as it runs. The undo detects most such changes by a key's
+//! higher version. Deletions and consumer group updates raise no version, so the watcher looks for them in the archived Raft log.
 
 use std::panic::resume_unwind;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,11 +12,13 @@ use dstore_storage::date::time;
 
 use super::old_state::KeyspaceAtCutoff;
 
-/// Minimum pause between two polls of the log archive. After a slow poll, the pause is `PAUSE_TO_POLL_TIME_RATIO` times its duration.
+/// The minimum pause between two polls of the archived log. After a slow poll the pause is longer: the poll's duration times
+/// `PAUSE_TO_POLL_TIME_RATIO`.
 const POLL_PAUSE_MIN: Duration = Duration::from_millis(250);
 const PAUSE_TO_POLL_TIME_RATIO: u32 = 4;
 
-/// Polls the log archive for newer deletions and stream updates, and marks their keys so that the undo leaves them alone.
+/// Polls the archived Raft log for keys that clients delete, and streams that they update, during an undo. Marks these keys so that the
+/// undo leaves them alone.
 pub(super) struct ArchiveWatcher<'a> {
     pub(super) store: &'a Store,
     pub(super) state: &'a KeyspaceAtCutoff,
@@ -31,7 +33,8 @@ impl ArchiveWatcher<'_> {
         })
     }
 
-    /// Polls the log archive once before `work`, and in the background while `work` runs. A failed poll sets `is_stopped`.
+    /// Runs `work`, and checks the archived log for new client writes both beforehand and, on a background thread, until `work` returns. If
+    /// a background check fails, it sets `is_stopped` to stop the undo.
     pub(super) fn poll_archive_while_running(
         mut self,
         is_stopped: &AtomicBool,

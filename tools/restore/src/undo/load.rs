@@ -41,8 +41,8 @@ fn check_feature_level(key: &[u8], value: &[u8]) -> Result<(), RestoreError> {
     if level > LEVEL_MAX { Err(RestoreError::Level(level)) } else { Ok(()) }
 }
 
-/// Whether `op` writes a collection's member record that is not part of the key's current value. A transaction may have written the record
-/// ahead of its commit. Clients cannot see the record unless that transaction commits the new value.
+/// Whether `op` writes collection members that are not part of the key's current value. A transaction may write such members ahead of its
+/// commit; clients see them only if it commits.
 fn may_write_staged_member(engine: &RocksEngine, op: &WriteOp) -> anyhow::Result<bool> {
     let Some(record) = op.key().filter(|key| key::is_users(key) && key::is_head(key) == Ok(false)) else {
         return Ok(false);
@@ -67,7 +67,7 @@ impl<'a> CutoffKeyspaceLoader<'a> {
     /// Copies the selected keys from a backup into `engine`. Returns the number of backup bytes read.
     pub(super) fn add_backup(&mut self, backup: &Manifest, engine: &RocksEngine) -> anyhow::Result<u64> {
         let mut spans = self.spans.clone();
-        // Read the cluster format version from the last range: the small metadata range, if there are several.
+        // Read the cluster's format version from the last range. In a multi-range backup, that is the small metadata range.
         let level = backup.ranges.last().map(|last| local::level_key(RangeId(last.range)));
         spans.extend(level.map(|key| key.clone()..[&key[..], &[0]].concat().into()));
         let (mut batch, mut batch_bytes, mut found_bytes, mut read_bytes) = (Vec::new(), 0, 0, 0);
@@ -127,7 +127,7 @@ impl<'a> CutoffKeyspaceLoader<'a> {
             }
             anyhow::Ok(())
         })?;
-        // Check again: archive files may have been deleted meanwhile.
+        // Recheck the log's end: files may have been deleted since planning.
         ensure!(
             replayed.end_ms >= moment.physical_ms(),
             "{moment} UTC is not archived: the log ends at {} UTC",

@@ -188,8 +188,8 @@ impl Undo {
         Ok(ExitCode::SUCCESS)
     }
 
-    /// Saves the time at which this undo was first started, so that a rerun after an interruption uses the same time. Returns the cutoff
-    /// for client writes: the undo must not revert any write made after it.
+    /// Returns the time after which the undo must keep all client writes: `--keep-after`, or else the time when this undo was first
+    /// started. Except in a dry run, saves that start time so that a rerun after an interruption uses it too.
     fn record_first_run_start(&self, work: &WorkDir, now: TimestampCutoff) -> anyhow::Result<TimestampCutoff> {
         let began = work.read_start_time().unwrap_or(now);
         if !self.dry_run {
@@ -228,7 +228,8 @@ impl Undo {
         Ok(UndoBackupAndCutoff { store, name, backup, moment })
     }
 
-    /// Loads the old keys into `state` from the backup and the log archive, and prints how much was read.
+    /// Rebuilds the selected keys in `state` as they were at the undo's target time, from the backup and the archived log. Prints how much
+    /// was read.
     fn load_keyspace_at_cutoff(
         &self,
         origin: &UndoBackupAndCutoff,

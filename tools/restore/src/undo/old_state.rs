@@ -1,5 +1,5 @@
-//! [`KeyspaceAtCutoff`]: the keys as of an undo's target time, in a temporary RocksDB, since they may not fit into memory. Once loaded, the values never
-//! change; only markers for newer changes are added.
+//! [`KeyspaceAtCutoff`]: the keys as they were at the time to which an undo reverts them. They are kept in a temporary RocksDB, since they
+//! may not fit into memory. The loaded values never change; the undo only adds markers for the keys that it must leave alone.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -21,10 +21,12 @@ use super::scope::UndoKeyFilter;
 use crate::debug::recover::write_batch_with_retries;
 use crate::restore::{OfflineView, TimestampCutoff};
 
-/// The prefix of the marker records for keys with a newer change that the undo must keep. No storage key of a node begins with this byte.
+/// The prefix of the records that tell the undo to leave a key alone, because a client has recently changed the key. These records cannot
+/// collide with restored data, since no storage key begins with this byte.
 const NEWER_CHANGE_MARKER_PREFIX: &[u8] = &[0xfe];
 
-/// The old values that an undo restores, and markers for the keys that it must leave alone.
+/// The earlier values that `dstore undo` writes back to the cluster. Also records which keys the undo must leave alone, because clients
+/// have recently changed them.
 pub(super) struct KeyspaceAtCutoff {
     pub(super) engine: RocksEngine,
     pub(super) moment: TimestampCutoff,
@@ -48,8 +50,8 @@ impl KeyspaceAtCutoff {
         KeyspaceAtCutoff { engine, moment, now, is_same_cluster, flushed: Mutex::default() }
     }
 
-    /// Records a client's deletion, database flush or stream write that is too recent for the undo to revert. Other writes need no record,
-    /// because the undo detects them by the key's higher version.
+    /// Protects a client's recent change from being reverted by the undo. Only deletions, database flushes and stream writes need to be
+    /// recorded, because the undo detects other writes by the key's higher version.
     pub(super) fn record_newer_change(&self, change: ClientChange<'_>) -> anyhow::Result<()> {
         let is_stream = |record: Bytes| Head::decode(&record).is_ok_and(|head| head.kind == Kind::Stream);
         let data_key = match change {
@@ -70,7 +72,8 @@ impl KeyspaceAtCutoff {
         )?)
     }
 
-    /// Whether a key or search definition has a recorded newer change that the undo must not revert.
+    /// Whether the undo must leave this key or search definition alone, because the archived log shows that a client has recently changed
+    /// it.
     pub(super) fn has_newer_change(&self, data_key: &[u8]) -> anyhow::Result<bool> {
         let flushed = self.flushed.lock().unwrap_or_else(PoisonError::into_inner);
         Ok(flushed.iter().any(|[start, end]| (&start[..]..&end[..]).contains(&data_key))
@@ -140,7 +143,7 @@ impl KeyspaceAtCutoff {
         }
         Ok(BackedUpKeyMetadata {
             kind: head.kind,
-            // A stream's version misses changes to its consumer groups.
+            // Consumer group changes do not raise a stream's version.
             version: (self.is_same_cluster && head.kind != Kind::Stream).then_some(head.version),
             deadline_ms: head.expires_at_ms.map(|ms| i64::try_from(ms).unwrap_or(i64::MAX)),
             bytes,

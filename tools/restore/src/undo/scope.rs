@@ -1,4 +1,5 @@
-//! [`UndoKeyFilter`]: the keys that `--db` and `--match` select for an undo. It never includes the internal keys of import and undo.
+//! [`UndoKeyFilter`]: selects the keys that an undo reverts, according to `--db` and `--match`. It never selects the keys that `dstore
+//! import` and `dstore undo` create for their own use.
 
 use std::ops::Range;
 

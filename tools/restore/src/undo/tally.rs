@@ -44,7 +44,7 @@ fn outcome_index(fate: &KeyOutcome) -> usize {
 /// The number of keys with each outcome of an undo, and examples of those that were not restored.
 pub(super) struct OutcomeCounts {
     rows: [CappedListing; OUTCOME_LABELS.len()],
-    /// The number of selected keys at the undo's target time: the total of the progress display.
+    /// How many of the selected keys existed at the undo's target time. The progress display uses this number as its total.
     old_keys: u64,
     lists_all: bool,
     line: ProgressLine,

@@ -61,7 +61,7 @@ impl WorkDir {
     }
 
     pub(super) fn remove_start_time(&self) {
-        // Ignore errors: a stale start time only makes a later undo skip more keys, and that undo reports it.
+        // Ignore errors: a leftover file only makes a later undo skip more keys, and that undo prints the time it uses.
         let _ = fs::remove_file(self.start_time_path());
     }
 }

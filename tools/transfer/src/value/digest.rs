@@ -1,4 +1,4 @@
-//! [`Digest`]: a small fingerprint of a value of any size. It is equal for equal values, however they are encoded.
+//! [`Digest`]: a small fingerprint for comparing Redis values of any size. Equal values have equal digests, however they are encoded.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -7,11 +7,11 @@ use dstore_rdb::{Element, Kind, RdbError, StreamPart};
 
 use crate::types::vector_set::VectorSetDecoder;
 
-/// A digest tracks hash fields separately if they expire within this time of a comparison. Such a field may already have expired in only
-/// one of the two compared copies.
+/// When two copies of a Redis hash are compared, a field may have expired in only one of them. So a digest keeps apart the fields that
+/// expire within this many milliseconds, and the comparison can leave them out.
 const FIELD_NEAR_EXPIRY_WINDOW_MS: i64 = 600_000;
-/// The width of the time buckets for hash fields that expire within `FIELD_NEAR_EXPIRY_WINDOW_MS`. A digest keeps only one sum of hashes per bucket,
-/// which bounds its size.
+/// To bound its size, a digest groups the hash fields that expire soon by their expiry time, and keeps one checksum per group. Each group
+/// covers this many milliseconds.
 const EXPIRY_BUCKET_MS: i64 = 100;
 
 /// An incremental hash of a value's elements.
@@ -23,22 +23,27 @@ pub struct Digest {
     sequence: u64,
     /// The sum of the hashes of the unordered elements.
     sum: u64,
-    /// The fields that expire soon, grouped into buckets by expiry time. Maps each bucket's start time to the sum of its fields' hashes.
+    /// The checksums of the hash fields that expire soon, kept apart so that a comparison can leave out expired fields. Each entry covers
+    /// the fields that expire in one short interval, and is keyed by the interval's start.
     expiring: BTreeMap<i64, u64>,
-    /// The reference time for `FIELD_NEAR_EXPIRY_WINDOW_MS`. It must be equal in digests that are compared.
+    /// The time of the comparison, which decides which hash fields count as expiring soon. Two digests can be compared only if they use the
+    /// same time.
     now_ms: i64,
-    /// Converts a hash field's stored expiry time to the expiry time that goes into the digest.
+    /// Lets the caller adjust each hash field's expiry time before it is added to the digest.
     deadline: fn(i64) -> i64,
-    /// The hashes of the names of the stream's current consumer group and consumer. `consumer` is `None` for an empty name.
+    /// `group` and `consumer` identify the stream consumer group and the consumer that are being added, by the hashes of their names.
+    /// `consumer` is `None` if its name is empty.
     group: u64,
     consumer: Option<u64>,
     vectors: u64,
-    /// The name of a vector set's first element. It becomes `None` once any element with attributes is added.
+    /// The name of a vector set's first element, as long as no element with attributes has been added. An import uses the name to check
+    /// whether DUMP has omitted attributes.
     element_without_attributes: Option<Vec<u8>>,
 }
 
 impl Digest {
-    /// An empty digest for a comparison at `now_ms`. `deadline` maps a hash field's stored expiry time to the time that is hashed.
+    /// Creates an empty digest; digests that will be compared must have the same `now_ms`. The function `deadline` adjusts each hash
+    /// field's expiry time before it is added to the digest.
     pub fn new(now_ms: i64, deadline: fn(i64) -> i64) -> Digest {
         Digest {
             kind: None,
@@ -59,7 +64,8 @@ impl Digest {
         self.kind.filter(|kind| *kind != Kind::Hash || self.content_hashes_at(time_ms) != (0, 0))
     }
 
-    /// The ordered and the unordered hash, without the fields that have expired at `time_ms`.
+    /// Returns two checksums: one of the elements whose order matters, and one of the other elements. Hash fields that have expired by
+    /// `time_ms` are left out.
     pub fn content_hashes_at(&self, time_ms: i64) -> (u64, u64) {
         let living = self.expiring.range(time_ms.saturating_add(1)..);
         (self.sequence, living.fold(self.sum, |sum, (_, step)| sum.wrapping_add(*step)))
@@ -76,7 +82,7 @@ impl Digest {
             Element::String(text) => self.add_ordered(Kind::String, &*text.text()),
             Element::Item(text) => self.add_ordered(Kind::List, &*text.text()),
             Element::Member(member) => self.add_unordered(Kind::Set, &*member.text()),
-            // Some encodings drop the sign of a zero.
+            // Adding 0.0 turns -0.0 into 0.0, as some encodings do.
             Element::Scored { member, score } => {
                 self.add_unordered(Kind::SortedSet, (&*member.text(), (score + 0.0).to_bits()))
             }
@@ -97,14 +103,14 @@ impl Digest {
         }
     }
 
-    /// Adds one part of a Redis module's value to the digest; the order of the parts does not matter. The digest records the type as a
-    /// string, because [`Kind::Module`] is reserved for types that the cluster does not support.
+    /// Adds one part of a Redis module's value to the digest; the order of the parts does not matter. The value's type is recorded as
+    /// `Kind::String`, because [`Kind::Module`] is reserved for types that the cluster does not support.
     pub fn add_module_part(&mut self, part: impl Hash) {
         self.add_unordered(Kind::String, part);
     }
 
-    /// Adds the fully received elements of a vector set, and its header with the first element. The set counts as `Kind::String`, like other module
-    /// values.
+    /// Adds to the digest all vector set elements that `elements` can decode so far. The set's header is added once, before the first
+    /// element. The value's type is recorded as `Kind::String`, as for other module types.
     pub fn add_vectors(&mut self, elements: &mut VectorSetDecoder) -> Result<(), RdbError> {
         while let Some((header, element)) = elements.next_element()? {
             if self.vectors == 0 {
@@ -126,8 +132,8 @@ impl Digest {
         self.vectors
     }
 
-    /// Returns the name of the first element, if the value is a vector set in which no element has attributes. Import queries the server
-    /// with this name, to detect attributes that DUMP has omitted.
+    /// If the value is a vector set that appears to have no attributes, returns the name of its first element. DUMP may omit attributes, so
+    /// `dstore import` asks the server about this element to find out.
     pub fn sample_vector_if_no_attributes(&self) -> Option<&[u8]> {
         self.element_without_attributes.as_deref()
     }
@@ -157,7 +163,7 @@ impl Digest {
                 self.add_unordered(Kind::Stream, (self.group, id.to_bytes(), deliveries))
             }
             StreamPart::Consumers(_) => {}
-            // XPENDING also shows an empty name for an entry without a consumer, so the two count as equal.
+            // Treat an empty consumer name as no consumer, because XPENDING cannot tell the two apart.
             StreamPart::Consumer { name, .. } => self.consumer = (!name.is(b"")).then(|| hash(&*name.text())),
             StreamPart::Owned(id) => {
                 if let Some(consumer) = self.consumer {

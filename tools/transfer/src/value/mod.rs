@@ -1,5 +1,5 @@
-//! Reads, writes and digests a single value. Each operation finds its type-specific code in one table in [`types`], so no operation can
-//! miss a type.
+//! Reads, writes and fingerprints a single Redis value. All three operations look up their type-specific code in the same table in
+//! [`types`], so they support the same types.
 
 pub mod digest;
 pub mod module_value;

@@ -9,7 +9,7 @@ use crate::digest::Digest;
 use crate::pieces::CommandSink;
 use crate::types;
 
-/// An upper bound on the encoding overhead around a JSON document's string.
+/// The maximum number of bytes that the RDB encoding adds to a JSON document's text.
 const JSON_OVERHEAD_BYTES_MAX: usize = 64;
 
 /// A decoded value of a module.
@@ -39,8 +39,8 @@ fn decoder_for_value_prefix(start: &[u8]) -> Option<&'static ModuleDecoder> {
         .find(|decoder| (decoder.matches_prefix)(start))
 }
 
-/// Whether `start` begins a supported module value, and is still within the size limit. If so, the caller must buffer the whole value for
-/// [`decode`].
+/// Whether `start`, the bytes received so far of an RDB value, belongs to a supported Redis module type and is within the size limit. If
+/// so, the caller must buffer the whole value for [`decode`].
 pub fn is_decodable_value_prefix(start: &[u8], string_bytes_max: usize) -> bool {
     start.len() <= string_bytes_max + JSON_OVERHEAD_BYTES_MAX && decoder_for_value_prefix(start).is_some()
 }

@@ -1,4 +1,5 @@
-//! [`BackedUpValue`]: reads a backed-up value that `dstore undo` restores: as a digest to compare it, and as a payload or commands to write it.
+//! [`BackedUpValue`]: reads a value from a backup for `dstore undo`. It provides a digest for comparison with the live value, and a RESTORE
+//! payload or commands for writing the value back.
 
 use std::path::Path;
 
@@ -15,7 +16,7 @@ use crate::pieces::{CommandBuilder, CommandSink};
 use crate::reply::parse_string;
 use crate::{module_value, types};
 
-/// The lowest possible limit on the size of a command argument. Every node accepts arguments up to this size, whatever its configuration.
+/// Every node accepts command arguments up to this size, because its limit cannot be configured any lower.
 pub const ALWAYS_ACCEPTED_VALUE_BYTES: usize = 1 << 20;
 /// An upper bound on the length of any string that a node stores.
 pub const STRING_BYTES_MAX: usize = 1 << 30;
@@ -51,14 +52,15 @@ pub trait BackupReader {
 pub struct BackedUpKeyMetadata {
     /// The type of the old value.
     pub kind: head::Kind,
-    /// The key's version at the target time. If the live key has the same version, its value is unchanged. `None` if versions cannot prove
-    /// that: for a stream, or for a backup of another cluster.
+    /// The key's version at the time to which the undo reverts it. If the live key has the same version, its value is unchanged. `None` for
+    /// a stream or for a backup of another cluster, where equal versions do not prove equal values.
     pub version: Option<u64>,
     /// When the key expires, in milliseconds since the Unix epoch.
     pub deadline_ms: Option<i64>,
     /// The size of the key's stored records.
     pub bytes: u64,
-    /// Whether the log archive has a newer deletion or stream update of this key, which the undo must not revert.
+    /// Whether the undo must leave this key alone, because the archived log shows that a client has recently deleted the key or updated its
+    /// stream.
     pub is_protected: bool,
 }
 
@@ -103,7 +105,7 @@ impl BackedUpValue<'_> {
         module_value::decode(value, STRING_BYTES_MAX)?.context("a value has an unknown form").map(Some)
     }
 
-    /// Digests the old value for a comparison at `now_ms`.
+    /// Computes a fingerprint of the backed-up value, to compare it with the live value at the time `now_ms`.
     pub fn digest(&self, now_ms: i64) -> anyhow::Result<Digest> {
         let mut digest = Digest::new(now_ms, |ms| ms);
         (types::transfer_ops_for(self.old.kind).digest_old)(self, &mut digest)?;

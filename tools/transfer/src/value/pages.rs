@@ -1,4 +1,4 @@
-//! [`PageReader`]: reads a value of the cluster that is too large for one reply.
+//! [`PageReader`]: reads a value from the cluster page by page, if the value is too large for one reply.
 
 use bytes::Bytes;
 use dstore_resp::Reply;
@@ -9,7 +9,8 @@ use crate::digest::Digest;
 use crate::reply::{parse_scan_page, parse_string};
 use crate::types;
 
-/// Maximum elements in a page. The page size doubles only while replies stay below `PAGE_BYTES`.
+/// The maximum number of a collection's elements to request with one command. The reader doubles the number up to this limit, as long as
+/// replies stay below `PAGE_BYTES`.
 const PAGE_ELEMENTS_MAX: usize = 1024;
 pub(crate) const PAGE_BYTES: usize = 1 << 20;
 
@@ -27,7 +28,7 @@ pub trait PageSource {
 pub struct PageReader<'a> {
     cluster: &'a mut dyn PageSource,
     key: &'a Key,
-    /// Elements in the next page.
+    /// The number of elements to request with the next command.
     count: usize,
     /// The cursor of HSCAN, SSCAN or ZSCAN; none after the last page.
     cursor: Option<Bytes>,

@@ -21,15 +21,16 @@ pub type CommandSink<'a> = dyn FnMut(Command) -> anyhow::Result<()> + 'a;
 /// Turns the elements of one value into commands.
 pub struct CommandBuilder {
     key: Key,
-    /// The pending command, to which further elements are appended. `open_bytes` is the size of its elements.
+    /// The command that is being built, and can still take more of the value's elements. `open_bytes` is the size of the elements that it
+    /// holds so far.
     open: Command,
     open_bytes: usize,
     stream: Option<StreamCommandBuilder>,
 }
 
-/// Builds the commands that create a large stream: a RESTORE with only the consumer groups, and then commands that add the entries. RESTORE
-/// is needed because no other command can create a pending entry whose message was deleted. An RDB stores the groups after the entries, so
-/// the builder buffers the entries on disk.
+/// Builds the commands that create a large stream: first a RESTORE of the consumer groups alone, then commands that add the entries. Only
+/// RESTORE can recreate a group's pending entry for a deleted message. The RDB input has the entries before the groups, so the builder
+/// buffers the entries on disk.
 struct StreamCommandBuilder {
     entries: CommandFile,
     writer: ValueWriter,
@@ -38,7 +39,7 @@ struct StreamCommandBuilder {
 }
 
 impl CommandBuilder {
-    /// Starts a value. Its first command is a DEL of the key.
+    /// Creates a builder for the commands that write one value to `key`. The first command is a DEL, which removes any existing value.
     pub fn new(key: &Key, kind: Kind, directory: &Path, bytes_max: usize) -> anyhow::Result<CommandBuilder> {
         let mut stream = None;
         if kind == Kind::Stream {
@@ -93,7 +94,8 @@ impl CommandBuilder {
         sink(std::mem::replace(&mut self.open, self.key.build_command(name, args)))
     }
 
-    /// Appends arguments to the pending command if it has this name and stays within the size limits. Otherwise starts a new command.
+    /// Appends `args` to the command that is being built, if that command is also `name` and has room for them. Otherwise passes that
+    /// command to `sink`, and starts a new one.
     fn extend_or_begin_command(
         &mut self,
         name: &str,

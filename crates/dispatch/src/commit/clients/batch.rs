@@ -88,12 +88,12 @@ pub(in crate::commit) struct BatchClient {
     pub(in crate::commit) queue: Option<QueueId>,
     /// The ranges that the batch has read or written.
     pub(in crate::commit) ranges: Vec<RangeId>,
-    /// The read and write sets of the batch's evaluation. Set after a failure.
+    /// The keys that the batch's commands read and wrote, by range. Filled in only when the batch fails.
     pub(in crate::commit) locks: BTreeMap<RangeId, Locks>,
     pub(in crate::commit) failure: Option<BatchFailure>,
     /// The number of requests that the batch began with.
     pub(in crate::commit) size: usize,
-    /// Whether the first request may write.
+    /// Whether this is a batch of writes, judged by whether its first request may write.
     pub(in crate::commit) writes: bool,
     began: Time,
 }
@@ -140,7 +140,7 @@ impl BatchClient {
                 self.send_results(*evaluation, &mut context.outbox);
             }
             Event::Regroup(how) => self.abort_attempt(BatchFailure::Regroup(how), transaction, context),
-            // The range has no leader. Evaluating again will exclude the requests that need it.
+            // The range has no leader. Retry the batch; the retry leaves out the requests that need this range.
             Event::Refused(Refusal { why: Some(RefusalReason::Stalled(range)), .. })
                 if context.outbox.ranges.participant(RangeId(range)).is_none() =>
             {
@@ -186,7 +186,8 @@ impl BatchClient {
         transaction.handle_verdict(range, Verdict::Granted(grant), context);
     }
 
-    /// Aborts the batch's attempt, and records `failure` and the keys that it used.
+    /// Aborts the batch's transaction. Keeps `failure` and the keys that the batch's commands used, which decide how the requests are
+    /// retried.
     pub(super) fn abort_attempt(
         &mut self,
         failure: BatchFailure,
@@ -226,7 +227,8 @@ impl BatchClient {
             .any(|member| member.request.batch.is_tracking())
     }
 
-    /// Whether the batch was refused because the leader had revoked the permission to commit this forwarded request.
+    /// Whether the batch failed because the ticket of `forwarded` was revoked. A ticket is a range leader's permission to commit a request
+    /// that was forwarded to it.
     pub(in crate::commit) fn has_revoked_ticket(&self, forwarded: &Member) -> bool {
         let Some(BatchFailure::Refused(Refusal { why: Some(RefusalReason::Dismissed(tickets)), .. })) = &self.failure
         else {
@@ -241,7 +243,8 @@ impl BatchClient {
         self.ranges = evaluation.parts.keys().copied().collect();
     }
 
-    /// Sends the results of an evaluation that is validated or committed.
+    /// Sends each client its result, once the batch's reads are validated or its writes are committed. Blocking commands that found no data
+    /// move to `blocked` instead.
     fn send_results(&mut self, evaluation: Evaluation, outbox: &mut Outbox<'_>) {
         let mut results = evaluation.results.into_iter();
         for (member, mut result) in self.members.drain(..).zip(&mut results) {

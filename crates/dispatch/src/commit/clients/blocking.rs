@@ -27,8 +27,8 @@ use crate::evaluation::{Evaluation, EvaluationRequest};
 #[derive(Debug)]
 pub(super) struct BlockingClient {
     pub(super) single: UnbatchedClient,
-    /// Set if the command was forwarded. Holds the range that the command was forwarded to, and the ticket with which that range's leader
-    /// permits the command to commit.
+    /// If the client's node forwarded the command to a range's leader, this holds that range and the leader's permission to commit the
+    /// command.
     forwarded: Option<(RangeId, Ticket)>,
     /// When the command times out.
     until: Time,
@@ -38,7 +38,8 @@ pub(super) struct BlockingClient {
     has_found_nothing: bool,
     /// Whether a leader has woken the client for a key of the right type since the client last began to wait.
     was_woken: bool,
-    /// The reply to send at the timeout, if an earlier batched attempt has computed it. This saves another evaluation.
+    /// The reply to send if the command times out. It is known if the command first ran in a batch, and saves running the command again at
+    /// the timeout.
     nothing: Option<Done>,
     /// The client renews its wait queue entries at multiples of this duration.
     renewal_step: Duration,
@@ -130,7 +131,7 @@ impl BlockingClient {
     /// Whether the command has found no data.
     fn found_no_data(&self, evaluation: &Evaluation) -> bool {
         let batch = &self.single.request.batch;
-        // If BLMOVE was woken because its source has data, a WRONGTYPE error refers to its destination.
+        // A woken BLMOVE has a source list with data, so a WRONGTYPE error must come from the destination key.
         let blames_destination = self.was_woken && batch.waiting_command().is_some_and(is_blocking_move);
         StillBlockedReason::from_result(
             &batch.items[0].work,
@@ -144,7 +145,7 @@ impl BlockingClient {
         context.now < self.until && self.found_no_data(evaluation)
     }
 
-    /// Registers the client in the wait queues of its keys, after an evaluation that found no data.
+    /// Adds the client to the leaders' wait queues for its keys, after its command has run and found no data.
     fn block(
         &mut self,
         participants: &[Participant],
@@ -153,7 +154,7 @@ impl BlockingClient {
         context: &mut Context<'_>,
     ) {
         let (keys, mut wait) = self.begin_wait(transaction, context);
-        // A BLMOVE can fail although its source has data, so the leaders must check the keys for data.
+        // An error does not prove that the keys are empty (BLMOVE can fail on its destination), so the leaders must check them.
         wait.is_unchecked = matches!(evaluation.done[0], Done::Reply(Reply::Error(_)))
             && self.single.request.batch.blocking_pop().is_some();
         for (participant, (locks, part)) in participants.iter().zip(evaluation.parts.values_mut()) {
@@ -232,7 +233,7 @@ impl BlockingClient {
         (awaited_keys(command), Wait { kind, waited_us, claim_interval_ms, home, ..Wait::default() })
     }
 
-    /// If the command was forwarded: the range that it went to, and the request.
+    /// Returns the range that this blocking command was forwarded to, and the forwarded request. Returns `None` if it was not forwarded.
     pub(super) fn forwarded_request(&self) -> Option<(RangeId, Member)> {
         self.forwarded
             .map(|(home, ticket)| (home, Member { request: self.single.request.clone(), ticket: Some(ticket) }))
@@ -242,7 +243,8 @@ impl BlockingClient {
         self.was_woken
     }
 
-    /// The time of the next renewal or of the command's timeout. All blocked clients renew at the same times, so that they share messages.
+    /// Returns when the client next renews its entries in the leaders' wait queues, or when its command times out if that is earlier.
+    /// Renewal times are rounded up so that many clients' renewals share one message.
     pub(super) fn next_renewal_or_timeout(&self, timer: Time) -> Time {
         let step = self.renewal_step.as_nanos() as u64;
         timer.as_nanos().checked_next_multiple_of(step).map_or(timer, Time::from_nanos).min(self.until)

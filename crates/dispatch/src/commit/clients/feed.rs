@@ -24,7 +24,8 @@ use crate::evaluation::{Evaluation, FeedRead};
 pub(super) struct FeedClient {
     pub(super) blocking: BlockingClient,
     following: FeedCatchUp,
-    /// Why the transaction is idle: true if it is catching up with acknowledged changes, false if it waits for new ones.
+    /// True if the `KV.WATCH` request is waiting to see changes that were already acknowledged to their writers. False if it is waiting for
+    /// new changes.
     is_behind: bool,
 }
 
@@ -68,14 +69,14 @@ impl FeedClient {
                 Verdict::No(_) => transaction.begin_attempt(context),
                 other => transaction.handle_verdict(subject.range, other, context),
             },
-            // A leader has a new change.
+            // A leader reports a new change to the watched keys, so read again.
             Event::Answer(subject, Verdict::No(_)) if transaction.locking.matches_answer(subject) => {
                 transaction.begin_attempt(context)
             }
             Event::Timeout if is_behind => transaction.begin_attempt(context),
             Event::Reshaped { is_void } => {
-                // Start over: the target version may be too low, since a range that has split does not see later changes to the keys it
-                // gave up.
+                // Ask the leaders for their latest versions again: a range that has split does not report later changes to the keys that it
+                // gave away.
                 self.following = FeedCatchUp::default();
                 self.blocking.handle(Event::Reshaped { is_void: is_void || is_behind }, transaction, context);
             }
@@ -83,7 +84,8 @@ impl FeedClient {
         }
     }
 
-    /// Replies if the last read has all acknowledged changes, and otherwise takes the next step to catch up.
+    /// Checks whether `KV.WATCH` has read every change that was acknowledged before the request arrived. If so, replies or waits for new
+    /// changes. Otherwise, continues to catch up.
     fn reply_or_catch_up(&mut self, transaction: &mut Transaction, context: &mut Context<'_>) {
         let Some(evaluation @ Evaluation { feed: Some(read), .. }) = transaction.evaluation.as_deref() else { return };
         let participants: Vec<Participant> =
@@ -113,11 +115,11 @@ impl FeedClient {
 
 /// The next step of a change feed reader.
 enum FeedAction {
-    /// Reply: the read has all changes that were acknowledged before the request.
+    /// `KV.WATCH` may reply, because it has read every change that was acknowledged before the request arrived.
     Answer,
     /// Read the change feeds again, because more changes are available now.
     Evaluate,
-    /// The reader waits for this range: for its leader, or for its replica here.
+    /// Wait until this range's leader answers, or until its local replica catches up.
     Await(RangeId),
     /// Wait until a prepared transaction commits or aborts.
     AwaitPrepared,
@@ -131,15 +133,15 @@ struct FeedCatchUp {
     id: Option<Id>,
     /// The ranges that have not reported their last version yet.
     pending: Vec<RangeId>,
-    /// All ranges that were asked, with their generations.
+    /// The ranges that were asked for their latest version, each with its generation, which reveals a later split or merge.
     asked: Vec<(RangeId, u64)>,
     goal: u64,
     has_sent_goal: bool,
 }
 
 impl FeedCatchUp {
-    /// Takes the next step in catching up, and returns what the reader should do next. It first asks each range in `read` for its latest
-    /// version, and then tells the lagging ranges to advance to the highest of these versions.
+    /// Brings a `KV.WATCH` request one step closer to seeing all acknowledged changes, and returns what the caller should do next. First
+    /// each range in `read` is asked for its latest version. Then the lagging ranges are told to advance to the highest of these versions.
     fn advance(
         &mut self,
         read: &FeedRead,
@@ -147,7 +149,7 @@ impl FeedCatchUp {
         name: TransactionName,
         outbox: &mut Outbox<'_>,
     ) -> FeedAction {
-        // Start over if the ranges changed: a remote read may be the first sign of a split or merge.
+        // Start over after a split or merge, which this node may first learn of from the generations in `read`.
         let asked = Vec::from_iter(read.ranges.iter().map(|(range, state)| (*range, state.generation)));
         if asked != self.asked {
             *self = FeedCatchUp { asked, ..FeedCatchUp::default() };
@@ -186,7 +188,8 @@ impl FeedCatchUp {
         next
     }
 
-    /// The timestamps that the ranges were told to reach in this attempt.
+    /// Returns each range with the timestamp (`goal`) that it must reach before `KV.WATCH` can reply. Empty until `goal` has been sent to
+    /// the leaders.
     fn target_timestamps(&self) -> impl Iterator<Item = (RangeId, u64)> {
         self.asked.iter().filter(|_| self.has_sent_goal).map(|(range, _)| (*range, self.goal))
     }
@@ -195,7 +198,8 @@ impl FeedCatchUp {
         self.id == Some(subject.id)
     }
 
-    /// Records a leader's last version, and raises the target version to it.
+    /// Records the latest version that the leader of `range` has reported. `goal`, which every range must reach, is the highest version
+    /// reported.
     fn record_last_version(&mut self, range: RangeId, version: u64) {
         if let Some(at) = self.pending.iter().position(|pending| *pending == range) {
             self.pending.remove(at);
@@ -203,7 +207,8 @@ impl FeedCatchUp {
         }
     }
 
-    /// Makes the next attempt resend its messages, which may have been lost. A target version that is already known is kept.
+    /// Makes the next attempt resend the messages to the leaders, in case they were lost. If all leaders have already reported their latest
+    /// versions, they are not asked for them again.
     fn schedule_resend(&mut self) {
         self.id = self.id.filter(|_| self.pending.is_empty());
         self.has_sent_goal = false;

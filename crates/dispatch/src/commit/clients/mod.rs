@@ -53,7 +53,8 @@ enum TransactionDriver {
 pub(super) struct ActiveTransaction {
     pub(super) transaction: Transaction,
     client: TransactionDriver,
-    /// The requests' latency breakdowns are recorded up to this time. `FAR_FUTURE` before the first input.
+    /// The time up to which this transaction's waits have been added to its requests' latency breakdowns. `FAR_FUTURE` until the
+    /// transaction starts.
     noted_until: Time,
     /// Whether a participant's leader has changed while votes are outstanding. The new leader answers only when it is
     /// asked again.
@@ -65,7 +66,7 @@ impl ActiveTransaction {
         ActiveTransaction { transaction, client, noted_until: Time::FAR_FUTURE, has_lost_leader: false }
     }
 
-    /// The transaction for a request of this node that runs alone.
+    /// Creates the transaction for a local client's request that is not batched with other requests.
     pub(super) fn for_unbatched_request(member: BatchMember) -> ActiveTransaction {
         let name = TransactionName::Lane(member.inner.request.origin.lane);
         ActiveTransaction::for_request(name, member, |single, timeout| match &single.request.batch.items[0].work {
@@ -92,7 +93,8 @@ impl ActiveTransaction {
         })
     }
 
-    /// The transaction for one request. `client` builds its driver, and is passed the timeout of a blocking command.
+    /// Creates the transaction for one request. `client` builds the handler of the transaction's events; its second argument is the timeout
+    /// if the command is a blocking one.
     fn for_request(
         name: TransactionName,
         member: BatchMember,
@@ -129,7 +131,8 @@ impl ActiveTransaction {
         ActiveTransaction::new(transaction, TransactionDriver::Batch(BatchClient::new(now, members, queue)))
     }
 
-    /// The transaction that takes one cross-range snapshot for several searches. `work` is the request of the first waiting search.
+    /// Creates the transaction that takes one consistent snapshot of several ranges, for searches to share. `work` holds the commands of
+    /// the first search that waits for the snapshot.
     pub(super) fn for_shared_snapshot(
         name: TransactionName,
         snapshot: Arc<SharedSnapshot>,
@@ -144,19 +147,20 @@ impl ActiveTransaction {
         if let TransactionDriver::SharedSnapshot(snapshot) = &self.client { Some(snapshot) } else { None }
     }
 
-    /// Tells a waiting search that the attempt to take its cross-range snapshot has ended.
+    /// Resumes a search that waits for a snapshot of several ranges, after taking that snapshot has succeeded or failed.
     pub(super) fn handle_shared_snapshot(&mut self, ended: &SnapshotClient, context: &mut Context<'_>) {
         if let TransactionDriver::Search(search) = &mut self.client {
             search.handle_shared_snapshot(ended, &mut self.transaction, context);
         }
     }
 
-    /// Passes the transaction's events to its driver, until both wait for input.
+    /// Passes each of the transaction's events to the handler for its kind of request, until no event is left.
     pub(super) fn handle_events(&mut self, context: &mut Context<'_>) {
         let transaction = &mut self.transaction;
         while let Some(event) = transaction.poll_event() {
             match &mut self.client {
-                // This node's replica lags. Fail, because each retry would lock all keys again, and the backup can ask another node.
+                // A local replica lags, so fail `KV.BACKUP POINT`: each retry would lock all keys again, and the backup tool can ask
+                // another node.
                 TransactionDriver::Point(_) if matches!(event, Event::Lagged) => {
                     transaction.fail("TRYAGAIN this node does not have all data yet")
                 }
@@ -202,7 +206,7 @@ impl ActiveTransaction {
             || matches!(&self.client, TransactionDriver::Feed(feed) if feed.is_catching_up(&self.transaction))
     }
 
-    /// Ends the transaction without an answer.
+    /// Ends the transaction without replying to its client.
     pub(super) fn end(&mut self, context: &mut Context<'_>) {
         self.transaction.end(context);
     }
@@ -219,7 +223,8 @@ impl ActiveTransaction {
         if let TransactionDriver::Batch(batch) = self.client { Some(batch) } else { None }
     }
 
-    /// If this is a forwarded blocking command: the range that it went to, and the request.
+    /// For a forwarded blocking command, returns the range that it was forwarded to, and the request. Returns `None` for any other
+    /// transaction.
     pub(super) fn forwarded_request(&self) -> Option<(RangeId, Member)> {
         if let TransactionDriver::Blocking(blocking) = &self.client { blocking.forwarded_request() } else { None }
     }
@@ -228,7 +233,8 @@ impl ActiveTransaction {
         matches!(&self.client, TransactionDriver::Blocking(blocking) if blocking.was_woken())
     }
 
-    /// Whether a batch may pop an element for this blocked client: the client is idle, or was woken and is between two attempts.
+    /// Whether a batched transaction may pop an element on behalf of this blocked client. This is allowed if the client is still waiting,
+    /// or if it was woken but is not yet executing its command again.
     pub(super) fn may_be_served_by_batch(&self) -> bool {
         self.transaction.is_idle() || (self.was_woken() && self.transaction.is_between_attempts())
     }

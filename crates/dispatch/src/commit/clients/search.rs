@@ -18,13 +18,15 @@ use crate::search::indexes::searched_index;
 /// A search takes its own locks after this many cross-range snapshots have failed or lacked one of its keys, so that it cannot starve.
 const SNAPSHOT_ATTEMPTS_MAX: u32 = 3;
 
-/// Drives a search or a script: first optimistically, then over snapshots shared with other searches, and finally under locks.
+/// Runs a search or a script as a transaction. It first tries without locks. After a conflict, a read-only search tries snapshots that it
+/// shares with other searches; taking its own locks is the last resort.
 #[derive(Debug)]
 pub(super) struct SearchClient {
     pub(super) single: UnbatchedClient,
     /// The first search index that the request names.
     index: Option<Bytes>,
-    /// The combined read set of the attempts so far. Empty unless the last attempt was a read-only index search.
+    /// All keys that the request's attempts have read so far, which a snapshot for the search must cover. Empty unless the last attempt was
+    /// a read-only index search.
     keys: KeySet,
     shared_snapshots: u32,
     /// The id of the cross-range snapshot that the search waits for.
@@ -33,12 +35,12 @@ pub(super) struct SearchClient {
     reading: Option<(Arc<SharedSnapshot>, u64)>,
 }
 
-/// Whether the work has a search command, or a script, which might call one.
+/// Whether a request may search an index: it contains a search command, or a script that might call one.
 pub(super) fn may_search(work: &Work) -> bool {
     work.runs_script() || work.commands().iter().any(|command| searched_index(command).is_some())
 }
 
-/// Whether an evaluation is a pure read: it has no writes, watched keys or change feeds.
+/// Whether the executed commands were plain reads: they wrote nothing, watched no keys, and read no `KV.WATCH` changes.
 fn only_reads(evaluation: &Evaluation) -> bool {
     !evaluation.has_writes()
         && evaluation.parts.values().all(|(_, part)| part.watched.is_empty() && part.feeds.is_empty())
@@ -65,7 +67,7 @@ impl SearchClient {
                 self.record_optimistic_attempt(false, context);
                 self.single.handle(event, transaction, context);
             }
-            // The snapshot's transaction has its own deadline.
+            // Keep waiting for the shared snapshot: taking it has a deadline of its own.
             Event::Timeout => transaction.extend_deadline(context),
             Event::Reshaped { is_void: false } => {}
             event => {

@@ -24,7 +24,7 @@ pub(super) enum SnapshotOutcome {
     Confirmed,
     /// The attempt was refused, so the waiting searches retry.
     Refused,
-    /// The searches get this error.
+    /// Taking the snapshot has failed, and every search that waits for it gets this error.
     Failed(Done),
 }
 
@@ -32,10 +32,11 @@ pub(super) enum SnapshotOutcome {
 #[derive(Debug)]
 pub(in crate::commit) struct SnapshotClient {
     pub(in crate::commit) snapshot: Arc<SharedSnapshot>,
-    /// The snapshot's timestamp; 0 until Validate is sent.
+    /// The snapshot's timestamp. It is 0 until the leaders are asked to validate the snapshot.
     pub(super) stamp: u64,
     pub(super) end: SnapshotOutcome,
-    /// The node that rate-limits this index's snapshots, and the request that was sent to it.
+    /// The node that limits how often snapshots of this search index may block writers, and the permission request that was sent to that
+    /// node.
     pacer: Option<(NodeId, Pause)>,
 }
 
@@ -47,7 +48,7 @@ impl SnapshotClient {
     pub(super) fn handle(&mut self, event: Event, transaction: &mut Transaction, context: &mut Context<'_>) {
         match event {
             Event::Begun if self.pacer.is_none() => self.request_snapshot_permit(transaction, context),
-            // The rate limit only protects the writers' latency, so go ahead if its node does not answer.
+            // Take the snapshot even if the rate limiter does not answer: the limit only protects write latency.
             Event::Answer(..) | Event::Timeout => {
                 if !planted!(context.commits, JoinFrozenMoment) {
                     context.shared_snapshots.close_to_new_searches(self.snapshot.number);

@@ -12,7 +12,7 @@ use crate::evaluation::EvaluationRequest;
 #[derive(Debug)]
 pub(super) struct UnbatchedClient {
     pub(super) request: Request,
-    /// Whether the request is already known to be too expensive for the event loop.
+    /// Whether the request is already known to be so expensive that it must run on a background thread.
     pub(super) is_long: bool,
 }
 

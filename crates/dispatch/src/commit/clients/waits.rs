@@ -9,7 +9,8 @@ use super::ActiveTransaction;
 use crate::commit::context::Context;
 
 impl ActiveTransaction {
-    /// Adds the current wait to the requests' latency breakdowns. Call it before each input, which may end that wait.
+    /// Adds the time that the transaction has been waiting to its requests' latency breakdowns. Call this before passing the transaction a
+    /// message or a timeout, which may change what it waits for.
     pub(in crate::commit) fn note_wait(&mut self, context: &Context<'_>) {
         self.has_lost_leader &= self.transaction.is_voting();
         if self.noted_until < context.now

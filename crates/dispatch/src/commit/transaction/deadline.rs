@@ -34,8 +34,8 @@ impl Transaction {
         if !dstore_wire::planted!(context.commits, KeepHoldsWhileQueued) {
             self.locking.handle_lock_stalled(range, &mut context.outbox);
         }
-        // The client has probably given up, so do not extend the deadline: metadata changes run one at a time, and its retry would queue
-        // behind this one.
+        // Do not extend the deadline for a half-closed client, which has probably given up. Metadata changes run one at a time, so this one
+        // would delay the client's retry.
         if self.changes_metadata && self.is_half_closed {
             self.obstacle = StallCause::Queue;
             self.deadline = self.first_item().arrived + context.request_timeout;
@@ -55,7 +55,7 @@ impl Transaction {
         }
     }
 
-    /// Whether the transaction should fail at once because it needs a range that is down. Never true for a blocking command.
+    /// Whether the transaction should fail immediately because it needs a range that is down. Always false for a blocking command.
     pub(super) fn needs_down_range(&self, context: &Context<'_>) -> bool {
         let is_down = |range| context.outbox.ranges.route(range).is_down;
         self.work.waiting_command().is_none()

@@ -7,7 +7,8 @@ use super::Transaction;
 use crate::commit::context::Context;
 
 impl Transaction {
-    /// Validates a long read that has taken its snapshot under locks. This releases the locks, so that writers do not wait for the evaluation.
+    /// Asks the leaders to validate a background read as soon as it has taken its snapshot under locks. Validation releases the locks, so
+    /// writers need not wait for the read to finish.
     pub(super) fn validate_locks(&mut self, assumptions: &Assumptions, context: &mut Context<'_>) {
         let (lock_number, batch) = (self.locking.lock_request_number(), &self.work);
         if lock_number == 0

@@ -47,42 +47,46 @@ const IMMEDIATE_RETRIES_MAX: u32 = 8;
 enum Phase {
     Backoff,
     Locking(LockWait),
-    /// The commands are executing. `is_long` once they have moved to a snapshot on another thread.
+    /// The transaction's commands are executing. `is_long` is true once they run on a background thread against a snapshot.
     Evaluating {
         is_long: bool,
     },
     Staging(LargeValueStaging),
-    /// Waits until all participants have said Yes. A long read under locks is validated before its evaluation ends.
+    /// The transaction waits for every participating range to confirm that its reads are still valid. A background read that holds locks
+    /// enters this phase before its commands finish.
     Validating {
         id: Id,
         pending: Vec<Participant>,
     },
     Voting(Id),
-    /// No attempt is running. All input is passed to the transaction's driver as events.
+    /// No attempt is running, for example because the client is blocked. Leaders' answers and timeouts are passed on as events to the code
+    /// that drives the transaction.
     Idle,
     Ended,
 }
 
-/// An event for the driver of a transaction. Each variant links to the method that the driver usually calls next.
+/// What a transaction reports to its driver, the request-specific code that chooses the next step. "Next" in a variant's description names
+/// the method that the driver usually calls in response.
 #[derive(Debug)]
 pub(super) enum Event {
-    /// An attempt has begun. Next: [`Transaction::advance_locks`].
+    /// A new attempt to run the transaction has begun. Next: [`Transaction::advance_locks`].
     Begun,
-    /// A try-lock got only some keys of this range. Next: [`Transaction::handle_verdict`] with the partial grant.
+    /// This range's leader has locked only some of the requested keys, because other transactions hold the rest. Next:
+    /// [`Transaction::handle_verdict`] with the partial grant.
     Reserved(RangeId, Reserved),
     /// The attempt has its locks. Next: [`Transaction::begin_evaluation`].
     Locked,
     /// The commands have executed. Next: [`Transaction::precheck_evaluation`].
     Evaluated(Box<Evaluation>),
-    /// The requests of a batch cannot be evaluated together.
+    /// The batched requests cannot run in one transaction, and must be grouped into new batches.
     Regroup(Regroup),
     /// No conflict is known, and all participants have a leader. Next: [`Transaction::send_prepare_or_validate`].
     Checked(Box<Evaluation>, Vec<Participant>),
     /// All leaders have voted Yes. Next: [`Transaction::finish_and_take_evaluation`].
     Confirmed { has_written: bool },
-    /// A leader has refused the attempt, or would refuse it. Next: [`Transaction::retry`].
+    /// A range's leader has refused this attempt of the transaction, or this node knows that a leader would. Next: [`Transaction::retry`].
     Refused(Refusal),
-    /// A range or a key is unavailable. Next: [`Transaction::back_off`].
+    /// The transaction cannot proceed, because a range or a key that it needs is unavailable. Next: [`Transaction::back_off`].
     Obstructed(StallCause),
     /// The attempt has waited too long for a lagging local replica. Next: [`Transaction::back_off`].
     Lagged,
@@ -93,11 +97,11 @@ pub(super) enum Event {
     Failed(Done),
     /// The votes did not arrive before the deadline, so the outcome is ambiguous.
     Lost,
-    /// While the transaction is idle: a leader has answered.
+    /// A range's leader has sent an answer. Only an idle transaction emits this event.
     Answer(Subject, Verdict),
-    /// While the transaction is idle: a replica has applied entries.
+    /// A local replica has applied more log entries. Only an idle transaction emits this event.
     Applied,
-    /// While the transaction is idle: its timer is due.
+    /// The transaction's timer has expired. Only an idle transaction emits this event.
     Timeout,
 }
 
@@ -119,31 +123,33 @@ pub(super) struct Transaction {
     /// The commands to run. For a batch, only those of its first request.
     pub(super) work: Arc<Batch>,
     phase: Phase,
-    /// The event that the driver has not polled yet.
+    /// The event that the next call to `poll_event` returns.
     event: Option<Event>,
     pub(super) locking: TransactionLocks,
     /// The results, reads and writes of this attempt, once its commands have executed.
     pub(super) evaluation: Option<Box<Evaluation>>,
     /// The key versions that leaders have reported for a WATCH.
     versions: BTreeMap<Bytes, u64>,
-    /// How often an evaluation has taken so long that its locks were given up.
+    /// How many times the transaction has released its locks because its commands took too long to execute.
     stuck_evaluations: u32,
     quota_state: QuotaState,
     conflicts: u32,
     obstacle: StallCause,
     /// When the transaction times out. Progress extends the deadline.
     deadline: Time,
-    /// When the current evaluation began, and the deadline then.
+    /// When the commands of the current attempt began to execute, and what the transaction's deadline was at that time.
     before_evaluation: (Time, Time),
-    /// The timestamp at which a long read was validated.
+    /// The timestamp at which the leaders validate the snapshot of a background read.
     frozen_at: u64,
-    /// The scripts, functions and indexes that earlier attempts have read. Leaders validate these along with a long read's snapshot.
+    /// The keys of the scripts, functions and index definitions that earlier attempts have read. When the leaders validate a background
+    /// read, they also check that these have not changed.
     used_code: KeySet,
-    /// Whether the last evaluation changes the metadata: scripts, functions, indexes, users or settings.
+    /// Whether the commands, when they last ran, changed scripts, functions, indexes, users or settings.
     changes_metadata: bool,
     /// Whether the transaction's client has closed its sending side.
     is_half_closed: bool,
-    /// Whether an attempt was aborted for a slow vote. The next attempt waits half a request timeout longer for its votes.
+    /// Whether an earlier attempt was aborted because a range voted too late. If so, the next attempt allows an extra half of the request
+    /// timeout for the votes.
     was_revoked: bool,
     /// When [`Transaction::handle_timeout`] is due.
     pub(super) timer: Time,
@@ -213,7 +219,8 @@ impl Transaction {
         matches!(self.phase, Phase::Idle)
     }
 
-    /// Makes the transaction idle, so that its driver handles all input. A later timeout error names `obstacle`.
+    /// Makes the transaction idle, so that it passes leaders' answers and timeouts on as events instead of handling them. If the
+    /// transaction later times out, the error gives `obstacle` as the cause.
     pub(super) fn go_idle(&mut self, obstacle: Option<StallCause>) {
         self.phase = Phase::Idle;
         if let Some(obstacle) = obstacle {
@@ -221,7 +228,7 @@ impl Transaction {
         }
     }
 
-    /// Whether the transaction has its locks, and waits for a replica on this node.
+    /// Whether the transaction holds its locks, and is waiting for a local replica to apply the latest writes to the locked keys.
     pub(super) fn is_catching_up(&self) -> bool {
         matches!(self.phase, Phase::Locking(LockWait::Replica(_)))
     }
@@ -231,7 +238,8 @@ impl Transaction {
         if self.is_idle() { self.emit(Event::Applied) } else { self.advance_locks(context) }
     }
 
-    /// Handles a split or merge. The range's leader has dropped all locks and waits, and will refuse any earlier evaluation.
+    /// Handles a split or merge of `range`, which may invalidate the current attempt. The range's leader has dropped all locks and wait
+    /// queue entries, and will refuse a transaction whose commands ran before the change.
     pub(super) fn handle_split_or_merge(&mut self, range: RangeId) {
         let is_void = match &self.phase {
             Phase::Backoff | Phase::Voting(_) | Phase::Ended => false,
@@ -298,8 +306,8 @@ impl Transaction {
             EvaluationStatus::Regroup(how) => self.emit(Event::Regroup(how)),
             EvaluationStatus::Unavailable => self.emit(Event::Obstructed(StallCause::Replicas)),
             EvaluationStatus::Unreachable(range) => {
-                // Waiting for an unresponsive leader must not extend the deadline. Restore the earlier one, unless execution itself was
-                // slow.
+                // Time spent waiting for an unresponsive leader is not progress, so restore the earlier deadline, unless the commands
+                // themselves ran for long.
                 let (began, deadline) = self.before_evaluation;
                 if context.now.since(began) < context.election_timeout * 2 {
                     self.deadline = self.deadline.min(deadline);
@@ -308,9 +316,9 @@ impl Transaction {
                 }
                 self.emit(Event::Obstructed(StallCause::Range(range)))
             }
-            // The evaluation has restarted on a new snapshot, so the earlier validation does not count.
+            // The commands have restarted on a new snapshot, which the leaders have not validated.
             EvaluationStatus::Frozen(_) if is_validated => self.phase = Phase::Evaluating { is_long: true },
-            // Start over: the locks were released while the commands waited for a thread, so this attempt would conflict again.
+            // Start over: the transaction released its locks while waiting for a background thread, and would conflict again without them.
             EvaluationStatus::Frozen(_)
                 if matches!(self.phase, Phase::Evaluating { is_long: false })
                     && self.locking.lock_request_number() == 0
@@ -353,8 +361,8 @@ impl Transaction {
             return self.begin_staging_large_values(evaluation, context);
         }
         let lock_number = self.locking.lock_request_number();
-        // A metadata change takes unreplicated locks first, to check that all leaders answer. If it were left in doubt, it would block all
-        // later changes.
+        // Make a metadata change take locks before it prepares, which shows that all leaders answer. A prepared change that is left
+        // undecided would block all later ones.
         let locks_all = evaluation.parts.values().any(|(_, part)| part.assumptions.changes_metadata);
         self.changes_metadata = locks_all;
         if let Some(keys) =
@@ -364,8 +372,8 @@ impl Transaction {
             return self.report_refusal(Refusal { why: None, keys }, context);
         }
         self.locking.release(&participants, &mut context.outbox);
-        // These writes reply only once applied: nodes read users and settings without checking locks, and tracking invalidations are sent
-        // on apply.
+        // For metadata changes, flushes and CLIENT TRACKING, reply only after the commit is applied: nodes read users and settings without
+        // checking locks, and send invalidations on apply.
         let flushes = evaluation.parts.values().any(|(locks, _)| !locks.writes.spans().is_empty());
         evaluation.set_participant_flags(locks_all || flushes || self.work.is_tracking(), false);
         for (_, part) in evaluation.parts.values_mut() {
@@ -396,9 +404,10 @@ impl Transaction {
         self.evaluation = Some(evaluation);
     }
 
-    /// `Some` if this node already knows that a leader would refuse the evaluation. The list of conflicting keys may be empty.
+    /// Returns the conflicting keys if this node already knows that a leader would refuse the transaction, and `None` otherwise. The list
+    /// may be empty even though there is a conflict.
     fn predicted_conflict(&self, evaluation: &mut Evaluation, context: &Context<'_>) -> Option<Vec<Bytes>> {
-        // Predict no conflict in a range that this transaction has locked: this node's view of prepared transactions' locks may be stale.
+        // Skip the ranges where this transaction has locks: a conflict that this node still sees there may already be over.
         let is_unlocked = |range: &RangeId| match self.locking.is_for_batch() {
             true => !self.locking.has_request_in_range(*range),
             false => self.locking.lock_request_number() == 0,
@@ -422,7 +431,8 @@ impl Transaction {
         self.stage_next_chunk(context);
     }
 
-    /// Sends the next chunk of the large values if it is due. After the last chunk, calls `precheck_evaluation`.
+    /// Replicates the next chunk of the values that are too large for a Prepare message, if it is time to send one. After the last chunk,
+    /// continues the commit with `precheck_evaluation`.
     pub(super) fn stage_next_chunk(&mut self, context: &mut Context<'_>) {
         let Phase::Staging(staging) = &mut self.phase else { return };
         let Some(evaluation) = self.evaluation.take() else { return };
@@ -465,7 +475,8 @@ impl Transaction {
             (Phase::Validating { id, pending: participants }, context.now + context.election_timeout);
     }
 
-    /// Handles a leader's answer to a Validate, Lock, Stage or Renew message, or to one that the driver has sent.
+    /// Handles a leader's answer to a Validate, Lock, Stage or Renew message, and ignores answers to earlier attempts. An idle transaction
+    /// passes every answer on as an event.
     pub(super) fn handle_answer(&mut self, subject: Subject, verdict: Verdict, context: &mut Context<'_>) {
         let is_expected = match &self.phase {
             Phase::Validating { id, pending } => {
@@ -571,7 +582,7 @@ impl Transaction {
                 mark!(TransactionInDoubt);
                 self.emit(Event::Obstructed(StallCause::InDoubt(in_doubt)));
             }
-            // Treat these as conflicts. A driver that expects `Observed` or `Dismissed` handles it before calling `retry`.
+            // Retry as after a conflict. Callers that expect `Observed` or `Dismissed` handle those reasons themselves.
             None | Some(RefusalReason::Observed(()) | RefusalReason::Dismissed(_)) => {
                 mark!(TransactionHolds);
                 self.evaluation
@@ -606,7 +617,8 @@ impl Transaction {
         self.extend_commit_deadline(context);
         let is_late = context.now >= self.deadline;
         match &self.phase {
-            // The commit is slow to apply, so reply now. A tracking client then gets its invalidation after the reply.
+            // The transaction has committed but is slow to apply, so reply now, even though CLIENT TRACKING invalidations will then follow
+            // the reply.
             Phase::Voting(id) if context.commits.is_committed(*id) && !self.changes_metadata => {
                 self.handle_vote(*id, Ok(()), context)
             }
@@ -622,7 +634,8 @@ impl Transaction {
             {
                 self.emit(Event::Lagged)
             }
-            // A metadata change's locks block all clients, so release them even if its commands already run on another thread.
+            // Release the locks of stuck commands. On a background thread, only a metadata change does so, since its locks block all
+            // clients.
             &Phase::Evaluating { is_long }
                 if (!is_long || self.changes_metadata) && self.is_evaluation_stuck(context) =>
             {
@@ -641,8 +654,8 @@ impl Transaction {
         }
     }
 
-    /// Whether an evaluation has waited so long for a disk, a thread or a fetch that it must release its locks. The limit doubles after each release,
-    /// so that slow work cannot starve.
+    /// Whether the transaction must release its locks because its commands have waited too long for a disk, a thread or a remote read. The
+    /// timeout doubles after each release, so that a slow transaction eventually finishes.
     fn is_evaluation_stuck(&self, context: &Context<'_>) -> bool {
         let patience = context.election_timeout.saturating_mul(2u32.saturating_pow(self.stuck_evaluations));
         self.locking.lock_request_number() != 0 && context.now.since(self.before_evaluation.0) >= patience

@@ -12,7 +12,8 @@ use crate::commit::locking::LockWait;
 use crate::status::OpenTransaction;
 
 impl Transaction {
-    /// The cause of the current wait, and the responsible node. None during evaluation and voting: the evaluator and the leaders report those waits.
+    /// Returns why the transaction is waiting, and for which node. Returns `None` when its commands are executing or the range leaders are
+    /// voting, because the evaluator and the leaders report those waits themselves.
     pub(in crate::commit) fn wait(&self, ranges: &RangeCache, commits: &Commits) -> Option<(Cause, Option<NodeId>)> {
         let at_leader = |cause, range| ranges.leader(range).map_or((Cause::Leader, None), |node| (cause, Some(node)));
         Some(match &self.phase {

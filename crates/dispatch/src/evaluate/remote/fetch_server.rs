@@ -26,7 +26,7 @@ const OPEN_FETCHES_AND_PINS_MAX: usize = 16_384;
 /// The most fetches that run on other threads at a time.
 const FETCH_JOBS_MAX: usize = 8;
 
-/// The most concurrent jobs with a search's shard request, which can take long.
+/// The maximum number of searches that this node runs concurrently for other nodes. Each search can occupy a thread for a long time.
 const CONCURRENT_SHARD_SEARCHES_MAX: usize = 3;
 
 /// The maximum number of engine snapshots kept for remote readers. Each may keep a copy of the write buffer.
@@ -35,13 +35,13 @@ const PINNED_SNAPSHOTS_MAX: usize = 32;
 /// A pinned snapshot expires after this many election timeouts without renewal.
 const PIN_TTL_ELECTION_TIMEOUTS: u32 = 3;
 
-/// An action for the node.
+/// A response or background job that `FetchServer` asks the event loop to send or start.
 #[derive(Debug)]
 pub(crate) enum FetchServerOutput {
     /// Send this response to the node that asked for it.
     Page(Page),
-    /// Send this response to a remote read made for `KV.BACKUP POINT`. The range remains in the state that was read until the node handles
-    /// its next input.
+    /// Send this response to the node that is creating a restore point (`KV.BACKUP POINT`). Until this node handles its next input, a
+    /// snapshot of the range matches that restore point.
     Point(Page),
     /// Run this job on another thread.
     Job(Job<JobDone>),
@@ -90,10 +90,11 @@ pub(crate) struct FetchServer {
     queue: VecDeque<(Fetch, Time)>,
     /// The number of queued fetches that are still to be tried in this event loop iteration.
     due: usize,
-    /// The fetches in the queue and on other threads, by evaluation, range and number.
+    /// The remote reads that are queued or running on background threads, and what each waits for. The key is the reader's id, the range
+    /// and the read's sequence number.
     open: BTreeMap<((Id, RangeId), u64), FetchWait>,
     jobs: usize,
-    /// Counts the running shard requests of searches: each such job holds a clone.
+    /// The reference count tracks how many searches are running for other nodes: each search job holds a clone.
     shard_requests: Arc<()>,
     pins: BTreeMap<(Id, RangeId), RetainedSnapshot>,
     expires_at: Time,
@@ -125,7 +126,7 @@ impl FetchServer {
         self.handle_pin(now, Pin { subject: fetch.subject, is_needed: true });
         let name = (transaction_and_range(fetch.subject), fetch.number);
         match self.open.get(&name) {
-            // Stay silent: the requester takes "pending" as progress, but the range may lack a quorum.
+            // Do not reply "pending": that would keep the requester waiting on a range that may have no quorum.
             Some(FetchWait::Entries) => None,
             Some(FetchWait::Turn | FetchWait::Thread) => Some(Page { is_pending: true, ..refusal_response(&fetch) }),
             None if self.open.len() + self.pins.len() >= OPEN_FETCHES_AND_PINS_MAX => Some(refusal_response(&fetch)),
@@ -212,8 +213,8 @@ impl FetchServer {
     ) -> Result<Result<FetchServerOutput, FetchWait>, NodeError> {
         let (range, refused) = (fetch.subject.range, || Ok(Ok(FetchServerOutput::Page(refusal_response(fetch)))));
         let pin = (Id { number: fetch.pinned_by.unwrap_or(fetch.subject.id.number), ..fetch.subject.id }, range);
-        // A fetch that only pins a search snapshot holds up writers, so it skips the wait for a thread. Others wait, to detect a stalled
-        // disk while they can still release their locks.
+        // Pinning a search snapshot blocks writers, so do it right away. Other reads wait for a thread, so that their transaction notices a
+        // stalled disk while it can still unlock.
         let is_empty = fetch.keys.is_empty() && fetch.scans.is_empty();
         let only_pins = fetch.purpose == Some(Purpose::SharedSnapshot(())) && is_empty && !self.pins.contains_key(&pin);
         if (is_cold || fetch.pins) && !only_pins && !self.has_thread_for(fetch) {
@@ -277,8 +278,8 @@ impl FetchServer {
             && (Arc::strong_count(&self.shard_requests) <= CONCURRENT_SHARD_SEARCHES_MAX || !fetch.has_shard_request())
     }
 
-    /// An engine snapshot with the fetch's range at applied index `index`. `None` if too many snapshots are pinned: waiting could deadlock,
-    /// since the transaction may have pinned snapshots on other nodes.
+    /// Returns a storage snapshot in which the requested range is at applied index `index`. If too many snapshots are pinned, returns
+    /// `None` rather than waiting: the transaction may hold snapshots on other nodes, so waiting could deadlock.
     fn pin_engine_snapshot<'a, E: Engine + 'a>(
         &mut self,
         fetch: &Fetch,
@@ -298,7 +299,8 @@ impl FetchServer {
         Some(frozen)
     }
 
-    /// Whether the range has the span that a fetch assumes, owns all requested keys, and accepts the pattern's size.
+    /// Whether this range can serve a remote read. The range must have the bounds that the requester expects and own all requested keys,
+    /// and any glob pattern must be within the size limit.
     fn is_valid_fetch(&self, fetch: &Fetch, ownership: &Ownership) -> bool {
         let spans = spans_of(fetch.subject.range, Some(ownership.descriptor()));
         let is_own = |scan: &Scan| spans.iter().any(|span| span.start <= scan.start && scan.end <= span.end);

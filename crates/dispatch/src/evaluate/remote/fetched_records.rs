@@ -15,7 +15,7 @@ use dstore_transaction::{KeyBag, KeySet};
 use super::layer::{RecordLayer, is_stub};
 use super::spill::SpilledLayer;
 
-/// A partial copy of a remote range, at one applied state.
+/// The records that a transaction has fetched from a range on another node, all read at the same applied log index.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct FetchedRecords {
     state: State,
@@ -29,7 +29,7 @@ pub(crate) struct FetchedRecords {
 /// The rest of a scan, from the first key that is not fetched yet.
 pub(crate) struct UnfetchedSpan {
     pub(crate) span: Range<Bytes>,
-    /// Whether an earlier scan has ended at the start of the gap.
+    /// Whether this span begins where an already fetched span ends, so that fetching it continues an earlier scan.
     pub(crate) continues: bool,
 }
 
@@ -43,7 +43,8 @@ impl UnfetchedSpan {
         if direction == Direction::Forward { &self.span.start } else { &self.span.end }
     }
 
-    /// Scans one sorted run of fetched records, and returns the rest of the span that the run does not cover. `None` if the scan has ended.
+    /// Scans `span` as far as `layer` covers it, and returns the remaining part. Returns `None` if nothing remains or `visit` stopped the
+    /// scan.
     fn remainder_after_scan(
         layer: &RecordLayer,
         span: Range<&[u8]>,
@@ -65,7 +66,8 @@ impl FetchedRecords {
         &self.after
     }
 
-    /// The fetched keys that prepared transactions write. The set may be incomplete; validation finds the others.
+    /// Returns the fetched keys that prepared transactions have locked for writing. The set may be incomplete; the range leader finds any
+    /// other conflict when it validates the reads.
     pub(crate) fn locked_keys(&self) -> &KeyBag {
         &self.locked
     }
@@ -114,7 +116,8 @@ impl FetchedRecords {
         Ok(known)
     }
 
-    /// Scans as far as the records are known. Returns the rest of the span, if the visitor wants more.
+    /// Scans `span` up to the first part that is not fetched yet, and returns the remainder. Returns `None` if nothing remains or `visit`
+    /// stopped the scan.
     pub(crate) fn scan(
         &self,
         span: Range<&[u8]>,
@@ -124,7 +127,7 @@ impl FetchedRecords {
         let Some(mut gap) = UnfetchedSpan::remainder_after_scan(&self.latest, span, direction, visit) else {
             return Ok(None);
         };
-        // Try the sorted runs round-robin, the in-memory one last, until no run advances the scan.
+        // Try each layer in turn, on disk and then in memory, until none can continue the scan.
         let (mut at, mut stuck) = (0, 1);
         while stuck <= self.spilled.len() {
             let block = self

@@ -32,7 +32,7 @@ enum Phase {
     Failed,
 }
 
-/// The state of one evaluation's fetches from one range's leader.
+/// Tracks one transaction's remote reads from one range leader.
 #[derive(Clone, Debug)]
 pub(super) struct Fetcher {
     node: NodeId,
@@ -83,7 +83,8 @@ impl Fetcher {
         self.excerpt.as_mut().map(Arc::make_mut)
     }
 
-    /// The fetched records, or `Unreachable` if the fetch has not succeeded or assumed another span.
+    /// Returns the records fetched from the range. Returns `Unreachable` if the remote read has not succeeded, or was made for range bounds
+    /// other than `span`.
     pub(super) fn location(&self, span: &Range<Bytes>) -> Location {
         let is_usable = self.phase == Phase::Idle && (&span.start, &span.end) == (&self.fetch.start, &self.fetch.end);
         self.excerpt.clone().filter(|_| is_usable).map_or(Location::Unreachable, Location::Fetched)
@@ -127,7 +128,7 @@ impl Fetcher {
         Fetch { keys, takes_stubs, scans, ..self.fetch.clone() }
     }
 
-    /// Handles a leader's answer. False if the response is not the awaited one.
+    /// Handles a range leader's response to a remote read. Returns false if the response does not match the request in flight.
     pub(super) fn handle_response(&mut self, from: NodeId, page: &Page) -> bool {
         let is_awaited = (from, page.subject, page.number) == (self.node, self.fetch.subject, self.fetch.number)
             && matches!(self.phase, Phase::Sent { .. });
@@ -162,7 +163,7 @@ impl Fetcher {
         if is_complete { Phase::Idle } else { Phase::Due }
     }
 
-    /// Counts a tick without an answer. Returns the fetch if it must be resent.
+    /// Advances the timeout of the remote read in flight by one tick. Returns the request if the caller must resend it.
     pub(super) fn tick(&mut self, leader: Option<NodeId>, page_bytes: u64) -> Option<Fetch> {
         let Phase::Sent { silent_ticks } = self.phase else { return None };
         // A leader change fails the fetch only if nothing was fetched yet: an old leader still serves its pinned snapshot.

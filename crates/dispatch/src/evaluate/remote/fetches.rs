@@ -23,27 +23,28 @@ use crate::evaluate::misses::Misses;
 use crate::evaluate::source::RangeSource;
 use crate::evaluation::EvaluationRequest;
 
-/// After this many rounds of fetches, an evaluation restarts on a snapshot with a fixed time, so that each round gets
-/// further than the last.
+/// A transaction that has had to stop and fetch remote records more than this many times restarts in the background. There it uses a
+/// snapshot and a fixed time, so that each rerun gets further than the last.
 const INLINE_FETCH_ROUNDS_MAX: u32 = 24;
 
-/// An evaluation restarts as long-running once it has fetched more than this many full-size responses.
+/// A transaction restarts on a background thread once its remote reads add up to more than this many full-size responses.
 const INLINE_FETCH_RESPONSES_MAX: u64 = 4;
 
 /// After this many rounds of fetches, an evaluation also prefetches the neighbours of the last key that it lacked.
 const PREFETCH_AFTER_ROUNDS: u32 = 5;
 
-/// The read-ahead of continued scans is capped at this size, or at the total of all earlier rounds if that is more.
+/// Limits how much a transaction prefetches when it continues scanning remote ranges. If the transaction has already fetched more than this
+/// in total, that total is the limit instead.
 const SCAN_READ_AHEAD_BYTES: u64 = 256 << 20;
 
-/// New scans use a large read-ahead until the evaluation has both fetched this many bytes and filled its memory budget. The read-ahead then
-/// shrinks, because it would otherwise fetch many records twice.
+/// A new scan of a remote range prefetches generously until its transaction has both fetched this many bytes and filled its memory budget.
+/// Later scans prefetch less, to avoid fetching many records twice.
 const EAGER_READ_AHEAD_BYTES_MIN: u64 = 8 << 20;
 
 /// The records that a spill job has written to disk, by range. Unset until the job has succeeded.
 type SpillResult = Arc<OnceLock<Vec<(RangeId, Arc<SpilledLayer>)>>>;
 
-/// An action for the node.
+/// A message or background job that the event loop must send or start for a transaction's remote reads.
 #[derive(Debug)]
 pub(crate) enum EvaluationOutput {
     /// Send this remote read to a node, which may be the local node. The message may be lost.
@@ -73,7 +74,7 @@ struct FetchState {
     rounds: u32,
     is_waiting: bool,
     cost: u64,
-    /// Charges the in-memory records and the index of the spilled ones to the reply budget.
+    /// Counts the fetched records in memory, and the index of those on disk, against the node's memory budget for replies.
     charge: Option<Charge>,
     /// The temporary file to which a long-running evaluation spills the fetched records that exceed its memory budget.
     spill: Option<SpillFileHandle>,
@@ -88,7 +89,7 @@ impl FetchState {
         self.ranges.values().map(Fetcher::fetched_bytes).sum()
     }
 
-    /// The job that moves the records in memory to the disk.
+    /// Returns a background job that moves the fetched records from memory to a temporary file.
     fn begin_spill(&mut self, scratch: Arc<dyn ScratchStorage>) -> Job<JobDone> {
         mark!(DraftSpills);
         self.spilled_bytes += self.bytes();
@@ -189,7 +190,7 @@ impl Fetches {
             FetchState { id: self.last_id, is_long, ..FetchState::default() }
         });
         (fetching.rounds, fetching.is_waiting) = (fetching.rounds + 1, true);
-        // Read ahead in proportion to the last run's cost. Fetched data then grows geometrically, so its size limit bounds the cost of all
+        // Prefetch in proportion to what the commands last read. Fetched data then grows geometrically, which bounds the total cost of
         // reruns.
         let bytes = fetching.bytes() + fetching.spilled_bytes;
         let far = spent.min(bytes.max(SCAN_READ_AHEAD_BYTES));
@@ -249,7 +250,8 @@ impl Fetches {
         self.advance_round(name);
     }
 
-    /// Sends the fetches that are due, or ends the round.
+    /// Sends a transaction's next remote reads, or spills its fetched records to disk if they use too much memory. Ends the transaction's
+    /// wait once all reads have finished or a limit is exceeded.
     fn advance_round(&mut self, name: TransactionName) {
         let (bytes_max, page_bytes) = (self.fetched_bytes_max(), fetch_response_bytes_max(&self.limits));
         let Some(fetching) = self.all.get_mut(&name).filter(|it| it.is_waiting && it.spilling.is_none()) else {
@@ -346,7 +348,7 @@ fn only_command(batch: &Batch) -> Option<&Command> {
     if let [Item { work: Work::One(command), .. }] = &batch.items[..] { Some(command) } else { None }
 }
 
-/// Whether the work is a single KEYS, which reads its span to the end and so gets unlimited read-ahead.
+/// Whether the request is a single KEYS command. KEYS always scans to the end, so its remote reads prefetch without limit.
 fn is_keys_command(batch: &Batch) -> bool {
     only_command(batch).is_some_and(|command| command.spec.id == CommandId::Keys)
 }

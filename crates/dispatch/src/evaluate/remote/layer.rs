@@ -44,7 +44,7 @@ pub(super) fn is_stub(key: &[u8], record: Option<&Bytes>) -> bool {
 }
 
 impl RecordLayer {
-    /// An upper bound for the memory of these records and spans.
+    /// Returns an upper bound on the bytes of memory that this layer uses.
     pub(super) fn bytes(&self) -> u64 {
         self.bytes
     }
@@ -91,7 +91,8 @@ impl RecordLayer {
         self.records.get(key).cloned().or_else(|| self.span_at(key).filter(|span| key < span.end).map(|_| None))
     }
 
-    /// Scans as far as the records are known. Unless the visitor breaks, returns the rest of the span, which may be empty.
+    /// Scans the span up to the first part that is not fetched yet. Unless `visit` stops the scan, returns the remainder, which may be
+    /// empty.
     pub(super) fn scan<'a>(
         &'a self,
         Range { start, end }: Range<&'a [u8]>,
@@ -143,7 +144,7 @@ impl RecordLayer {
         RecordLayer { bytes, ..layer }
     }
 
-    /// The memory of each record and span, with its first key.
+    /// Yields the key and memory size of each record, and then the start key and memory size of each fully fetched span.
     fn entry_sizes(&self) -> impl Iterator<Item = (&Bytes, u64)> {
         let records =
             self.records.iter().map(|(key, value)| (key, record_bytes(key, value.as_deref().unwrap_or_default())));

@@ -17,13 +17,16 @@ use dstore_range::eval::ReadBarrier;
 /// A value up to this size is sent even if only its length is needed. It costs about as much as its key.
 const TINY_VALUE_BYTES_MAX: usize = 32;
 
-/// A string up to this size is sent if a script may read it next, which would otherwise cost a round trip.
+/// A remote read for a script includes string values up to this size, even if only their length was requested. This saves a round trip if
+/// the script then reads the value.
 const PREFETCHED_STRING_BYTES_MAX: usize = 256;
 
-/// A search's top-k documents are prefetched only up to their first field above this size, since the search may not need it.
+/// When a range leader sends its top-k documents along with a search response, it cuts each document off at the first field above this
+/// size. The search may never need that field.
 const PREFETCHED_FIELD_BYTES_MAX: usize = 64 << 10;
 
-/// Reads the keys and scans of a fetch request, until the cost reaches `cost_max`.
+/// Builds the response to a remote read by looking up its keys and running its scans. Stops once the cost of the reads, in bytes, reaches
+/// `cost_max`.
 pub(super) fn read_keys_and_scans(
     fetch: &Fetch,
     view: &dyn View,
@@ -108,8 +111,8 @@ impl PageReader<'_> {
         Ok(())
     }
 
-    /// Reads records until the scan must seek past the internal records of a large value, and advances `rest` to the
-    /// seek target. A forward scan ends before a value of more than `value_bytes_max`.
+    /// Adds scanned records to the response until the scan can skip the elements of a large value, and moves `rest` past those elements. A
+    /// forward scan also stops before any value larger than `value_bytes_max`.
     fn scan_until_seek(&mut self, rest: &mut Scan, value_bytes_max: usize, view: &dyn View) -> Result<(), ViewError> {
         let Scan { start, end, is_backward, leaps, .. } = rest.clone();
         let direction = if is_backward { Direction::Backward } else { Direction::Forward };
@@ -130,7 +133,7 @@ impl PageReader<'_> {
         })?;
         self.cost += record_bytes(&start, &end);
         let next = landing.unwrap_or_else(|| edge.clone());
-        // If only key names are wanted, the skipped records inside a value count as fetched.
+        // The requester needs only key names, so report the skipped elements as fetched too.
         let edge = if self.pattern.is_some() { next.clone() } else { edge };
         match &mut self.page.bounds[..] {
             [.., last] if !is_backward && *last == start => *last = edge,
@@ -183,7 +186,8 @@ fn key_successor(key: &[u8]) -> Bytes {
     [key, &[0]].concat().into()
 }
 
-/// The seek target that skips the sub-records of this record's key; none if the scan just goes on with the next record.
+/// Returns where a scan should seek to skip the separately stored elements of a large value. Returns `None` if there is nothing to skip at
+/// this record.
 fn seek_target(key: &[u8], value: &[u8], direction: Direction) -> Option<Bytes> {
     let head = key::head(key).ok()?;
     let is_sub = head.len() < key.len();

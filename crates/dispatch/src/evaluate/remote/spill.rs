@@ -1,4 +1,4 @@
-//! [`SpillFileHandle`]: the temporary file of a long evaluation, for the fetched records that exceed its memory.
+//! [`SpillFileHandle`]: a temporary file for the remote records that a long-running transaction has fetched but cannot keep in memory.
 //!
 //! A [`RecordLayer`] is written in blocks of adjacent keys. The block index stays in memory, and takes a few percent of their size.
 
@@ -14,7 +14,7 @@ use dstore_range::{BlockAddress, ScratchBlocks, ScratchStorage};
 
 use super::layer::RecordLayer;
 
-/// Each read of a record decodes a block of about this size.
+/// The target size of a block in the spill file. Reading one record decodes its whole block.
 const BLOCK_BYTES: u64 = 8 << 10;
 
 /// The cache of decoded blocks is emptied at this size.
@@ -47,7 +47,7 @@ pub(super) struct SpilledLayer {
     bounding_span: Range<Vec<u8>>,
     /// The blocks, in the order of their keys.
     blocks: Vec<BlockHandle>,
-    /// The memory of `blocks`.
+    /// The bytes of memory that `blocks` occupies.
     index_bytes: usize,
 }
 
@@ -100,7 +100,7 @@ impl SpillFileHandle {
         Ok(spill.cache.entry(block.address).or_insert(Arc::new(layer)).clone())
     }
 
-    /// One job at a time uses the file, so this never waits.
+    /// Locks the spill file. This never blocks, because only one job uses the file at a time.
     fn lock(&self) -> MutexGuard<'_, SpillFile> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -117,7 +117,8 @@ impl SpilledLayer {
         self.index_bytes
     }
 
-    /// Looks up a record: `None` if this run does not cover the key, `Some(None)` if the key is absent.
+    /// Looks up a record in this on-disk layer. Returns `None` if the layer knows nothing about the key, and `Some(None)` if the key is
+    /// known to be absent.
     pub(super) fn get(&self, key: &[u8]) -> Result<Option<Option<Bytes>>, ViewError> {
         match self.block_at(key, Direction::Forward) {
             Some(block) if self.may_have_span_at(block, key) || block.fingerprints.contains(&fingerprint(key)) => {

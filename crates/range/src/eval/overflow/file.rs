@@ -1,4 +1,4 @@
-//! [`BlockFile`]: the temporary file to which one evaluation spills the records of large new values.
+//! [`BlockFile`]: the temporary file to which a background command spills the records of the large values that it creates.
 //!
 //! Writing never fails. If the disk is full, the blocks stay in memory, because RENAME must still work on a full disk.
 
@@ -16,7 +16,7 @@ use crate::scratch::{BlockAddress, ScratchBlocks};
 /// Estimated memory per block in the in-memory block index: the block's location and its separator key.
 const INDEX_ENTRY_BYTES: usize = 160;
 
-/// The temporary file to which one evaluation spills blocks of records. Clones share the file.
+/// The temporary file to which a background command spills blocks of records. Clones share the file.
 #[derive(Clone)]
 pub(super) struct BlockFile(Arc<Mutex<BlockFileState>>);
 
@@ -75,7 +75,7 @@ impl BlockFile {
 }
 
 impl BlockFileState {
-    /// Writes a block to the file. None if this write or an earlier one has failed.
+    /// Writes a block to the temporary file, and returns its address. Returns `None` if this write or an earlier one has failed.
     fn append(&mut self, encoded: &[u8]) -> Option<BlockAddress> {
         if self.file.has_failed() {
             return None;

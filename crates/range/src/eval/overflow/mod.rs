@@ -1,5 +1,5 @@
-//! [`SpillingMemoryBudget`]: bounds the memory of a background evaluation by spilling large new values to a temporary file (see
-//! [`Overflow`]).
+//! [`SpillingMemoryBudget`]: bounds the memory of a command on a background thread, by spilling the large values that it creates to a
+//! temporary file (see [`Overflow`]).
 //!
 //! ```text
 //!  COPY, RENAME, a STORE ── spill ──> sorted runs in a scratch file ── merge ──> one run ──> portions, loaded one at a time
@@ -33,7 +33,8 @@ use self::file::{BlockFile, BlockLocation};
 use self::run::{ChunkSize, SortedRun};
 use crate::pool::NodeResources;
 
-/// Maximum size of a block. A lookup of a spilled record decodes one block, and a merge holds one block of each run.
+/// Maximum size of a block of records in the temporary file. Blocks are small, because looking up one record decodes a whole block, and
+/// merging sorted runs keeps one block per run in memory.
 const BLOCK_SIZE_MAX: ChunkSize = ChunkSize { records: 128, bytes: 32 << 10 };
 
 /// Maximum bytes of a large value's records in one log entry; only a single record may exceed it. Replication keeps
@@ -43,7 +44,8 @@ const CHUNK_BYTES_MAX: usize = 4 << 20;
 /// Maximum bytes of spilled records that are read back from the temporary file into one log entry.
 const SPILLED_CHUNK_BYTES_MAX: usize = 1 << 20;
 
-/// The memory budget of one background evaluation. New values that exceed its buffer spill to a temporary file.
+/// The memory budget of a command or MULTI block on a background thread. New values that do not fit into the in-memory buffer spill to a
+/// temporary file.
 pub struct SpillingMemoryBudget {
     claim: Claim,
     file: BlockFile,
@@ -52,7 +54,8 @@ pub struct SpillingMemoryBudget {
     portion_max: ChunkSize,
     /// Total bytes of the completed new values that stay in memory instead of spilling.
     unspilled_bytes: Cell<usize>,
-    /// The spilled values by their generation number, which is unique within one evaluation.
+    /// The values that have spilled to the temporary file, by generation: a number that identifies each value created by this command or
+    /// MULTI block.
     generations: RefCell<BTreeMap<u64, SpilledGeneration>>,
 }
 
@@ -85,9 +88,9 @@ pub(super) fn chunk_bytes_max(limits: &NodeLimits) -> usize {
 }
 
 impl SpillingMemoryBudget {
-    /// Creates the memory budget of one evaluation, backed by the reservation `claim`.
+    /// Creates the memory budget of a background command, which takes its memory from the reservation `claim`.
     pub(super) fn new(claim: Claim, pool: NodeResources, limits: &NodeLimits) -> SpillingMemoryBudget {
-        // Caps the buffer by the log entry size, since a MULTI's unspilled values count against that limit.
+        // The buffer must fit into a log entry: the values that a MULTI keeps in memory count toward the entry's size.
         let buffer_bytes_max = limits.fetched_bytes_max.min(limits.entry_bytes_max) / 2;
         let (records, bytes) = (limits.staged_records_max, chunk_bytes_max(limits).min(SPILLED_CHUNK_BYTES_MAX));
         SpillingMemoryBudget {
@@ -104,8 +107,8 @@ impl SpillingMemoryBudget {
         }
     }
 
-    /// The key prefixes of the spilled values that `changes` still refer to. The evaluation has overwritten or
-    /// abandoned the other spilled values.
+    /// Returns the key prefixes of the values in the temporary file that `changes` still refer to. The commands have since overwritten or
+    /// abandoned the file's other values.
     pub(super) fn referenced_prefixes(&self, changes: &Changes) -> Vec<Bytes> {
         changes
             .iter()
@@ -150,8 +153,8 @@ impl SpillingMemoryBudget {
         Ok(portions)
     }
 
-    /// Keeps chunks of new records in memory until their total exceeds the buffer size, and writes the remaining chunks
-    /// to the temporary file.
+    /// Bounds the memory used by `portions`, which are chunks of new records. Keeps the first chunks in memory, up to the buffer size, and
+    /// writes the rest to the temporary file.
     pub(super) fn spill_excess(&self, portions: impl Iterator<Item = Changes>) -> impl Iterator<Item = StagedPortion> {
         let mut bytes = 0;
         portions.map(move |changes| {
@@ -175,7 +178,7 @@ impl SpillingMemoryBudget {
         })
     }
 
-    /// The generation number of the value that `data_key` belongs to, or `None` if that value has not spilled.
+    /// If `data_key` belongs to a value that has spilled to the temporary file, returns the generation number that identifies the value.
     fn spilled_generation_number(&self, data_key: &[u8]) -> Option<u64> {
         let generations = Some(self.generations.borrow()).filter(|generations| !generations.is_empty())?;
         let (prefix, number) = element_prefix_and_generation(data_key)?;

@@ -10,12 +10,11 @@ use dstore_transaction::messages::WireChange;
 
 use super::file::{BlockFile, BlockLocation};
 
-/// The number of bytes by which a block's separator key, a prefix of its first key, exceeds the shortest prefix that sorts after the
-/// previous block. A longer separator is closer to the first key, so a merge can put off loading the block until shortly before it needs
-/// the records.
+/// The block index stores only a prefix of each block's first key: the shortest prefix that sorts after the previous block, plus this many
+/// bytes. The extra bytes tell a merge more exactly where the block starts, so that it does not load the block long before it is needed.
 const INDEX_SEPARATOR_EXTRA_BYTES: usize = 8;
 
-/// A number of records and their bytes, as a size or as a limit.
+/// The size, or the size limit, of a chunk of records: a record count and a byte count.
 #[derive(Clone, Copy, Default)]
 pub(super) struct ChunkSize {
     pub(super) records: usize,

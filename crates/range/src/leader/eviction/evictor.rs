@@ -41,8 +41,8 @@ const RESCAN_LOW_WATERMARK_DIVISOR: usize = 4;
 /// The sample is outdated when the range has gained or lost more than 1/N of its keys, not counting evictions.
 const RESAMPLE_AT_KEY_CHURN_ONE_IN: u64 = 4;
 
-/// The minimum age at which a single write makes the key sample stale. The sample must also be older than `SAMPLE_LIFETIME_IN_SCAN_TIMES` times the
-/// duration of the scan that took it.
+/// Eviction uses a sample of the range's keys, which it replaces once the sample is this old and the range has had a write. After a slow
+/// scan the sample lasts longer: `SAMPLE_LIFETIME_IN_SCAN_TIMES` times the scan's duration.
 const SAMPLE_LIFETIME_MIN: Duration = Duration::from_secs(2);
 const SAMPLE_LIFETIME_IN_SCAN_TIMES: u32 = 50;
 
@@ -78,11 +78,12 @@ struct RunningScan {
     /// Dropping this cancels the scan.
     _wanted: Arc<()>,
     began: ScanStart,
-    /// Whether the scan covers the whole range, and so finds its lowest scores.
+    /// Whether the scan covers all keys of the range, and is therefore sure to find the keys that should be evicted first.
     is_whole: bool,
 }
 
-/// The state of the range when a scan began.
+/// The time, log index and key count at the start of a scan for eviction candidates. The evictor uses them to tell when the scan's sample
+/// is stale.
 #[derive(Clone, Copy, Debug)]
 struct ScanStart {
     at: Time,
@@ -95,7 +96,7 @@ struct ScanStart {
 struct CompletedSample {
     sample: Sample,
     began: ScanStart,
-    /// After this time, any write outdates the sample.
+    /// After this time, the sample of keys counts as stale if the range has had any write since the sample was taken.
     fresh_until: Time,
     /// The number of keys evicted since the sample was taken.
     evicted: u64,
@@ -113,8 +114,8 @@ pub(super) struct Evictor {
     candidates: Vec<Candidate>,
     passed: usize,
     ranking: Option<Ranking>,
-    /// Whether a key was evicted since the last scan ended. `had_evicted` is false only if the evictor tried candidates of the scan before
-    /// and evicted none of them.
+    /// Whether a key was evicted since the last scan for candidates ended. `had_evicted` says the same for the period between the last two
+    /// scans, and is also true if no candidate was tried in that period.
     has_evicted: bool,
     had_evicted: bool,
     sampled: Option<CompletedSample>,
@@ -124,21 +125,24 @@ pub(super) struct Evictor {
     /// The keys evicted since the last scan ended. They must be removed from the next scan's sample.
     evicted: Vec<KeyHash>,
     pauses_until: Time,
-    /// The key count that the applied data must approach before the next scan starts, after a burst of writes. It is the lowest count seen
-    /// since the wait began, including unapplied writes. `None` if no scan is waiting.
+    /// Delays the next scan for eviction candidates until a burst of writes is mostly applied, so that the scan sees the new keys. Holds
+    /// the key count to wait for, which is the lowest count (including unapplied writes) since the wait began. `None` if no scan is
+    /// waiting.
     awaited_keys: Option<u64>,
     /// This range's share of the cluster's evictions. None if the key space is not split: the only range evicts the whole excess.
     allowance: Option<EvictionAllowance>,
-    /// Whether this evictor has a random policy and has not yet learned the lowest eviction score in the cluster. If its scores started
-    /// from zero instead, this range's keys would be evicted before those of all other ranges.
+    /// Whether the evictor still waits to learn the lowest eviction score in the cluster (the floor). Only random policies need that score,
+    /// as the base of their random scores. With a base of zero, this range would lose its keys before any other range.
     lacks_floor: bool,
-    /// Evicted collections that await garbage collection: their size, and when they become due; oldest first.
+    /// The evicted collections whose members are not deleted yet, oldest first. Each entry holds the collection's size and the time at
+    /// which its garbage collection is due.
     orphans: VecDeque<(u64, Time)>,
 }
 
 impl Evictor {
-    /// Creates an evictor for a quota. A new leader sets `is_late`, because the other ranges may have been evicting for a long time. Under
-    /// a random policy, the evictor then waits to learn which score they have reached.
+    /// Creates an evictor for a quota. `is_late` means that other ranges may have been evicting for a long time, as when this leader was
+    /// just elected. Under a random policy, the evictor then waits for the cluster's lowest eviction score, so that its keys rank fairly
+    /// against theirs.
     pub(super) fn new(quota: Quota, is_split: bool, is_late: bool) -> Evictor {
         Evictor {
             quota,
@@ -240,9 +244,9 @@ impl Evictor {
         scores
     }
 
-    /// Returns the histogram of eviction scores to report to the nodes. The nodes know only the `applied` size, which still includes keys
-    /// that were just evicted, so this function adds those keys' bytes to the first bucket. Otherwise other ranges would evict more
-    /// valuable keys to free the same bytes again.
+    /// Returns this range's histogram of bytes by eviction score, from which the nodes decide how much each range must evict. The nodes
+    /// still count keys whose eviction is not applied yet, so the first bucket includes those bytes. Otherwise other ranges would evict
+    /// extra keys to free the same bytes again.
     pub(super) fn reported_score_histogram(
         &self,
         applied: &PerDatabase,
@@ -271,7 +275,7 @@ impl Evictor {
             .max(CANDIDATES_PER_SCAN_MIN)
     }
 
-    /// Whether the sample of the last full pass no longer represents the range.
+    /// Whether the evictor must sample the range's keys again, because writes have made the last sample unrepresentative.
     fn is_sample_stale(&self, context: &Context<'_, impl Engine>) -> bool {
         let Some(CompletedSample { sample, began, fresh_until, evicted, .. }) = &self.sampled else { return true };
         let is_written = context.replica.state().applied().position.index > began.index;
@@ -281,9 +285,9 @@ impl Evictor {
         is_written && (sample.is_empty() || is_old || (has_changed && self.lap.is_none()))
     }
 
-    /// Starts a scan for eviction candidates if the sample is stale, or if few candidates remain and the range must evict (`has_work`). An
-    /// evictor that still needs the cluster's lowest score delays the scan. It does so only while the data is near its limit (`is_near`),
-    /// because the nodes report that score only then.
+    /// Starts a scan for eviction candidates if the sample of keys is stale, or if the range must evict (`has_work`) and few candidates
+    /// remain. Under a random policy, the scan may first wait for the nodes to report the cluster's lowest eviction score. The nodes report
+    /// it only when the quota is nearly full (`is_near`), so the scan waits only then.
     pub(super) fn maybe_scan_candidates(
         &mut self,
         has_work: bool,
@@ -296,7 +300,7 @@ impl Evictor {
             && !(self.lacks_floor && is_near)
             && self.usage.eligible != Some(0)
             && ((is_low && has_work) || self.is_sample_stale(context));
-        // Until a burst of writes is applied, a scan would see only the older keys, and make even the hottest of them candidates.
+        // Wait until a burst of writes is applied. An earlier scan would see only the old keys, and pick even hot ones for eviction.
         let keys = self.awaited_keys.map_or(self.usage.keys, |awaited| awaited.min(self.usage.keys));
         self.awaited_keys =
             (is_due && self.usage.applied_keys < keys - keys / RESAMPLE_AT_KEY_CHURN_ONE_IN).then_some(keys);
@@ -314,7 +318,8 @@ impl Evictor {
         // Without a sample, the distribution of scores is unknown, so the scan gets no upper score limit.
         let has_sample = self.sampled.as_ref().is_some_and(|sampled| !sampled.sample.is_empty());
         let ceiling = (is_low && has_sample && self.exceeds_candidate_budget(context)).then_some(ceiling);
-        // The cluster's lowest score may be stale. Assume that the other ranges have reached the score of this range's last used candidate.
+        // `floor`, the cluster's lowest eviction score, may be stale. Assume that other ranges have evicted up to the same score as this
+        // one.
         let floor = self.candidates[..self.passed].last().map_or(floor, |last| floor.max(last.score));
         let mut lap = self.lap.take().filter(|_| ceiling.is_some()).unwrap_or_else(|| {
             let ranking = Ranking {
@@ -376,7 +381,7 @@ impl Evictor {
 fn candidates_bytes_max(context: &Context<'_, impl Engine>) -> usize {
     let settings = context.executor.settings();
     let quotas = settings.state.shared.quotas().filter(Quota::evicts).count().max(1);
-    // Scale the budget with the cache size, so that small nodes spend less.
+    // A node with a small cache also spends less memory on eviction candidates.
     let all = CANDIDATE_POOL_BYTES_MAX.min(settings.limits.cache_bytes_max / 4);
     (all / context.executor.pool().log_cache.share_count() / quotas)
         .max(CANDIDATE_POOL_BYTES_MIN.min(all))

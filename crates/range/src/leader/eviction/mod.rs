@@ -32,21 +32,20 @@ use crate::pool::data_size::DataSize;
 use crate::replica::Replica;
 use crate::shares::EvictionAllowance;
 
-/// The longest time that a write waits for eviction to catch up. Without this bound, writes would fail after a large reduction of the
-/// quota.
+/// The longest time that the leader delays a write so that eviction or search indexing can catch up. After a large reduction of the quota,
+/// eviction takes so long that writes would otherwise time out.
 pub const THROTTLE_WAIT_MAX: Duration = Duration::from_millis(500);
 
-/// A range starts to rank its keys for eviction when less than `limit / NEAR_LIMIT_DIVISOR` bytes of the quota are free. The leader creates
-/// the evictor earlier, when less than `limit / EARLY_RANKING_DIVISOR` bytes are free. Large ranges start to rank at that earlier
-/// threshold.
+/// A range starts to rank its keys for eviction when less than `1 / QUOTA_HEADROOM_DIVISOR` of the quota is free. The leader creates the
+/// evictor earlier, when less than `1 / EARLY_RANKING_HEADROOM_DIVISOR` is free. Large ranges start to rank at that earlier threshold.
 pub const QUOTA_HEADROOM_DIVISOR: u64 = 64;
 const EARLY_RANKING_HEADROOM_DIVISOR: u64 = 8;
 
 /// The maximum number of candidates in one eviction step. Bounds how long it blocks the event loop.
 const EVICTED_KEYS_PER_STEP_MAX: usize = 1_000;
 
-/// The names of the keys evicted in one step may total `entry_bytes_max` divided by this number. The share is small because the log entry
-/// repeats each name in the expiry index, and in the keys of up to 64 chunks.
+/// The log entry space to allow for each byte of an evicted key's name. This limits how many keys one entry can evict. The factor is large
+/// because the name recurs in the expiry index, and in the storage keys of up to 64 chunks of the value.
 const LOG_ENTRY_BYTES_PER_KEY_BYTE: usize = 256;
 
 /// A leader's eviction state for all quotas.
@@ -56,13 +55,13 @@ pub(crate) struct Eviction {
     evictors: Vec<Evictor>,
     /// Whether the node has suspended expiry sweeps, which also suspends eviction.
     is_held: bool,
-    /// Whether this leader has checked the quotas at least once. If a quota is already near its limit at the first check, other ranges may
-    /// have been evicting for a long time. If it nears its limit later, all ranges start to rank their keys together.
+    /// Whether this leader has checked the quotas at least once. If a quota is nearly full at the very first check, the leader must assume
+    /// that other ranges began to evict long before it.
     has_checked_quotas: bool,
     prefetches: PrefetchState,
 }
 
-/// Whether a batch may grow one of these databases.
+/// Whether any command in `batch` may add data to one of `databases`.
 pub fn may_grow_databases(batch: &Batch, databases: DatabaseSet) -> bool {
     let grows = |it: &Command| it.spec.group == Group::Scripting || it.spec.flags.has(CommandFlags::DENYOOM);
     !databases.is_empty()
@@ -266,9 +265,9 @@ impl Leader {
     }
 }
 
-/// The candidates for one step: at least one, and no more than fit into an entry.
+/// Returns the leading eviction candidates whose deletions fit into one log entry. Always returns at least one candidate.
 fn candidates_for_step(candidates: &[Candidate], names_bytes_max: usize, bytes_wanted: u64) -> &[Candidate] {
-    // Most steps evict only a few keys, and should not sum the lengths of a thousand candidates.
+    // Usually only a few keys must be evicted, so avoid summing the key lengths of a thousand candidates.
     let keys_max = EVICTED_KEYS_PER_STEP_MAX.min(64 + (bytes_wanted / 32) as usize);
     let mut bytes = 0;
     let fitting = candidates.iter().take(keys_max).take_while(|candidate| {

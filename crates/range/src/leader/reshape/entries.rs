@@ -90,7 +90,7 @@ fn read_counter(key: &[u8], view: &dyn View) -> Result<u64, ViewError> {
     Ok(view.get(key)?.and_then(|stored| local::decode_count(&stored)).unwrap_or(0))
 }
 
-/// Adds to a stored number, modulo 2^64.
+/// Returns the write that adds `more` to the counter stored at `key`, wrapping on overflow. Returns `None` if `more` is zero.
 fn add_to_counter(key: Bytes, more: u64, view: &dyn View) -> Result<Option<WriteOp>, ViewError> {
     Ok(match read_counter(&key, view)?.wrapping_add(more) {
         _ if more == 0 => None,

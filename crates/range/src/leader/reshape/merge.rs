@@ -21,13 +21,13 @@ use crate::format::shape::{AbsorbedRange, FreezePoint, FrozenForMerge, LocalDesc
 use crate::leader::proposals::Proposals;
 use crate::replica::applied::AppliedState;
 
-/// The number of election timeouts for which the right range waits for long writes, long transactions and lagging replicas.
+/// How long the right range of a merge waits for background writes, long transactions and lagging replicas, in election timeouts.
 const MERGE_WAIT_ELECTION_TIMEOUTS: u32 = 3;
 
 /// The progress of the right range of a merge.
 #[derive(Debug)]
 pub(super) enum MergeFreeze {
-    /// The range waits until it has no long-running work and no lagging replica.
+    /// Before the merge, the range waits for its background writes and long transactions to end, and for lagging replicas to catch up.
     Waiting { plan: u64, until: Time },
     /// The range refuses new transactions, and waits until the existing ones have ended and their records are deleted.
     Draining { plan: u64, until: Time },
@@ -48,8 +48,8 @@ fn is_fully_replicated(index: LogIndex, context: &Context<'_, impl Engine>) -> b
 }
 
 impl SplitMergeDriver {
-    /// The right range's side of a merge: begins to freeze the range once both ranges are idle, and unfreezes it if the
-    /// left one has aborted.
+    /// Advances a merge in the right range, which is the one to be absorbed. Once neither range is busy with another split or merge, this
+    /// range prepares to stop serving. If the left range has aborted the merge, this range aborts too.
     pub(super) fn advance_merge_as_right(
         &mut self,
         plan: &Plan,
@@ -172,7 +172,7 @@ impl SplitMergeDriver {
             Some(_) => return Ok(false),
         };
         let have_seal = context.replica.raft().configuration().members().iter().all(|node| members.contains(&node.0));
-        // No replica may be empty. An empty replica could receive a snapshot from before the merge after its node has dropped the right
+        // Wait until every replica has data. An empty one could get a pre-merge snapshot after its node has already dropped the right
         // range.
         self.job = if have_seal && is_fully_replicated(LogIndex(1), context) && !activity.has_long_work {
             self.pause_serving(proposals, context);

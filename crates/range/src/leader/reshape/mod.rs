@@ -45,9 +45,9 @@ use crate::scheduler::Scheduler;
 pub(super) struct SplitMergeDriver {
     job: Option<SplitMergeJob>,
     is_paused: bool,
-    /// The last log entry of the previous step. The next step waits until it is applied.
+    /// The last log entry that the split or merge has proposed. The split or merge continues only once that entry is applied.
     logged: LogIndex,
-    /// Whether the next step is ready to run, without waiting for an event.
+    /// Whether the split or merge can take its next step immediately, without waiting for an event.
     has_more: bool,
     prefetches: PrefetchState,
 }
@@ -62,20 +62,22 @@ enum SplitMergeJob {
     Absorb(Time),
     /// The leader waits until the last log entry of the split or merge is applied. It then rebuilds its state and resumes serving.
     Resume,
-    /// The cleanup after a split or a merge: trims the expiry index, or moves inherited records.
+    /// After a split, the leader deletes the expiry index records of the keys that it gave away. After a merge or the cluster's first
+    /// split, it moves the records that it has inherited under its own range id.
     Cleanup(RecordMover),
 }
 
 /// The work in a range that a split or a merge waits for.
 struct InFlightWork<'a> {
     participant: &'a ParticipantState,
-    /// Whether a background write or long transaction is running, which pausing the range would abort. Splits and merges wait for it,
-    /// because it might otherwise never finish while they are frequent.
+    /// Whether a background write or a long transaction is running. A split or merge would abort it, and therefore waits. Otherwise
+    /// frequent splits and merges could keep such a write or transaction from ever finishing.
     has_long_work: bool,
 }
 
 impl SplitMergeDriver {
-    /// Resumes the split or merge phase stored in the applied state. A split whose entry is not logged yet restarts from its plan.
+    /// Creates the driver for a new leader, and resumes any split or merge that the range descriptor shows as unfinished. A split that has
+    /// not yet logged its split entry starts over.
     pub(super) fn new(now: Time, replica: &Replica<impl Engine>) -> SplitMergeDriver {
         let Some(shape) = replica.state().descriptor() else { return SplitMergeDriver::default() };
         let job = match &shape.phase {
@@ -157,12 +159,12 @@ impl SplitMergeDriver {
         }
     }
 
-    /// Whether this range may still abort its split or merge on its own. The right range of a merge may not once all its replicas have
-    /// stored the entry that froze it. From then on, only the left range can abort.
+    /// Whether this range may still abort its split or merge on its own. In a merge, the right range logs that it has stopped serving. Once
+    /// all its replicas have stored that log entry, only the left range may abort.
     fn may_abort_plan(&self, plan: u64, context: &Context<'_, impl Engine>) -> bool {
         let is_undecided = |shape: &LocalDescriptor| match &shape.phase {
             None => true,
-            // The phase may belong to a later plan, because `plan` comes from this node's copy of the system range, which may lag.
+            // Compare the plan numbers: this node's list of planned splits and merges may lag, so a newer plan may be running.
             Some(SplitMergePhase::Dividing(child)) => *child == plan,
             Some(SplitMergePhase::Sealed(sealed)) => sealed.plan == plan && sealed.seal.is_none(),
             Some(SplitMergePhase::Divided(_) | SplitMergePhase::Sharded(()) | SplitMergePhase::Absorbed(_)) => false,
@@ -171,8 +173,8 @@ impl SplitMergeDriver {
             && context.replica.state().descriptor().is_some_and(is_undecided)
     }
 
-    /// Aborts a split or merge, and returns the driver's next state. The logged descriptor keeps the range's key span, but raises its
-    /// generation to the plan's number. Later leaders therefore treat the plan as finished.
+    /// Aborts a split or merge, and returns the driver's next state. Logs a range descriptor with the same key span and with `plan` as its
+    /// generation, which tells later leaders not to run that plan again.
     fn log_plan_abort(
         &mut self,
         plan: u64,
@@ -219,7 +221,7 @@ impl SplitMergeDriver {
             }
             Some(SplitMergeJob::Cleanup(mut mover)) => {
                 self.move_next_chunk(&mut mover, proposals, context)?;
-                // Restart the expiry sweep, which may already be past the times of the moved expiry records.
+                // Restart the expiry sweep, or it could miss moved records whose expiry time has passed.
                 sweeper.rewind(0);
                 Some(SplitMergeJob::Cleanup(mover))
             }
@@ -285,7 +287,8 @@ impl SplitMergeDriver {
         self.logged = context.replica.state().last_index();
     }
 
-    /// Stops the range from serving requests. The leader afterwards cancels the waiting batches, in `drop_waiters_at_pause`.
+    /// Stops the range from serving requests, for a split or merge. `drop_waiters_at_pause` later cancels the client requests that are
+    /// still waiting.
     fn pause_serving(&mut self, proposals: &mut Proposals, context: &mut Context<'_, impl Engine>) {
         self.propose_step_entry(proposals, context);
         (self.is_paused, self.has_more) = (true, true);

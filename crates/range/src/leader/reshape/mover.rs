@@ -16,10 +16,10 @@ use crate::format::feeds::{LocalFeeds, stored_key};
 use crate::format::request_record::DedupRecord;
 use crate::format::spans::GLOBAL_CHANGE_FEEDS_RANGE;
 
-/// The size limit for the records that one step reads.
+/// The approximate limit on the bytes of records that a split or merge reads at a time, to copy, move or delete them.
 const CHUNK_BYTES_MAX: usize = 256 << 10;
 
-/// What is done with each record.
+/// Whether a `RecordMover` copies, deletes or moves the records that it scans.
 #[derive(Clone, Debug)]
 enum MoveMode {
     /// Before a split: copies the records of the keys at or after `split_key` to the child, and deletes stale copies.
@@ -44,7 +44,8 @@ pub(super) struct RecordMover {
 type FeedPrefixes = BTreeMap<u64, Bytes>;
 
 impl RecordMover {
-    /// A mover that copies records to the child. It scans the child's records first, because an earlier attempt may have left stale copies.
+    /// Creates a mover that copies records to `child`, the new range of a split. The mover first scans the records that `child` already
+    /// has, to delete stale copies from an earlier attempt at the split.
     pub(super) fn for_copy_to_child(range: RangeId, child: RangeId, split_key: Bytes) -> RecordMover {
         let left = [child, range].into_iter().flat_map(local::annex_spans).collect();
         RecordMover { range, purpose: MoveMode::Copy { child, split_key }, left }
@@ -67,7 +68,8 @@ impl RecordMover {
         self.left.is_empty()
     }
 
-    /// Returns the operations for the next records. After an error the position is unchanged, so the call can be retried.
+    /// Scans up to `records_max` more records, and returns the writes that copy, move or delete them. An error leaves the scan position
+    /// unchanged, so the call can be retried.
     pub(super) fn next_chunk_ops(&mut self, view: &dyn View, records_max: usize) -> Result<Vec<WriteOp>, ViewError> {
         let (mut left, mut records, mut bytes) = (self.left.clone(), Vec::new(), 0);
         while let Some(span) = left.pop_front() {
@@ -105,7 +107,7 @@ impl RecordMover {
         Ok(ops)
     }
 
-    /// The operations that bring the copies of these records up to date.
+    /// During a split, returns the writes that update the new range's copies of the records in `changed`.
     pub(super) fn recopy_ops(&self, changed: &BTreeSet<Bytes>, view: &dyn View) -> Result<Vec<WriteOp>, ViewError> {
         let (prefixes, mut ops) = (self.feed_prefixes(view)?, Vec::new());
         for key in changed {
@@ -138,7 +140,8 @@ impl RecordMover {
         Some(WriteOp::Put { key, value })
     }
 
-    /// The write that copies an inherited record to this range. None if the record is not needed, or the range has an equal or newer one.
+    /// Returns the write that copies a record under this range's id, after a merge or the cluster's first split. Returns `None` if the
+    /// record is not needed, or if this range already has the same or a newer one.
     fn inherit_record_op(
         &self,
         key: &[u8],

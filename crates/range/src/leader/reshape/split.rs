@@ -1,4 +1,5 @@
-//! The split protocol, for the parent's leader: counts and copies the child's records, drains transactions, pauses, and logs the split.
+//! The steps by which a leader splits a new range (the child) off its own. The leader counts the child's keys, copies its records, waits
+//! for prepared transactions to end, stops serving, and logs the split.
 //!
 //! The first split of a cluster creates the metadata range, which has no records to copy.
 
@@ -34,12 +35,13 @@ const SPLIT_WAIT_ELECTION_TIMEOUTS: u32 = 30;
 pub(super) struct Split {
     plan: u64,
     child: RangeId,
-    /// The user keys that are counted: those of the child, or all keys if the child is the metadata range.
+    /// The span of user keys whose number and size the split must determine. This is the new range's span, or all keys in the cluster's
+    /// first split, which creates the metadata range.
     counted: Range<Bytes>,
     mover: Option<RecordMover>,
     /// Until this time, the leader refuses new transactions on the child range's keys, so that the prepared ones can drain.
     drains_until: Option<Time>,
-    /// If the transactions did not drain in time, the next attempt waits until this time.
+    /// The earliest time at which to try the split again, after prepared transactions did not end in time.
     retry_at: Time,
     /// The time at which the split stops waiting for background writes and long transactions. `None` until the split first has to wait for
     /// one.
@@ -60,7 +62,8 @@ impl Split {
     }
 }
 
-/// Begins to count the child's keys and to copy its records, from a snapshot of the applied state.
+/// Begins to count the keys and copy the records that a split gives to the new range. The count runs in the background, on a snapshot of
+/// the applied data.
 fn begin_split_tracking(split: &mut Split, context: &mut Context<'_, impl Engine>) {
     let (range, token) = (context.replica.id(), context.scheduler.next_token());
     let data = context.replica.state().engine().freeze(Caching::Pass);

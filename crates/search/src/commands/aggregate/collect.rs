@@ -68,7 +68,8 @@ impl CollectReducer {
     }
 }
 
-/// COLLECT's state for one group: its top entries so far. Each entry is a one-slot row that holds a map of the selected fields.
+/// The best rows that the COLLECT reducer has seen so far in one group. Each row is reduced to a single value, a map of the selected
+/// fields.
 pub(super) struct CollectState<'p> {
     collect: &'p CollectReducer,
     sorter: Sorter<'p>,

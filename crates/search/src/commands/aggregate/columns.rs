@@ -11,7 +11,8 @@ use crate::error::{Error, excerpt, refuse};
 use crate::expression::{KEY_PROPERTY, MATCHED_TERMS_PROPERTY};
 use crate::schema::{DocumentType, Field, FieldLocator, Schema};
 
-/// Maps property names to row slots. The default value has no properties, and is the starting point for the output of a GROUPBY.
+/// Maps the column names of an aggregation to their positions in a row. The default value has no columns; a GROUPBY builds its output
+/// columns from it.
 #[derive(Default)]
 pub(super) struct Columns<'s> {
     /// The index's schema; `None` after a GROUPBY, when rows no longer represent documents.
@@ -20,7 +21,8 @@ pub(super) struct Columns<'s> {
     properties: Vec<(Bytes, Slot)>,
     /// The position in `properties` for each name.
     positions: BTreeMap<Bytes, usize>,
-    /// The properties that hold the normalized value of a SORTABLE field. A LOAD replaces that value with the document's original.
+    /// The columns that hold the normalized value of a SORTABLE field. If the request LOADs such a field, the column gets the document's
+    /// original value instead.
     sortables: BTreeMap<Bytes, &'s Field>,
     inputs: Vec<(Slot, SlotSource<'s>)>,
     /// The named scores of FT.HYBRID, which can be loaded like fields, each with its index in `RowSource::numbers`.
@@ -44,7 +46,7 @@ impl<'s> Columns<'s> {
         self.positions.contains_key(name)
     }
 
-    /// Takes the list of values to read from each document, in slot order.
+    /// Removes and returns the list of values to read from each document, ordered by their position in the row.
     pub(super) fn take_inputs(&mut self) -> Vec<(Slot, SlotSource<'s>)> {
         std::mem::take(&mut self.inputs)
     }
@@ -54,7 +56,8 @@ impl<'s> Columns<'s> {
         self.slots - 1
     }
 
-    /// Gives a property a new slot. A property that exists keeps its place in replies.
+    /// Allocates a new position in the row for the column `name`. If the name already exists, the order of the columns in the reply does
+    /// not change.
     pub(super) fn define(&mut self, name: &Bytes) -> Slot {
         let slot = self.new_slot();
         self.sortables.remove(name);
@@ -75,7 +78,8 @@ impl<'s> Columns<'s> {
         slot
     }
 
-    /// Allocates a slot that has no property name, and so is not in replies. It stays empty after a GROUPBY.
+    /// Allocates a position in the row for a value from the document that has no column name, and so is not listed in replies. After a
+    /// GROUPBY the position stays empty, because rows no longer represent documents.
     fn define_hidden_input(&mut self, input: SlotSource<'s>) -> Slot {
         let slot = self.new_slot();
         if self.schema.is_some() {
@@ -84,12 +88,14 @@ impl<'s> Columns<'s> {
         slot
     }
 
-    /// A sort key that reproduces Redis's default row order, by last write. `None` if the rows are explicitly ordered.
+    /// Returns a sort key that orders the documents by when they were last written, as Redis does by default. Returns `None` if KNN or
+    /// SORTBY has already ordered the rows.
     pub(super) fn last_write_sort_key(&mut self) -> Option<(Slot, Direction)> {
         (!self.is_ordered).then(|| (self.define_hidden_input(SlotSource::Version), Direction::Ascending))
     }
 
-    /// LOAD of one field. It does not replace a property that is already loaded or computed.
+    /// Handles one field of a LOAD clause: adds the field `identifier` as the column `name`. Does nothing if a column of that name is
+    /// already loaded or computed.
     pub(super) fn load(&mut self, identifier: &Bytes, name: &Bytes) {
         let Some(schema) = self.schema else { return };
         if self.has(name) && !self.sortables.contains_key(name) {
@@ -116,12 +122,12 @@ impl<'s> Columns<'s> {
         }
     }
 
-    /// Allocates a slot for all fields of the Redis hash, if the request has `LOAD *`.
+    /// If the request has `LOAD *`, allocates one position in the row for a map of all the hash's fields.
     pub(super) fn allocate_whole_hash_slot(&mut self) -> Option<Slot> {
         self.loads_whole_hash.then(|| self.define_hidden_input(SlotSource::Hash))
     }
 
-    /// The slot of a property. A field of the schema needs no LOAD: its first use makes it a property.
+    /// Returns the position of the column `name` in a row. A schema field becomes a column on first use, even without a LOAD.
     pub(super) fn resolve(&mut self, name: &Bytes) -> Option<Slot> {
         if name == MATCHED_TERMS_PROPERTY {
             return Some(self.define_hidden_input(SlotSource::MatchedTerms));

@@ -17,7 +17,7 @@ use crate::schema::{Field, FieldKind, FieldLocator};
 /// The most terms that `matched_terms` returns, as in Redis.
 const MATCHED_TERMS_MAX: usize = 100;
 
-/// Where the value of a slot comes from.
+/// Where one value in an aggregation's input row comes from.
 pub(super) enum SlotSource<'s> {
     Key,
     /// The document's write version as fixed-width hex, so that it sorts in write order.
@@ -30,7 +30,7 @@ pub(super) enum SlotSource<'s> {
     Field(&'s Field),
     /// A schema field whose numbers are returned with their original text, as `LOAD *` returns them.
     Verbatim(&'s Field),
-    /// A SORTABLE field that is not loaded. It is in lower case, unless the field is UNF (unnormalized).
+    /// A SORTABLE field that the request uses without a LOAD. Its value is in lower case, unless the field is UNF (unnormalized).
     Sortable(&'s Field),
     /// A hash field or JSONPath that the schema does not declare.
     Other(FieldLocator),
@@ -41,7 +41,7 @@ pub(super) enum SlotSource<'s> {
 /// The source of a row: a matching document with its distances or scores.
 pub(super) struct RowSource<'a> {
     pub(super) document: Document<'a>,
-    /// The vector distances of a query, or the scores of FT.HYBRID.
+    /// The document's distances from the query's vectors; for FT.HYBRID, the document's scores instead.
     pub(super) numbers: &'a [Option<f64>],
     /// The match's score and terms; `None` for FT.HYBRID.
     pub(super) found: Option<&'a Match<'a>>,

@@ -58,7 +58,8 @@ impl<'p> Pipeline<'p> {
         Ok(())
     }
 
-    /// Sends a row through the stages, until one keeps or drops it. Returns whether this was the last row that a LIMIT needs.
+    /// Passes a row down the pipeline, until a stage buffers or discards the row, or it reaches the output. Returns whether this was the
+    /// last row that a LIMIT needs.
     fn run_stages(&mut self, mut row: Row) -> Result<bool, Error> {
         let scope = ScopedBudget::new(self.budget);
         let row_budget = RowBudget { budget: self.budget, work_left: &Cell::new(ROW_WORK_MAX) };
@@ -89,7 +90,8 @@ impl<'p> Pipeline<'p> {
         Ok(is_last)
     }
 
-    /// Flushes each stage into the following ones. Returns the total, and a map for each row.
+    /// Ends the input, and passes the rows that SORTBY and GROUPBY have buffered through the rest of the pipeline. Returns the result count
+    /// for the reply, and each output row as a map.
     pub(super) fn finish(mut self) -> Result<(usize, Vec<Reply>), Error> {
         while let Some(stage) = self.stages.pop_front() {
             match stage {

@@ -1,4 +1,5 @@
-//! [`Plan`]: the clauses of a request, checked against an index, with slots in place of names.
+//! [`Plan`]: the executable form of an aggregation. Its clauses are validated against the index, and its column names are resolved to
+//! positions in a row.
 
 use bytes::Bytes;
 
@@ -14,8 +15,8 @@ use crate::expression::{EXPRESSION_BYTES_MAX, Expression, Value};
 use crate::query::Query;
 use crate::schema::Schema;
 
-/// The worst-case cost of parsing one byte of an expression or a path. The budget is charged this amount both in CPU work units and in
-/// bytes of memory.
+/// The worst-case cost of parsing one byte of an expression or a JSONPath. The command's budget is charged this many units of CPU time, and
+/// as many bytes of memory.
 const COST_OF_PARSED_BYTE: usize = 64;
 
 /// The name under which a row exposes its relevance score.
@@ -24,9 +25,9 @@ pub(super) const SCORE_PROPERTY: &[u8] = b"__score";
 pub(super) struct Plan<'s> {
     pub(super) inputs: Vec<(Slot, SlotSource<'s>)>,
     pub(super) steps: Vec<Step>,
-    /// The properties after the last step.
+    /// The columns of the aggregation's output rows.
     pub(super) columns: Columns<'s>,
-    /// The slot with the further fields that `LOAD *` adds to replies.
+    /// The position in a row that holds the map of all hash fields, if the request has `LOAD *`.
     pub(super) whole_hash: Option<Slot>,
     pub(super) counts_all: bool,
 }
@@ -39,7 +40,7 @@ pub(super) enum Step {
     Group(Grouping),
 }
 
-/// An expression, with the slot of each of its properties.
+/// An APPLY or FILTER expression, together with the row position of each column that it refers to.
 pub(super) struct BoundExpression {
     expression: Expression,
     slots: Vec<Slot>,
@@ -59,7 +60,7 @@ impl BoundExpression {
 }
 
 fn charge_parsing(text: &[u8], budget: &dyn Budget) -> Result<(), Error> {
-    // The parsers reject longer texts up front.
+    // Cap the cost: an overlong text is rejected unparsed.
     let cost = COST_OF_PARSED_BYTE * (4 + text.len().min(EXPRESSION_BYTES_MAX));
     budget.spend(cost)?;
     budget.hold(cost)

@@ -65,7 +65,7 @@ impl<'s> HybridPlan<'s> {
         if plan.inputs.iter().any(|(_, input)| matches!(input, SlotSource::MatchedTerms)) {
             return refuse("matched_terms is not supported on FT.HYBRID");
         }
-        // Without FILTER or GROUPBY the total is known in advance, so no document after the requested page is read.
+        // Only FILTER and GROUPBY change the result count. Without them, reading can stop after the requested page.
         plan.counts_all = plan.steps.iter().any(|step| matches!(step, Step::Filter(_) | Step::Group(_)));
         Ok(HybridPlan { plan, dialect: request.options.dialect })
     }

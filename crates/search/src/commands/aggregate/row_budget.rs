@@ -5,11 +5,11 @@ use std::cell::Cell;
 use crate::budget::Budget;
 use crate::error::{Error, refuse};
 
-/// The work limit per row: about a second. Without it, a short request could run for years in little memory, since a GROUPBY of lists visits all
-/// their combinations.
+/// The CPU time that an aggregation may spend on one row: about a second. A GROUPBY over list values visits every combination of their
+/// items, so without this limit a short request could run for years and never reach the memory limit.
 pub(super) const ROW_WORK_MAX: usize = 1 << 30;
 
-/// A budget that also counts down the work that is left for a row.
+/// Wraps a command's budget to also limit the CPU time spent on a single row.
 pub(super) struct RowBudget<'b> {
     pub(super) budget: &'b dyn Budget,
     pub(super) work_left: &'b Cell<usize>,

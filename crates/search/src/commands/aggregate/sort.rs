@@ -91,7 +91,8 @@ impl SortKey {
     }
 }
 
-/// A top-k collector for the first `offset + count` rows. Equal rows keep their order, or reverse it if the last direction is descending.
+/// Keeps the first `offset + count` rows in sort order. Rows that compare equal stay in their order of arrival, which is reversed if the
+/// last sort key is descending.
 pub(super) struct Sorter<'p> {
     order: &'p [(Slot, Direction)],
     offset: usize,

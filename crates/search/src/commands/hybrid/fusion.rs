@@ -26,7 +26,8 @@ pub(super) struct Fusion<'a> {
 
 #[derive(Clone, Copy)]
 enum Method {
-    /// Cormack, Clarke and Büttcher, "Reciprocal Rank Fusion outperforms Condorcet and individual Rank Learning Methods", 2009.
+    /// Scores a document by the sum of `1 / (constant + rank)` over the rankings. See Cormack, Clarke and Büttcher, "Reciprocal Rank Fusion
+    /// outperforms Condorcet and individual Rank Learning Methods", 2009.
     ReciprocalRank {
         constant: f64,
     },
@@ -83,7 +84,7 @@ impl<'a> Fusion<'a> {
         let mut by_key = BTreeMap::new();
         for (subquery, ranking) in rankings.iter().enumerate() {
             for (place, (key, score)) in (1u32..).zip(ranking) {
-                // The charge includes this key's share of the final sort.
+                // Also charge CPU time for this key's share of the final sort.
                 budget.spend((40 + key.len() / 8) * (by_key.len() + 2).ilog2() as usize)?;
                 budget.hold(4 * size_of::<HybridHit<'_>>())?;
                 let fused = by_key.entry(key).or_insert(HybridHit { key, score: 0.0, subscores: [None; 2] });
@@ -100,7 +101,8 @@ impl<'a> Fusion<'a> {
     }
 }
 
-/// The text (0) or vector (1) ranking with its original scores. WITHCURSOR returns the two separately.
+/// Returns the hits of the text query (`subquery` 0) or the vector query (`subquery` 1) with their original scores. FT.HYBRID with
+/// WITHCURSOR returns the two rankings separately instead of fusing them.
 pub(super) fn unfused_hits(rankings: &[Ranking; 2], subquery: usize) -> impl ExactSizeIterator<Item = HybridHit<'_>> {
     rankings[subquery].iter().map(move |(key, score)| HybridHit {
         key,

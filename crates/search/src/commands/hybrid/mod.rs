@@ -70,7 +70,8 @@ pub fn hybrid_cursor_options(args: &[Bytes]) -> Option<CursorOptions> {
     Request::parse(args).ok()?.steps.cursor
 }
 
-/// One range's partial result for FT.HYBRID: the keys that may be in either ranking of the whole index.
+/// Runs FT.HYBRID on one shard, and returns the keys of its best text and vector matches as candidates for the final result. Returns no
+/// keys if scoring first needs the statistics of the whole index.
 pub(crate) fn shard_top_keys(
     index: &IndexDefinition,
     args: &[Bytes],

@@ -18,7 +18,7 @@ pub(super) struct Request<'a> {
     text_score_name: Option<&'a Bytes>,
     pub(super) vector: VectorSubquery<'a>,
     pub(super) fusion: Fusion<'a>,
-    /// The clauses after COMBINE, and the options of the queries.
+    /// The aggregation clauses that follow COMBINE, and the options that the text query and the vector query share.
     pub(super) steps: aggregate::Request<'a>,
 }
 

@@ -66,7 +66,7 @@ impl Subqueries {
             })?;
             Ok::<_, Error>(best.into_sorted().map(|((_, key), cost)| (key, cost)))
         };
-        // Run the text query first: it needs scoring statistics, which remote ranges send only in the first exchange.
+        // Run the text query first: it needs scoring statistics, which other shards send only in their first response.
         let with_scores = CollectOptions { scores: true, best: Some(self.window), ..CollectOptions::default() };
         let text = lowest(&self.text, with_scores, |matched| -matched.score)?;
         let vector =
@@ -78,7 +78,8 @@ impl Subqueries {
     }
 }
 
-/// Converts a distance to a similarity from 0 to 1. The inner product of vectors longer than 1 can fall outside that range.
+/// Converts a vector distance to a similarity from 0 to 1. With the inner product metric, the result can be outside these bounds if a
+/// vector's norm exceeds 1.
 fn similarity(metric: Metric, distance: f64) -> f64 {
     match metric {
         Metric::L2 => 1.0 / (1.0 + distance),
@@ -86,7 +87,8 @@ fn similarity(metric: Metric, distance: f64) -> f64 {
     }
 }
 
-/// Sets the weight of tag conditions to 0: as in Redis, they filter but do not score. A weight other than 1 is kept.
+/// Sets the weight of tag conditions to 0, so that they filter documents without affecting scores, as in Redis. A condition keeps its
+/// weight if the query has changed it from the default of 1.
 fn clear_weights_of_tags(node: &mut Node, probes: &[TermSetQuery]) {
     let children = match &mut node.condition {
         Condition::TermSet(probe) if probes[*probe].tag_field.is_some() && node.weight == 1.0 => {

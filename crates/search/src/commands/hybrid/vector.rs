@@ -66,7 +66,8 @@ impl<'a> VectorSubquery<'a> {
         }
     }
 
-    /// Builds the vector query, which yields exactly one named distance. `filter` must not yield any distance.
+    /// Builds the query for FT.HYBRID's VSIM clause. Each match must have exactly one named vector distance, so `filter` must not produce a
+    /// distance of its own.
     pub(super) fn build_query(
         &self,
         index: &IndexDefinition,
@@ -108,7 +109,7 @@ impl<'a> VectorSubquery<'a> {
             }
             return Ok([field, format!(":[VECTOR_RANGE {radius} $vector]=>{{{attributes}}}").into()].concat());
         }
-        // The parser allows HYBRID_POLICY only with a filter, so a placeholder stands in until `build_query` substitutes the real filter.
+        // The query parser accepts HYBRID_POLICY only with a filter. Use a dummy filter, which `build_query` replaces with the real one.
         let stand_in = if self.filter.is_some() { "'filter'" } else { "*" };
         let count = self.settings.get_result_count("K")?.unwrap_or(KNN_K_DEFAULT).min(window);
         Ok([format!("{stand_in}=>[KNN {count} ").into(), field, format!(" $vector]=>{{{attributes}}}").into()].concat())

@@ -145,7 +145,7 @@ impl<'a> Projection<'a> {
                 let dialect = match selected {
                     [] => return Ok(None),
                     [SelectedJson::Parsed(Value::Null)] if is_sortable && self.dialect >= 3 => return Ok(None),
-                    // Use dialect 2: Redis returns its own copy of a sortable value, never an array.
+                    // Redis never wraps a SORTABLE value in an array, so format it as in dialect 2.
                     [SelectedJson::Parsed(Value::String(_) | Value::Number(_))] if is_sortable => 2,
                     _ => self.dialect,
                 };

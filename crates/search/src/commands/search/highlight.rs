@@ -19,10 +19,10 @@ use crate::tokenizer::{Language, is_separator, word_ranges};
 
 /// The assumed word length with which SUMMARIZE converts LEN from words to bytes, as in Redis.
 const ASSUMED_WORD_BYTES: usize = 6;
-/// Matches that are at most this many words apart are in one fragment.
+/// SUMMARIZE puts two matched words into the same fragment if they are at most this many words apart.
 const FRAGMENT_GAP_WORDS_MAX: usize = 8;
 
-/// The options HIGHLIGHT and SUMMARIZE. Each may be repeated for other fields.
+/// The HIGHLIGHT and SUMMARIZE clauses of FT.SEARCH. A request may have several of each, with different options for different fields.
 #[derive(Default)]
 pub(super) struct HighlightOptions<'a> {
     highlights: Vec<FieldScopedOptions<'a, Tags<'a>>>,
@@ -75,7 +75,7 @@ impl<'a> HighlightOptions<'a> {
     }
 }
 
-/// Returns the options of the last clause that applies to the field `name`.
+/// Returns the HIGHLIGHT or SUMMARIZE options for the field `name`. If several clauses apply to the field, the last one wins.
 fn options_for_field<T: Copy>(
     settings: &[FieldScopedOptions<'_, T>],
     name: &Bytes,
@@ -207,7 +207,7 @@ impl<'a> Highlighter<'a> {
             if let Some(term) = terms.find(|term| self.matched.contains(term)) {
                 scope.hold(2 * size_of::<Occurrence>())?;
                 match occurrences.last_mut() {
-                    // Chinese bigrams overlap or touch, so adjacent matches are joined.
+                    // Highlight overlapping or touching matches as one, as happens with Chinese bigrams.
                     Some(last) if bytes.start <= last.bytes.end => last.bytes.end = bytes.end,
                     _ => occurrences.push(Occurrence { bytes, position, term }),
                 }
@@ -234,7 +234,7 @@ impl SnippetWriter<'_> {
         Ok(())
     }
 
-    /// Writes a part of the text, with tags around the occurrences in it.
+    /// Writes the byte range `part` of the field's text, with the HIGHLIGHT tags around each matched word in `occurrences`.
     fn write_tagged(&mut self, mut part: Range<usize>, occurrences: &[Occurrence]) -> Result<(), Error> {
         for Occurrence { bytes, .. } in occurrences {
             for piece in
@@ -292,7 +292,8 @@ impl SnippetWriter<'_> {
         self.language == Language::Chinese && self.text[at] >= 0xC0
     }
 
-    /// The start of the first word after a separator in this part of the text, or else the part's end.
+    /// Finds where a summary fragment can start within the byte range `part` without cutting a word. That is the first Chinese character,
+    /// or else the first word after a separator, or else `part.end`.
     fn next_word_start(&self, part: Range<usize>) -> usize {
         if let Some(at) = part.clone().find(|&at| self.is_chinese_at(at)) {
             return at;

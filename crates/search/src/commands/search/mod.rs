@@ -160,7 +160,8 @@ impl<T> Rank<T> {
         }
     }
 
-    /// Converts the rank's strings, between borrowed and owned.
+    /// Returns a copy of this sort key with `convert` applied to each of its strings. Callers use it to switch between borrowed and owned
+    /// strings.
     #[inline]
     fn map<'a, U>(&'a self, convert: impl Fn(&'a T) -> U) -> Rank<U> {
         let (Rank::Ascending { value, key, .. } | Rank::Descending(Reverse((value, key)))) = self;
@@ -172,7 +173,7 @@ impl<T> Rank<T> {
     }
 }
 
-/// Returns the number of matches, and the rows of the page.
+/// Runs the query, and returns the total number of matches together with the hits that LIMIT selects.
 fn collect_result_page(
     index: &IndexDefinition,
     request: &Request<'_>,

@@ -29,7 +29,7 @@ pub(crate) struct Request<'a> {
     pub(super) with_scores: bool,
     pub(super) with_payloads: bool,
     pub(super) with_sort_keys: bool,
-    /// The entries of RETURN. Empty if the whole document is returned.
+    /// The fields listed in the RETURN option. Empty if the reply includes the whole document.
     pub(super) returned: Vec<ReturnField<'a>>,
     pub(super) markup: HighlightOptions<'a>,
 }
@@ -59,14 +59,14 @@ impl<'a> Request<'a> {
         Ok((request, Query::parse(index, text, &options, budget)?))
     }
 
-    /// Reads the next option. Returns whether it is known.
+    /// Parses the next FT.SEARCH option. Returns false if its keyword is not recognized.
     fn accept_option(&mut self, args: &mut Arguments<'a>) -> Result<bool, Error> {
         match args.next().map(|word| uppercase_keyword(word)).unwrap_or_default().as_str() {
             "NOCONTENT" => self.no_content = true,
             "WITHSCORES" => self.with_scores = true,
             "WITHPAYLOADS" => self.with_payloads = true,
             "WITHSORTKEYS" => self.with_sort_keys = true,
-            // The count is always exact.
+            // Ignored: the total number of matches is always exact.
             "WITHCOUNT" | "WITHOUTCOUNT" => {}
             "LIMIT" => self.parse_limit(args)?,
             "SORTBY" if self.sort_by.is_some() => return refuse("Multiple SORTBY steps are not allowed"),

@@ -24,7 +24,7 @@ const STEMMED_WORD_BYTES_MIN: usize = 4;
 const PHONETIC_WORD_BYTES_MIN: usize = 3;
 /// The position gap between the strings of a JSON array, so that no phrase spans two. This is Redis's MULTI_TEXT_SLOP.
 const POSITION_GAP: u32 = 100;
-/// The fraction of its field's weight that a stem gets. The resulting weight is at least 1.
+/// A word's stem adds this fraction of the field's weight to its term frequency, but at least 1.
 const STEM_WEIGHT: f64 = 0.2;
 
 /// One of the terms that a word produces: the word itself, its stem, its phonetic code or a synonym group.
@@ -38,14 +38,15 @@ pub(crate) struct Analyzer<'a> {
     index: &'a IndexDefinition,
     /// The TEXT fields to tokenize, each with its position in the schema.
     fields: Vec<(usize, TextOptions)>,
-    /// Accounts for the memory of the cache.
+    /// The budget to which the memory of `cache` is charged.
     scope: ScopedBudget<'a>,
-    /// Caches each word's terms, as a range of `forms`. The key is the word plus all else that affects analysis:
-    /// language, field options and `epoch`.
+    /// Saves analyzing a word twice, by mapping it to the positions of its terms in `forms`. The key also includes everything else that
+    /// affects the terms: the language, the field's options and `epoch`.
     cache: BytesMap<Range<usize>>,
     forms: Vec<WordTerm>,
     word: Vec<u8>,
-    /// The current document's `FieldValues::epoch`, which decides which synonyms apply.
+    /// Decides which synonyms apply to the current document: those added with SKIPINITIALSCAN after this version do not. Copied from
+    /// `FieldValues::epoch`.
     epoch: u64,
 }
 

@@ -1,4 +1,5 @@
-//! [`Matcher`]: evaluates a query against one document's field values. Segment rows and unindexed documents share it, so they match alike.
+//! [`Matcher`]: evaluates a query against one document's field values. It serves both indexed and not yet indexed documents, so that
+//! indexing a document does not change whether it matches.
 
 mod analyzer;
 mod proximity;
@@ -71,11 +72,11 @@ pub(crate) enum TermDetail {
     Verdict,
     /// The document's length, and the frequencies of the query's terms.
     Frequencies,
-    /// The positions of the query's terms.
+    /// Also collect the word positions at which the query's terms occur.
     Positions,
-    /// The frequencies of all terms.
+    /// Also collect the frequency of every term in the document, not just of the query's terms.
     AllTerms,
-    /// The positions of all terms. Only needed to build a segment.
+    /// Also collect the word positions of every term in the document. Only building a segment needs this.
     AllPositions,
 }
 
@@ -132,8 +133,8 @@ impl<'a> Matcher<'a> {
         Ok(forms.map(|forms| forms.iter().map(|form| form.term)))
     }
 
-    /// Evaluates the query on the current document. With KNN, it computes the distance and leaves the top-k selection
-    /// to the caller. The hit's memory is charged to `scope`.
+    /// Matches the query against the current document. For a KNN query it only computes the document's vector distance, and the caller
+    /// picks the nearest documents. The result's memory is charged to `scope`.
     pub(crate) fn match_current_document(
         &self,
         field_values: &FieldValues<'_>,
@@ -264,7 +265,8 @@ impl Evaluation<'_, '_> {
         Ok(items.iter().any(test).then_some(HitTree::Value))
     }
 
-    /// Whether the field has a vector within the radius. Records the nearest vector's distance if the clause gives that distance a name.
+    /// Whether the document has a vector within `radius` of the query vector, or any vector if `radius` is `None`. Also records the
+    /// smallest distance if the query returns that distance as a result field.
     fn match_vector_clause(&mut self, clause: &VectorClause, radius: Option<f64>) -> Result<bool, Error> {
         let items = self.field_values.values(clause.field);
         self.budget.spend(clause.origin.distance_cost() * items.len())?;

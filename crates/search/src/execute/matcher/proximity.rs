@@ -41,7 +41,8 @@ impl SlopConstraint {
         if self.in_order { self.matches_in_order(lists, budget) } else { self.matches_any_order(lists, budget) }
     }
 
-    /// The INORDER check. As in Redis, one word of the document may satisfy two adjacent operands.
+    /// Whether the query's words occur in order (INORDER) and within the slop, given each word's positions in `lists`. As in Redis, one
+    /// word of the document may match two adjacent words of the query.
     fn matches_in_order(self, lists: &[Vec<i64>], budget: &dyn Budget) -> Result<bool, Error> {
         for &first in &lists[0] {
             budget.spend(10 * lists.len())?;
@@ -94,7 +95,7 @@ fn smallest_position_gap(mut left: &[i64], mut right: &[i64]) -> u64 {
     least
 }
 
-/// One sorted list of word positions for each hit. Hits without positions are left out.
+/// Returns the sorted word positions of each matched subquery in `hits`. Subqueries that have no positions, such as tags, are left out.
 fn positions_per_hit(
     hits: &[HitTree],
     terms: &TermTable<'_>,

@@ -50,7 +50,7 @@ pub(crate) struct TermTable<'a> {
     probes: &'a [TermSetQuery],
     detail: TermDetail,
     budget: &'a dyn Budget,
-    /// Accounts for the memory of the current document's postings.
+    /// The budget to which the memory of the current document's postings is charged.
     postings: ScopedBudget<'a>,
     /// One dictionary per TAG field, and one under `None` for all TEXT fields.
     dictionaries: BTreeMap<Option<usize>, Dictionary<'a>>,
@@ -120,14 +120,15 @@ impl<'a> TermTable<'a> {
         self.dictionaries.keys().flatten().copied()
     }
 
-    /// Whether a word that begins with the ASCII byte `initial` could produce a tracked term. With `None`, whether any
-    /// word could.
+    /// A quick test of whether a document's word is worth analyzing. Returns false if no term that this table looks for begins with the
+    /// ASCII byte `initial`. `None` stands for any first byte.
     #[inline]
     pub(super) fn may_match_first_byte(&self, initial: Option<u8>) -> bool {
         self.first_bytes & initial.map_or(u128::MAX, |byte| 1 << byte) != 0
     }
 
-    /// The id of a TEXT term, if the query looks for it or `detail` requires all terms.
+    /// Returns the id of a term from a TEXT field, adding the term to the table if needed. Returns `None` for a term that the query does
+    /// not match, unless the table collects all terms.
     pub(super) fn intern_text_term(&mut self, text: &[u8]) -> Result<Option<TermId>, Error> {
         self.intern(None, text, self.detail >= TermDetail::AllTerms)
     }
@@ -299,7 +300,7 @@ impl<'a> TermTable<'a> {
                 hits.push(HitTree::Term { term, frequency: posting.frequency });
             }
         }
-        // Sort the hits so that documents with the same terms score equally: float sums depend on order.
+        // Floating-point sums depend on order, so sort the terms to give equal documents equal scores.
         let place = |id: &TermId| (id.0.min(self.exact_terms), &self.terms[id.0].text);
         hits.sort_by_key(|hit| if let HitTree::Term { term, .. } = hit { Some(place(term)) } else { None });
         Ok(hits)

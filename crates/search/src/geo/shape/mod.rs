@@ -84,7 +84,7 @@ impl ShapeClause {
             Relation::Disjoint => !shape.intersects(&self.shape, budget)?,
             Relation::Intersects => shape.intersects(&self.shape, budget)?,
         };
-        // Validation is costly and most shapes do not match, so validate only matches.
+        // Checking that a polygon is valid is costly, so do it only for the few shapes that match.
         if holds {
             shape.validate_rings(budget)?;
         }

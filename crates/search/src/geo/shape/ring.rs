@@ -49,7 +49,7 @@ impl Ring {
         let mut ring = Ring { coordinates, vertices, bounds: BoundingBox::from_point(first), hemisphere_pole };
         ring.bounds =
             ring.edges().map(|edge| coordinates.edge_bounding_box(edge)).fold(ring.bounds, BoundingBox::union);
-        // The orientation is the sign of the ring's area under a gnomonic projection, which keeps edges straight.
+        // The signed area gives the winding order. Compute it in a gnomonic projection, which maps arcs to straight lines.
         let area: f64 = ring
             .edges()
             .map(|[from, to]| first.orientation(from, to) / (from.dot(hemisphere_pole) * to.dot(hemisphere_pole)))
@@ -72,8 +72,8 @@ impl Ring {
     pub(super) fn locate(&self, point: Vertex, budget: &dyn Budget) -> Result<PointLocation, Error> {
         budget.spend(EDGE_TEST_COST)?;
         let space = self.coordinates;
-        // A point outside the ring's hemisphere or bounding box is outside the ring. On a sphere the interior can bulge past the box, so
-        // pad the box by the bulge of an arc along its diagonal.
+        // Quickly reject a point outside the ring's hemisphere or bounding box. On a sphere the ring's interior can bulge out of `bounds`,
+        // so use the larger box of an arc between opposite corners.
         if point.dot(self.hemisphere_pole) <= 0.0
             || !space.edge_bounding_box([self.bounds.low, self.bounds.high]).intersects(&BoundingBox::from_point(point))
         {
@@ -85,7 +85,7 @@ impl Ring {
             if space.is_on_edge(edge, point) {
                 return Ok(PointLocation::Boundary);
             }
-            // Treat a vertex on the ray as lying to its right.
+            // Count a vertex on the ray as right of the ray, so that no crossing counts twice.
             let sides = edge.map(|end| if space.side_of_edge(ray, end) > 0 { 1 } else { -1 });
             is_inside ^= sides[0] != sides[1] && ray.map(|end| space.side_of_edge(edge, end)) == [sides[1], sides[0]];
         }
@@ -120,8 +120,8 @@ impl Ring {
         Ok(relation)
     }
 
-    /// Whether the segment from vertex `at` towards `point` starts inside the ring (1), outside it (-1) or along an
-    /// edge (0).
+    /// Returns where a line from the ring's vertex `at` towards `point` leads first: 1 for into the ring, -1 for out of it, and 0 for along
+    /// one of its edges.
     fn side_of_corner(&self, at: usize, point: Vertex) -> i8 {
         let (before, after) = (self.edge(at + self.vertices.len() - 1), self.edge(at));
         let [one, other] = [before, after].map(|edge| self.coordinates.side_of_edge(edge, point));

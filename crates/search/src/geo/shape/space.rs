@@ -138,8 +138,8 @@ impl CoordinateSystem {
         middles.into_iter().find(|middle| vertices.iter().all(|vertex| vertex.dot(*middle) > 1e-6))
     }
 
-    /// Returns a point that is certainly outside a ring, to serve as the far end of the ray in a point-in-ring test. The arguments are the
-    /// ring's `hemisphere_pole` and its bounding box.
+    /// Returns a point that is certainly outside a polygon's ring, for use as the end of the ray in ray casting. The arguments are the
+    /// centre of a hemisphere that contains the ring, and the ring's bounding box.
     pub(super) fn exterior_point(self, Vertex([x, y, _]): Vertex, bounds: &BoundingBox) -> Vertex {
         let width = x.hypot(y);
         match self {

@@ -14,16 +14,17 @@ use dstore_storage::layout::Stamp;
 
 use self::peaks::{DELETION_GAP_MS_MAX, SECOND_MS, find_rate_peaks, steady_load_end_ms};
 
-/// Number of deletions in one window of the analysis.
+/// The number of deletions that the detector keeps in its sliding window and searches for bursts together.
 const DELETIONS_PER_WINDOW: usize = 400_000;
 /// Key names are truncated to this length, which also bounds the depth of the prefix tree.
 const KEY_NAME_BYTES_MAX: usize = 128;
-/// Maximum passes over a window. A burst can hide another, so the remaining deletions are examined again.
+/// Maximum number of times that one window of deletions is searched for bursts. One burst can hide another, so the search is repeated
+/// without the bursts already found.
 const DETECTION_PASSES_MAX: usize = 4;
-/// If more than this many sibling key prefixes have similar bursts at the same time, the detector merges the bursts into one under the
-/// parent prefix.
+/// If more than this many key prefixes with the same parent prefix have similar bursts of deletions at the same time, they are reported as
+/// one burst under the parent prefix.
 const SIBLING_PREFIX_BURSTS_MAX: usize = 8;
-/// The deletions in this period before a burst are its baseline.
+/// How far before a burst of deletions the detector looks to measure the normal deletion rate.
 const BASELINE_PERIOD_MS: u64 = 60_000;
 
 /// Unusually many deletions of keys with one prefix.
@@ -39,7 +40,7 @@ pub struct DeletionBurst {
     pub prefix: Vec<u8>,
     /// The number of deletions.
     pub keys: u64,
-    /// Whether the burst may continue after `last_ms`, because the analysis window ended there.
+    /// Whether the burst of deletions may continue after `last_ms`, because the detector had not yet read any further.
     pub may_go_on: bool,
 }
 
@@ -47,23 +48,23 @@ struct Deletion {
     stamp: Stamp,
     db: u8,
     name: Box<[u8]>,
-    /// The deletion's sequence number in archive order. With several ranges, that is not the order of time.
+    /// The deletion's position in the order in which the archive was read. With several ranges, this order can differ from timestamp order.
     number: usize,
-    /// Whether the deletion is assigned to a burst of the current window.
+    /// Whether this deletion belongs to a burst that the current search has already found.
     is_taken: Cell<bool>,
 }
 
 /// Deletions in the order of their timestamps; never empty.
 type DeletionSeries<'a> = Vec<&'a Deletion>;
 
-/// A burst detector over a sliding window of deletions.
+/// Finds bursts of unusually many key deletions. Keeps only a sliding window of the most recent deletions in memory.
 pub(super) struct BurstDetector {
     keys_min: usize,
     window: Vec<Deletion>,
     window_max: usize,
-    /// The start time of the current window of deletions, in milliseconds since the Unix epoch.
+    /// The time from which `window` holds the deletions, in milliseconds since the Unix epoch.
     start_ms: u64,
-    /// A burst whose first deletion has a lower sequence number was already reported by an earlier window.
+    /// Prevents duplicate reports: a burst was already reported if its first deletion has a sequence number below this one.
     reported: usize,
 }
 
@@ -79,8 +80,8 @@ impl BurstDetector {
         }
     }
 
-    /// Adds a deletion to the sliding window. If that fills the window, returns the newly found bursts and drops the older half of the
-    /// window.
+    /// Adds a key deletion to the sliding window of recent deletions. Once the window is full, searches it, drops its older half, and
+    /// returns the newly found bursts.
     pub(super) fn add_deletion(&mut self, stamp: Stamp, db: u8, name: &[u8]) -> Vec<DeletionBurst> {
         let number = self.window.last().map_or(0, |last| last.number + 1);
         let name = name[..name.len().min(KEY_NAME_BYTES_MAX)].into();
@@ -88,18 +89,20 @@ impl BurstDetector {
         if self.window.len() < self.window_max {
             return Vec::new();
         }
-        // Defer bursts that start in the last quarter to the next window, so that a quarter window is visible before and after each start.
+        // Judging a burst needs the deletions before and after its start, so leave bursts that start in the window's last quarter for
+        // later.
         let found = self.find_unreported_bursts(number - self.window_max / 4, stamp.ms());
         self.start_ms = self.window.drain(..self.window_max / 2).next_back().map_or(0, |last| last.stamp.ms());
         found
     }
 
-    /// Returns the remaining bursts.
+    /// Searches the last deletions, and returns the bursts that have not been reported yet.
     pub(super) fn finish(mut self) -> Vec<DeletionBurst> {
         self.find_unreported_bursts(usize::MAX, u64::MAX)
     }
 
-    /// Finds the unreported bursts whose first deletion has a sequence number below `below`. The window ends at `end_ms`.
+    /// Searches the buffered deletions, which end at `end_ms`, for bursts that have not been reported yet. Returns only bursts whose first
+    /// deletion has a sequence number less than `below`.
     fn find_unreported_bursts(&mut self, below: usize, end_ms: u64) -> Vec<DeletionBurst> {
         let mut left = Vec::from_iter(self.window.iter().inspect(|deletion| deletion.is_taken.set(false)));
         left.sort_by(|one, other| (one.db, &one.name).cmp(&(other.db, &other.name)));
@@ -113,7 +116,7 @@ impl BurstDetector {
                 }
             }
             if pass > 0 {
-                // Earlier passes cut their bursts out of the application's steady deletions. Do not mistake the leftover pieces for bursts.
+                // Removing the bursts found so far leaves fragments of the application's routine deletions. Do not report those as bursts.
                 let new = tree.found.split_off(known);
                 tree.found.extend(new.into_iter().filter(|series| !is_steady_load(series, &by_name, self.start_ms)));
             }
@@ -136,7 +139,7 @@ impl BurstDetector {
     }
 }
 
-/// The state of a bottom-up search for bursts in the tree of key prefixes of one window.
+/// The state of a search for bursts of deletions, which works from the longest key prefixes up to the shortest.
 struct PrefixBurstSearch<'a> {
     keys_min: usize,
     start_ms: u64,
@@ -151,8 +154,8 @@ impl<'a> PrefixBurstSearch<'a> {
         self.found.push(series);
     }
 
-    /// Finds bursts among the deletions `by_name`, which share a key prefix and are sorted by key name. Records the independent bursts, and
-    /// returns those that the caller may merge into a burst of the parent prefix.
+    /// Finds bursts among the deletions `by_name`, which share a key prefix and are sorted by key name. Adds to `found` the bursts that
+    /// should be reported on their own. Returns the others, which may be part of a larger burst under a shorter prefix.
     fn find_bursts_under_prefix(&mut self, by_name: &[&'a Deletion]) -> Vec<DeletionSeries<'a>> {
         if by_name.len() < self.keys_min {
             return Vec::new();
@@ -187,7 +190,7 @@ impl<'a> PrefixBurstSearch<'a> {
                 Some(span) if span.0 <= first_ms + SECOND_MS && last_ms <= span.1 + SECOND_MS => {
                     *span = (span.0.min(first_ms), span.1.max(last_ms));
                 }
-                // The child prefix's burst extends well beyond this prefix's peak. The next pass over the window finds the rest.
+                // The burst under the longer prefix extends well beyond this peak. Its other deletions are found when the search repeats.
                 Some(_) => {}
             }
         }
@@ -207,8 +210,8 @@ impl<'a> PrefixBurstSearch<'a> {
     }
 }
 
-/// Whether `series` is part of the application's normal deletions. That is the case if keys with its prefix were deleted continuously from
-/// the start of the window to the end of the series.
+/// Whether the deletions in `series` are routine for the application. They are if keys with the same prefix were deleted continuously from
+/// `start_ms` until the end of `series`.
 fn is_steady_load(series: &[&Deletion], by_name: &[&Deletion], start_ms: u64) -> bool {
     let (db, prefix) = (series[0].db, trim_to_last_separator(common_prefix(series)));
     let later = &by_name[by_name.partition_point(|it| (it.db, &it.name[..]) < (db, prefix))..];
@@ -218,8 +221,8 @@ fn is_steady_load(series: &[&Deletion], by_name: &[&Deletion], start_ms: u64) ->
     steady_load_end_ms(&times_ms, start_ms) >= Some(time_span(series).1)
 }
 
-/// Whether the burst `inner[at]` is independent of the other deletions under `prefix`, which are in `all`. If so, it is
-/// reported separately.
+/// Whether the burst of deletions `inner[at]` should be reported on its own, because it seems unrelated to the other deletions under
+/// `prefix`. `all` holds the deletions under `prefix`.
 fn is_independent_burst(inner: &[DeletionSeries<'_>], at: usize, all: &[&Deletion], prefix: &[u8]) -> bool {
     let (own, (first_ms, last_ms)) = (key_segment_after_prefix(inner[at][0], prefix), time_span(&inner[at]));
     let has_digit = |text: &[u8]| text.iter().any(u8::is_ascii_digit);
@@ -231,7 +234,7 @@ fn is_independent_burst(inner: &[DeletionSeries<'_>], at: usize, all: &[&Deletio
     };
     let neighbours =
         inner[at.saturating_sub(2 * SIBLING_PREFIX_BURSTS_MAX)..].iter().take(4 * SIBLING_PREFIX_BURSTS_MAX);
-    // Keys under a prefix that ends in an id, such as `tenant:42:`, have one owner, so their bursts belong together.
+    // A prefix that ends in an id, such as `tenant:42:`, names one owner, so report its deletions as one burst.
     let is_below_id = prefix.rsplit(is_separator).nth(1).and_then(<[u8]>::first).is_some_and(u8::is_ascii_digit);
     if is_below_id || neighbours.filter(is_similar).count() >= SIBLING_PREFIX_BURSTS_MAX {
         return false;
@@ -239,7 +242,7 @@ fn is_independent_burst(inner: &[DeletionSeries<'_>], at: usize, all: &[&Deletio
     if prefix.is_empty() || has_digit(own) && !has_digit(prefix) {
         return true;
     }
-    // The burst is independent only if the other deletions continue at about their earlier rate.
+    // Report the burst on its own only if other keys are still deleted at about their earlier rate.
     let before =
         deletions_during(all, (first_ms.saturating_sub(BASELINE_PERIOD_MS), first_ms.saturating_sub(SECOND_MS)));
     let Some(earliest) = before.first() else { return false };
@@ -254,8 +257,8 @@ fn is_independent_burst(inner: &[DeletionSeries<'_>], at: usize, all: &[&Deletio
         && is_near(others(SECOND_MS), usual(last_ms - first_ms + 2 * SECOND_MS))
 }
 
-/// Trims the application's routine deletions from the start of a peak. A leading deletion counts as routine if an unusually long pause
-/// follows it, and keys with the same prefix were also being deleted before the peak.
+/// Finds the true start of a peak in the deletion rate, by dropping routine deletions from its front. The first deletion counts as routine
+/// if an unusually long pause follows it, and keys with the same prefix were already being deleted before the peak.
 fn trim_leading_baseline_deletions<'s, 'a>(
     mut peak: &'s [&'a Deletion],
     all: &[&Deletion],

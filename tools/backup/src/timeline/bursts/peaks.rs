@@ -3,26 +3,28 @@
 use std::ops::Range;
 
 pub(super) const SECOND_MS: u64 = 1000;
-/// A pause longer than this ends a peak. It also ends a *run*: a series of deletions with one baseline rate.
+/// A pause between deletions that is longer than this ends a peak in the deletion rate. Such pauses also divide the deletions into *runs*,
+/// whose normal rates are measured separately.
 pub(super) const DELETION_GAP_MS_MAX: u64 = 10_000;
 /// To count as a peak, the deletion rate must exceed this multiple of the baseline rate. It must also exceed
 /// `PEAK_DELETIONS_PER_SECOND_MIN`.
 const PEAK_TO_BASELINE_RATIO_MIN: u64 = 4;
 const PEAK_DELETIONS_PER_SECOND_MIN: u64 = 2;
-/// The minimum duration for measuring the baseline rate of a run (a series of deletions without a long pause). A shorter run gets a
-/// baseline rate of 0.
+/// A series of deletions must last at least this long for its normal (baseline) rate to be measured. A shorter series gets a baseline rate
+/// of 0.
 const BASELINE_RUN_MS_MIN: u64 = 3000;
-/// Deletions count as the application's steady load if they were already under way when the observation began, and continue for at least
-/// this long without a long pause.
+/// Deletions count as routine for the application if they were already under way at the start of the examined period, and continue for at
+/// least this long without a long pause.
 const STEADY_LOAD_MS_MIN: u64 = 60_000;
 
-/// Finds the peaks in the ascending `times_ms`, observed from `start_ms` on. Returns index ranges of at least `count_min` elements.
+/// Finds peaks in the deletion rate. `times_ms` holds the times of the deletions since `start_ms`, in ascending order. Returns each peak as
+/// a range of at least `count_min` indexes into `times_ms`.
 pub(super) fn find_rate_peaks(times_ms: &[u64], count_min: usize, start_ms: u64) -> Vec<Range<usize>> {
     let (mut all, mut offset) = (Vec::new(), 0);
     for run in split_at_pauses(times_ms) {
         let mut found = cusum_peaks(run, baseline_rate(run), count_min);
         if found.is_empty() && !is_steady_load_run(run, start_ms) {
-            // Retry with a baseline of 0: a slow script that deletes at an even rate has no peak.
+            // Retry with a normal rate of 0, to catch a slow script whose even deletion rate shows no peak.
             found = cusum_peaks(run, 0, count_min);
         }
         all.extend(found.into_iter().map(|peak| offset + peak.start..offset + peak.end));
@@ -31,8 +33,8 @@ pub(super) fn find_rate_peaks(times_ms: &[u64], count_min: usize, start_ms: u64)
     all
 }
 
-/// Returns the time at which the application's steady load of deletions ends. Returns `None` unless the first run (a series of deletions
-/// without a long pause) counts as steady load.
+/// If the deletions at `times_ms` begin with the application's routine deletions, returns the time of the last deletion before the first
+/// long pause. Otherwise returns `None`.
 pub(super) fn steady_load_end_ms(times_ms: &[u64], start_ms: u64) -> Option<u64> {
     split_at_pauses(times_ms).next().filter(|run| is_steady_load_run(run, start_ms))?.last().copied()
 }
@@ -47,7 +49,8 @@ fn is_steady_load_run(run: &[u64], start_ms: u64) -> bool {
     length_ms >= STEADY_LOAD_MS_MIN && run[0] <= start_ms.saturating_add(long_gap_ms)
 }
 
-/// The baseline rate of a run (deletions without a long pause): the median number of deletions per second.
+/// Returns the normal deletion rate: the median number of deletions per second. `run` holds the times of a series of deletions without a
+/// long pause.
 fn baseline_rate(run: &[u64]) -> u64 {
     let length_ms = run[run.len() - 1] - run[0];
     if length_ms < BASELINE_RUN_MS_MIN {
@@ -57,7 +60,7 @@ fn baseline_rate(run: &[u64]) -> u64 {
     for ms in run {
         counts[((ms - run[0]) / SECOND_MS) as usize] += 1;
     }
-    // The last second is incomplete.
+    // Ignore the last, incomplete second.
     counts.pop();
     let middle = counts.len() / 2;
     *counts.select_nth_unstable(middle).1
@@ -66,9 +69,9 @@ fn baseline_rate(run: &[u64]) -> u64 {
 /// Finds peaks in the deletion rate with a cumulative sum (CUSUM). Each deletion raises the sum, and the sum falls over time at a multiple
 /// of `baseline_rate`. A peak starts where the sum rises from 0, and ends where the sum is highest.
 fn cusum_peaks(run: &[u64], baseline_rate: u64, count_min: usize) -> Vec<Range<usize>> {
-    // Each deletion adds 1000 to the sum, so a rate of N per second drains N per millisecond.
+    // The sum is in thousandths of a deletion, so a rate of N per second lowers it by N per millisecond.
     let drain = (PEAK_TO_BASELINE_RATIO_MIN * baseline_rate).max(PEAK_DELETIONS_PER_SECOND_MIN);
-    // Raise the threshold with the baseline rate: an application may issue a whole second's deletions in one batch.
+    // Require a higher peak if the normal rate is high: an application may send a whole second's deletions together.
     let height_min = (count_min as u64 + 3 * baseline_rate) * SECOND_MS / 2;
     let (mut found, mut first) = (Vec::new(), 0);
     while first < run.len() {

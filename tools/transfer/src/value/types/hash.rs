@@ -1,4 +1,4 @@
-//! Hashes. A large one is read with HSCAN, and the deadlines of its fields with HPEXPIRETIME.
+//! Transfers Redis hashes. For a large hash, HSCAN reads the fields, and HPEXPIRETIME reads their expiry times.
 
 use bytes::Bytes;
 use dstore_rdb::{Element, Kind};

@@ -25,8 +25,8 @@ use crate::pieces::CommandSink;
 
 type EmitCreateCommands = fn(&BackedUpValue<'_>, &Key, &Path, &mut CommandSink<'_>) -> anyhow::Result<()>;
 
-/// The functions with which import and undo read, write and digest values of one type. A value must get the same digest whichever function
-/// reads it.
+/// The functions that `dstore import` and `dstore undo` use to read, write and fingerprint the values of one Redis type. Every way of
+/// reading a value must produce the same digest.
 pub(crate) struct TransferOps {
     /// The decoder for a Redis module type whose values are buffered and decoded in one piece. `None` for types that are decoded
     /// incrementally.
@@ -37,7 +37,8 @@ pub(crate) struct TransferOps {
     pub(crate) digest_pages: fn(&mut PageReader<'_>, &Key, &mut Digest) -> anyhow::Result<()>,
     /// Digests a backed-up value, for undo.
     pub(crate) digest_old: fn(&BackedUpValue<'_>, &mut Digest) -> anyhow::Result<()>,
-    /// The stored size above which a value is written by several commands. None to use the caller's limit for one RESTORE payload.
+    /// A value whose stored size exceeds this limit is written with several commands instead of one RESTORE. If this is `None`, the
+    /// caller's payload limit applies.
     pub(crate) small_bytes_max: Option<u64>,
     /// Reads a small backed-up value as a RESTORE payload.
     pub(crate) payload: fn(&BackedUpValue<'_>) -> anyhow::Result<Option<Bytes>>,

@@ -20,7 +20,7 @@ pub(super) const TRANSFER_OPS: TransferOps = TransferOps {
     pieces: |value, to, directory, sink| value.emit_collection_commands(Kind::Stream, to, directory, sink),
 };
 
-/// Adds a stream to the digest. Fields that the digest ignores are passed as zero.
+/// Reads a stream from the cluster page by page, and adds it to the digest. Zeros stand in for the stream metadata that the digest ignores.
 fn digest_pages(pages: &mut PageReader<'_>, key: &Key, digest: &mut Digest) -> anyhow::Result<()> {
     let zero = StreamId::default();
     for_each_row_by_stream_id(

@@ -80,7 +80,7 @@ fn parse_suggestions(mut parts: ModuleParts<'_>) -> Result<Vec<Suggestion>, RdbE
             score_bits: (parts.double()? as f32).to_bits(),
             payload: parts.string()?,
         };
-        // Drop the junk byte that Redis saves after a payload.
+        // Redis saves an extra byte after a suggestion's payload.
         suggestion.payload.pop();
         all.push(suggestion);
     }

@@ -14,7 +14,8 @@ use crate::old_value::{ALWAYS_ACCEPTED_VALUE_BYTES, BackedUpValue, STRING_BYTES_
 use crate::pages::PageReader;
 use crate::pieces::CommandSink;
 
-/// Limits of one RESTORE or KV.VRESTORE payload, whose elements all go into one Raft log entry.
+/// The limits on the vector set elements in one RESTORE or KV.VRESTORE payload. Payloads must be small, because each one is written as a
+/// single Raft log entry.
 const BATCH_ELEMENTS_MAX: usize = 256;
 const BATCH_BYTES_MAX: usize = 512 << 10;
 /// An upper bound on an element's size in a payload, without its strings and graph links.
@@ -28,7 +29,7 @@ pub(super) const TRANSFER_OPS: TransferOps = TransferOps {
     digest_pages,
     digest_old: digest_old_value,
     small_bytes_max: Some(SINGLE_PAYLOAD_SET_BYTES_MAX),
-    // Avoid DUMP, which would build an HNSW graph.
+    // Unlike DUMP, KV.VDUMP builds no HNSW graph.
     payload: |value| value.run_read_command("KV.VDUMP", &[b"0"]),
     pieces: emit_create_commands,
 };
@@ -92,7 +93,7 @@ pub struct VectorSetDecoder {
     bytes: Vec<u8>,
     /// The length of the prefix of `bytes` that is decoded.
     read: usize,
-    /// None until the header is complete.
+    /// The parser for the vector set's elements; `None` until the set's header has been received in full.
     reader: Option<VectorSetReader>,
     string_bytes_max: usize,
 }
@@ -129,8 +130,8 @@ fn none_if_truncated<T>(result: Result<T, RdbError>) -> Result<Option<T>, RdbErr
 
 /// Vector set elements that are collected for one RESTORE or KV.VRESTORE payload.
 pub struct VectorElementBatch {
-    /// The vector set's header. Only the first payload carries the projection matrix, so the batch then removes the matrix from this
-    /// header.
+    /// The vector set's header, which goes into every payload. Only the first payload needs the projection matrix, so the matrix is removed
+    /// once that payload is encoded.
     header: VectorSetHeader,
     elements: Vec<VectorSetElement>,
     bytes: usize,
@@ -149,7 +150,8 @@ impl VectorElementBatch {
         }
     }
 
-    /// Adds an element. If it does not fit, first finishes the batch and returns its payload.
+    /// Adds a vector set element. If the current payload has no room for it, returns that payload, and starts the next one with the
+    /// element.
     pub fn add(&mut self, element: VectorSetElement) -> Option<Vec<u8>> {
         let bytes = element.name.len() + element.attributes.len() + element.vector.len() + ELEMENT_OVERHEAD_BYTES;
         let is_full = self.bytes + bytes > self.bytes_max || self.elements.len() == BATCH_ELEMENTS_MAX;
