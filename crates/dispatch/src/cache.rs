@@ -1,10 +1,11 @@
 //! [`RangeCache`]: the one table that says which range has a key, and which node leads that range.
 //!
-//! The node fills it from descriptors, from the leaders' reports and from its own replicas. Each of these may lag, so the highest
-//! generation wins. An outdated entry only costs time: a node refuses keys that its range lacks, and a range that it does not lead.
+//! The node fills it from range descriptors, leaders' reports and its own replicas. Any of these may be stale, so the entry with the
+//! highest *generation* (a counter that splits and merges raise) wins. A stale entry only costs a retry: a node refuses requests for a
+//! range that it does not lead, and for keys outside the range.
 //!
-//! A range leaves the table only when a range of a later generation owns its first key. That successor inherits the
-//! records that deduplicate requests, so requests may be resent there.
+//! A range leaves the table only when a range of a later generation owns its first key. That successor inherits the records that
+//! deduplicate requests, so unanswered requests can safely be resent to it.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -52,8 +53,7 @@ struct Entry {
     /// The range's span in its highest known generation; `None` unless the range is in `RangeCache::owners`.
     span: Option<Range<Bytes>>,
     route: Route,
-    /// What transactions need to know to read the range: its span and how far it has applied its log. `None` as long as transactions cannot
-    /// use the range.
+    /// `None` as long as transactions cannot use the range.
     state: Option<RangeReadState>,
 }
 

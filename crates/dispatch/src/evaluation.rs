@@ -53,14 +53,14 @@ pub(crate) enum SnapshotUse {
     Reads(Arc<SharedSnapshot>),
 }
 
-/// The requests of a batch, with the coordinator's state that their evaluation needs.
+/// The requests that run together as one transaction (a *batch*), with the coordinator's state that their evaluation needs.
 #[derive(Debug)]
 pub(crate) struct BatchRequests {
     /// The requests, in the order of their arrival.
     pub(crate) all: Vec<Member>,
     /// The range at which the requests were queued because their keys are contended, if any.
     pub(crate) home: Option<RangeId>,
-    /// The outcome (true for commit) of each transaction of this node that is decided, but may not be finished everywhere.
+    /// The outcome (true for commit) of each of this node's transactions that is decided, but that some range may not have applied yet.
     pub(crate) outcomes: BTreeMap<Id, bool>,
 }
 
@@ -127,7 +127,7 @@ pub(crate) struct Evaluation {
     pub(crate) results: Vec<MemberResult>,
     /// The blocked clients for which a batch has popped elements.
     pub(crate) woken: Vec<Waiter>,
-    /// The locks and changes for each range that the evaluation has read or changed; at least one.
+    /// The locks and changes for each range that the evaluation has read or changed. Not empty, unless `feed` is set.
     pub(crate) parts: BTreeMap<RangeId, (Locks, Part)>,
     /// The lowest and the highest user key that the transaction read. If the transaction serves several requests, this covers only the
     /// first request's reads.
@@ -155,8 +155,7 @@ pub(crate) struct Evaluation {
     /// The new values that are too large for the transaction's Prepare message. Their ranges must replicate them in separate Raft log
     /// entries first.
     pub(crate) staged: Option<StagedRecords>,
-    /// The key spans that the transaction read through search indexes. It is empty until all nodes are upgraded to support cross-range
-    /// search (feature level 13).
+    /// The key spans that the transaction read through search indexes. Empty until the cluster stores its indexes (feature level 13).
     pub(crate) searched: KeySet,
 }
 

@@ -5,23 +5,30 @@
 //!                        └─────> commit <──> evaluate ── Prepare, Validate, Read ──> the leaders of its ranges
 //! ```
 //!
-//! The gateway gives each session's work to the [`Dispatcher`], and gets its results in order. Read that first, then [`Sender`].
-//! `docs/internals/transactions.md` explains the protocol. Each module uses only those below it:
+//! The gateway gives each session's commands to the [`Dispatcher`], and gets their results in order. Commands whose keys are in one range
+//! go to that range's leader. The others run optimistically on a coordinator, which has the leaders validate the reads and commits the
+//! writes with two-phase commit. `docs/internals/transactions.md` explains the protocol.
+//!
+//! Start reading at [`Dispatcher`], then [`Sender`]. Each module uses only those below it:
 //!
 //! | module | job |
 //! |---|---|
 //! | `dispatcher` | connects the others with the leaders of ranges, here and on other nodes |
-//! | `send` | divides a session's work into sub-batches and sends each exactly once: retries, deadlines, large answers |
+//! | `send` | sends a session's commands so that each runs exactly once: retries, deadlines, large responses |
 //! | `evaluate` | evaluates work over this node's replicas and over records fetched from other nodes |
-//! | `commit` | the coordinator: batches, locks, Prepare, Finish and recovery |
+//! | `commit` | the transaction coordinator: batching, locking, two-phase commit and recovery |
 //! | `evaluation`, `status` | what `commit` and `evaluate` exchange; what operators see |
 //! | `divide` | divides a read among ranges by the command table, and merges the replies |
-//! | `cache` | [`RangeCache`]: the span, generation and leader of each range |
+//! | `cache` | [`RangeCache`]: the key span, generation (version of the span) and leader of each range |
 //! | `search` | index spans, shared snapshots and shard requests of searches |
 //!
-//! A *stamp* is a hybrid logical clock value. A *lane* is an ordered stream of one connection's requests. A *part* is a transaction's reads and
-//! changes in one range, and a *step* is a coordinator's message to a leader. A *home* is the range whose leader batches the requests that contend
-//! for a key.
+//! Terms in the code:
+//!
+//! - *stamp*: a timestamp from the hybrid logical clock.
+//! - *lane*: an ordered stream of one connection's requests.
+//! - *part*: a transaction's reads and writes in one range.
+//! - *step*: a coordinator's message to a range leader, such as Prepare and Finish, the two phases of a commit.
+//! - *home*: the range whose leader collects the requests that contend for a key, and runs them as one transaction.
 
 /// Records that a coverage point (a *mark*) was reached. Expands to nothing without the feature `marks`.
 macro_rules! mark {

@@ -1,7 +1,7 @@
 //! The rules for blocked clients: when a command such as BLPOP waits, what it waits for, and whether the clients queued
 //! behind it may be served.
 //!
-//! A client may wait at a leader, within a batch, or at a coordinator. All three ask this module, which has no state.
+//! Range leaders, transaction coordinators and batched transactions all serve blocked clients. They share these stateless rules.
 
 use dstore_resp::{CommandId, Group, Reply};
 use dstore_storage::layout::head::{Head, Kind};

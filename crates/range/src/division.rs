@@ -1,7 +1,8 @@
 //! [`SplitTracker`] follows the applied log entries during the preparation of a split. It counts the keys of the new range, and notes which
 //! records have changed and must be copied to that range again.
 //!
-//! A background thread counts an engine snapshot once. The event loop adds the changes of each later entry.
+//! Counting all keys would stall the event loop, so a background thread counts them once, in an engine snapshot. The event loop adds the
+//! changes of each later log entry.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

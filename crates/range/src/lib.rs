@@ -1,24 +1,25 @@
 //! One replicated range, sans-IO: Raft, the state machine, deduplication records, key locks, and blocked clients.
 //!
 //! ```text
-//!  handle_request ──> evaluated ──> open entry ──seal──> Raft ──> Output::Write, Output::Send
+//!  handle_request ──> evaluated ──> added to a log entry ──> proposed to Raft ──> Output::Write, Output::Send
 //!  handle_log_durable, handle_message ──> Raft ──> committed ──> applied ──> Output::Outcome
 //! ```
 //!
-//! The owner of a [`Range`] passes in requests, messages from other replicas, completed writes and the time, and
-//! carries out the [`Output`]s. A range knows no session and no other range.
+//! The owner of a [`Range`] passes in requests, messages from other replicas, completed writes and the time, and carries out the
+//! [`Output`]s. A range knows nothing of client sessions or other ranges. A request carries a *batch*: consecutive commands from one client
+//! connection.
 //!
 //! Read [`Range`] first. Each module uses only those below it:
 //!
 //! | module | holds |
 //! |---|---|
 //! | `range` | [`Range`]: the work of each event loop iteration (*turn*), and the request path |
-//! | `leader` | the state of one term: open entry, overlay, steps of transactions, long writes, sweeps, eviction, splits and merges |
-//! | `concurrency` | the concurrency manager: prepared and unreplicated locks, the history of changes, blocked clients |
+//! | `leader` | the leader's state for one term: unapplied writes, two-phase commit, background writes, expiry, eviction, splits, merges |
+//! | `concurrency` | key locks, the recent key changes against which reads are validated, and blocked clients |
 //! | `context` | the executor, the replica and the scheduler, as one argument |
-//! | `executor` | work on the loop within its budgets; reads, prefetches and long reads, on followers too |
-//! | `replica` | what every member does: Raft, log writes, applying, snapshots, retention |
-//! | `scheduler` | the table of waiting batches |
+//! | `executor` | runs commands within the event loop's budget, and moves slow reads to other threads; on followers too |
+//! | `replica` | what leaders and followers share: Raft, log writes, applying entries, snapshots, log truncation |
+//! | `scheduler` | the batches that are waiting, for example for a lock or a disk read |
 //! | `output`, `job` | what the node must do, and what other threads do |
 //! | [`eval`], [`blocking`] | evaluation over a view of the data, and the rules for blocked clients. The dispatcher uses both too |
 //! | `pool` | [`NodeResources`]: what the ranges of a node share, besides the [cache](dstore_cache::Cached) |

@@ -1,8 +1,9 @@
 //! [`Scheduler`]: holds the batches of client commands that cannot run yet, each with its [`WaitReason`]. It also queues the range's
 //! outgoing results and background jobs.
 //!
-//! A waiting batch has had no effect yet, so it can always be returned to its gateway. Other modules refer to it only by its token.
-//! A batch that has run and waits for its entry is not here: plain writes never touch this table.
+//! A waiting (*parked*) batch has had no effect yet, so it is always safe to refuse it and let the client's node retry. Other modules refer
+//! to it by a token. Batches that have already run and only wait for their log entry to commit are kept elsewhere, so an ordinary write is
+//! never parked.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -103,9 +104,8 @@ pub(crate) enum ResumeAction {
     Read,
     /// The commands read the replica's applied data on another thread, so that they do not block the event loop.
     LongRead,
-    /// The commands run in log order, unless the Raft term or the sending node's `GatewayEpoch` (`None` for a local client) has changed
-    /// during the wait. After such a change they could run twice, because a retry may already have run and its deduplication record may be
-    /// gone.
+    /// The commands run as writes, unless the Raft term or the sender's `GatewayEpoch` (`None` for a local client) changed during the wait.
+    /// In that case the sender may already have retried them, and the record that detects duplicates may be gone, so they could run twice.
     Write(Option<GatewayEpoch>),
 }
 

@@ -1,7 +1,8 @@
 //! [`divide_eviction_bytes`]: decides how many bytes each range evicts, so that the keys with the lowest eviction scores in the cluster are
 //! evicted first.
 //!
-//! Every node computes this from the range reports, for the ranges that it leads. No message assigns a share.
+//! There is no coordinator. Each range reports a histogram of its bytes by eviction score, and every node computes from these reports the
+//! shares of the ranges that it leads.
 
 use dstore_wire::eviction::ScoreStep;
 
@@ -14,13 +15,14 @@ const SPARE_EVICTION_BYTES_DIVISOR: u64 = 5;
 pub struct EvictionAllowance {
     /// The range's share of the bytes to evict.
     pub bytes: u64,
-    /// The lowest eviction score that any range has reported. Keys with lower scores are evicted first.
+    /// The lowest eviction score that any range has reported, which is where eviction starts.
     pub floor: u64,
     /// The upper score limit for eviction candidates. Keys with a higher score will not be evicted soon.
     pub ceiling: u64,
 }
 
-/// Divides `bytes` among ranges by their score histograms, lowest scores first. Ranges with equal scores share in proportion to their bytes.
+/// Divides `bytes` among ranges by their score histograms, lowest scores first. Ranges with equal scores share in proportion to their
+/// bytes.
 pub fn divide_eviction_bytes(ranges: &[&[ScoreStep]], bytes: u64) -> Vec<EvictionAllowance> {
     let steps = ranges.iter().enumerate().flat_map(|(range, steps)| steps.iter().map(move |step| (*step, range)));
     let mut steps = Vec::from_iter(steps);

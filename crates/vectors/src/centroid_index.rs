@@ -38,7 +38,8 @@ pub fn build_centroid_index(centroids: &[u8], dimensions: usize, metric: Metric)
 /// Supplies an [`IvfScan`] with centroids as it needs them, roughly nearest first. It estimates their distances from copies quantized to 1
 /// bit per element.
 ///
-/// Sorting all estimates would take longer than computing them. So each batch is the centroids below a threshold taken from a sample.
+/// Sorting all estimates would take longer than computing them. Instead, it picks a distance threshold from a sample, and supplies all
+/// centroids below that threshold as one batch.
 #[derive(Debug, Default)]
 pub struct CoarseQuantizer<'a> {
     /// The 8-bit quantized centroids of each IVF index being searched, concatenated. `ListId::source` is an index into this vector.

@@ -1,7 +1,8 @@
 //! [`cluster_codes`]: deterministic hierarchical k-means over codes (8-bit quantized vectors), with the Euclidean distance.
 //!
-//! Plain k-means compares each code with each centroid. Here the codes are split recursively into a few clusters. That leaves some on the wrong side
-//! of the early boundaries, so they are then reassigned among neighbouring clusters. A code costs about 280 comparisons in all.
+//! Plain k-means is too slow, because it compares every vector with every centroid. This module splits the vectors into a few clusters, and
+//! splits each of those recursively. An early split can separate a vector from its nearest centroid, so the vectors are then reassigned
+//! among neighbouring clusters. Each vector costs about 280 comparisons in all.
 
 use fearless_simd::{Level, Simd, dispatch};
 

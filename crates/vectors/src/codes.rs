@@ -1,12 +1,12 @@
-//! Scalar quantization. A *code* is a vector with each element rounded to 8 bits. It gives a lower and an upper bound of the exact distance, so that
-//! a search reads few full-precision vectors.
+//! Scalar quantization. A *code* is a vector with each element rounded to 8 bits. It gives a lower and an upper bound of the exact
+//! distance, so that a search reads few full-precision vectors.
 //!
 //! ```text
 //!  code = step:f32 | norm:f32 | error:f32 | element:i8 ...      little-endian
 //! ```
 //!
-//! The quantized vector is the elements times `step`. `norm` is its length, and `error` is its distance from the original vector. For COSINE, vectors
-//! are first scaled to length 1. The bounds follow from the triangle and Cauchy-Schwarz inequalities.
+//! The quantized vector is the elements times `step`. `norm` is its length, and `error` is its distance from the original vector. For
+//! COSINE, vectors are first scaled to length 1. The bounds follow from the triangle and Cauchy-Schwarz inequalities.
 //!
 //! `norm` is NaN if every distance to the vector is NaN. A centroid has the same format; its `error` is the RMS distance of the cluster's
 //! members from it.
@@ -19,8 +19,8 @@ use crate::kernels::{deterministic_zip_sum, dot};
 use crate::metric::Metric;
 
 const HEADER_BYTES: usize = 12;
-/// With a norm outside this range, computing an exact distance may overflow or underflow. A non-zero vector with such a norm gets a code with an
-/// infinite error.
+/// With a norm outside this range, computing an exact distance may overflow or underflow. A non-zero vector with such a norm gets a code
+/// with an infinite error.
 const QUANTIZABLE_NORM_RANGE: RangeInclusive<f64> = 1e-12..=1e15;
 /// An upper bound on the error that floating-point underflow adds when summing over a vector's elements.
 const SUM_UNDERFLOW_ERROR_MAX: f64 = 1e-36;

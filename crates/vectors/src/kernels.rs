@@ -88,9 +88,11 @@ static SIGNS: [[f32; 16]; 61] = {
     signs
 };
 
-/// A fixed pseudo-random rotation, which spreads each element over all dimensions. The vector's length must be a multiple of [`DIMENSION_ALIGNMENT`].
+/// A fixed pseudo-random rotation, which spreads each element over all dimensions. The vector's length must be a multiple of
+/// [`DIMENSION_ALIGNMENT`].
 ///
-/// A round interleaves the sums and differences of the two halves. That is the Hadamard transform's butterfly, for any even length.
+/// Each pass flips some signs, and interleaves the sums and differences of the vector's two halves. This is the butterfly step of the
+/// Hadamard transform, but does not need a power-of-two length.
 #[inline(always)]
 pub(crate) fn apply_random_rotation<S: Simd>(simd: S, vector: &mut Vec<f32>, scratch: &mut Vec<f32>) {
     scratch.resize(vector.len(), 0.0);
@@ -113,8 +115,8 @@ pub(crate) fn apply_random_rotation<S: Simd>(simd: S, vector: &mut Vec<f32>, scr
 /// Computes the query's quantized dot products with 16 one-bit vectors in parallel. For each vector, it sums one table lookup per four
 /// bits.
 ///
-/// Each 16 bytes of `bits` hold one byte of each entry. At the same offset, a pair of `tables` holds the 16 values for that byte's low and high
-/// nibble. See André, Kermarrec and Le Scouarnec, "Cache locality is not enough", VLDB 2015.
+/// `bits` is transposed: each 16 bytes hold one byte from each of the 16 vectors. At the same offset, `tables` has two 16-entry lookup
+/// tables, for that byte's low and high nibble. See André, Kermarrec and Le Scouarnec, "Cache locality is not enough", VLDB 2015.
 #[inline(always)]
 pub(crate) fn fast_scan<S: Simd>(simd: S, tables: &[[[u8; 64]; 2]], bits: &[[u8; 64]]) -> u32x16<S> {
     /// The number of 32-dimension chunks that can be accumulated before a 16-bit sum could overflow.

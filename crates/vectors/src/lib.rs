@@ -1,8 +1,9 @@
 //! Approximate nearest-neighbour search for search indexes and vector sets, using an inverted file (IVF) with RaBitQ quantization. The
 //! crate does no I/O: its callers store the encoded data.
 //!
-//! A *code* is a vector quantized to 8 bits per element (SQ8), and a *list* is one cluster's inverted list, with 1 bit
-//! per element.
+//! A *code* is a vector quantized to 8 bits per element (SQ8). A *list* is one cluster's inverted list, which stores its vectors at 1 bit
+//! per element. A search scans the nearest lists, narrows the candidates using an optional second bit per element (the *refinement*), and
+//! leaves the exact distances to the caller.
 //!
 //! ```text
 //!  vector ──encode──> code, 8 bits an element ──cluster_codes──> centroids ──ListWriter──> lists, 1 bit an element

@@ -5,14 +5,15 @@
 //!  block = id:u32 × 16 | base:f32 × 16 | factor:f32 × 16 | byte 0 of the bits × 16 | byte 1 × 16 | ...      little-endian
 //! ```
 //!
-//! The bits are the signs of the residual (vector minus centroid), after a random rotation. With the signs as ±1, and the query rotated too,
+//! A vector's bits are the signs of its residual (vector minus centroid), after a random rotation. `base` and `factor` are coefficients
+//! computed for each vector. A search rotates the query in the same way, reads the bits as ±1, and estimates:
 //!
 //! ```text
 //!  distance ≈ distance to the centroid + base - factor × <query, signs>
 //! ```
 //!
-//! This estimate has no bias and a known deviation: Gao and Long, "RaBitQ", SIGMOD 2024. An unused entry has all bits of its id, base and
-//! factor set. Blocks are independent, so a list may be stored in pieces.
+//! This estimate is unbiased and has a known standard deviation: Gao and Long, "RaBitQ", SIGMOD 2024. In an unused slot, all bits of the
+//! id, `base` and `factor` are set. Blocks are independent, so a list may be stored in pieces.
 
 use fearless_simd::prelude::*;
 use fearless_simd::{Level, dispatch, f32x16, u8x64};

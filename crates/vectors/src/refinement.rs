@@ -1,4 +1,5 @@
-//! A *refinement* is a second quantization bit for each element of an IVF list entry. It halves the standard deviation of the distance estimate.
+//! A *refinement* is a second quantization bit for each element of an IVF list entry. It halves the standard deviation of the distance
+//! estimate.
 //!
 //! ```text
 //!  refinement = base:f32 | factor:f32 | bits      little-endian; those of a list follow each other in the order of its entries

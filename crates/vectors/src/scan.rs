@@ -1,8 +1,8 @@
 //! [`IvfScan`]: probes IVF lists, nearest centroid first, until further lists are unlikely to improve the result.
 //!
-//! There is no fixed `nprobe`. A scan stops once it has read enough blocks without improving its top-k; the caller's
-//! `effort` scales that number. So it automatically reads more if the data clusters badly, if a filter is selective, or
-//! if it spans many IVF indexes.
+//! There is no fixed `nprobe`. A scan reads vectors in blocks of 16, and stops once it has read enough blocks without improving its top-k;
+//! the caller's `effort` scales that number. So it automatically reads more if the data clusters badly, if a filter is selective, or if it
+//! spans many IVF indexes.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -331,10 +331,9 @@ impl IvfScan {
         }
     }
 
-    /// Returns two values that bound the error of an IVF list's distance estimates: the `squares` argument of
-    /// [`LookupTables::estimate_error_std_dev`], and the error from rounding the vectors to 8 bits before reducing them to 1 bit. The
-    /// rounding error is estimated from the centroid's quantization step. That suffices because the error matters only in dense clusters,
-    /// whose members have similar steps.
+    /// Returns the two error terms of a list's distance estimates: `squares` for [`LookupTables::estimate_error_std_dev`], and the error
+    /// from first rounding the vectors to 8 bits. The latter matters only in dense clusters, so the centroid's quantization step can stand
+    /// in for those of the members.
     fn distance_error_terms(&self, Centroid { distance, step, error: radius, .. }: Centroid) -> (f32, f32) {
         let DistanceEstimator { metric, query, .. } = &self.estimator;
         let root = (self.dimensions() as f32).sqrt();
@@ -379,7 +378,7 @@ impl IvfScan {
     ///
     /// # Errors
     ///
-    /// If `refinements_of` fails. It loads the refinements that [`ListWriter::push_with_refinement`](crate::ListWriter::push_with_refinement) wrote for a list.
+    /// If `refinements_of` fails to load a list's second quantization bits, as written by [`ListWriter`](crate::ListWriter).
     pub fn into_refined_candidates<B: Deref<Target = [u8]>, E>(
         mut self,
         mut refinements_of: impl FnMut(ListId) -> Result<B, E>,

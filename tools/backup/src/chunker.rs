@@ -1,7 +1,8 @@
 //! [`Chunker`]: content-defined chunking of a range's records, so that backups share their unchanged chunks.
 //!
-//! Where a chunk ends depends only on the record at its end: on the hash of its key, and on its size. So a change affects the chunk that it is in,
-//! and not the following chunks, and the next backup finds all other chunks already stored. Chunks have [`AVERAGE_CHUNK_BYTES`] on average.
+//! With fixed-size chunks, one inserted record would shift all later boundaries. Here a record's size and the hash of its key decide
+//! whether a chunk ends after it. So a change normally affects only its own chunk, and the next backup finds the others already stored. The
+//! average size is [`AVERAGE_CHUNK_BYTES`].
 
 use std::hash::Hasher;
 use std::sync::{Arc, Mutex};

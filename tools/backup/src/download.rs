@@ -20,7 +20,7 @@ pub(crate) struct BackupDownload {
     store: Arc<Store>,
     /// The rate limit for all threads together; 0 for no limit.
     bytes_per_second: u64,
-    /// The earliest time at which the rate limit allows the next chunk.
+    /// The earliest time at which the rate limit allows the download to continue.
     due: Mutex<Instant>,
     /// The progress of each range whose download has begun.
     range_progress: Mutex<Vec<Arc<Mutex<ChunkProgress>>>>,
@@ -36,8 +36,8 @@ impl BackupDownload {
         lock(&self.range_progress).iter().map(|progress| figure(&lock(progress))).sum()
     }
 
-    /// Downloads the range snapshot that is open on `client` into the backup store, and calls `watch` after each chunk. The `KV.BACKUP
-    /// NEXT` requests are pipelined, so one reply is still unread on `client` when this function returns.
+    /// Downloads the range snapshot that is open on `client` into the backup store, and calls `watch` as data arrives. The requests are
+    /// pipelined, so one reply to `KV.BACKUP NEXT` is still unread on `client` when this function returns.
     pub(crate) fn download_range_snapshot(
         &self,
         client: &mut Client,

@@ -1,13 +1,14 @@
-//! Replays the archive up to an exact timestamp (hybrid logical clock time), which may lie between two archived restore
-//! points.
+//! Replays the log archive up to an exact HLC timestamp.
 //!
-//! An entry is ordered by its last timestamp: none of its writes was acknowledged earlier. A cross-range transaction is
-//! ordered as a whole, by the timestamp of its evaluation. That timestamp is above every version that the transaction
-//! has read, and each Prepare advances its range's clock beyond it. So the writes before any timestamp form a
-//! consistent state.
+//! The archive records consistent log positions of all ranges (*complete restore points*) only at intervals. To stop between two of them,
+//! the replay must decide which writes precede the target, without tearing a transaction apart.
 //!
-//! Only a Finish, the second phase of two-phase commit, proves that a transaction has committed, and it may be logged
-//! long after the client's reply. So the replay reads on to the next complete restore point.
+//! An ordinary log entry counts at its highest timestamp, since none of its writes was acknowledged earlier. A cross-range transaction
+//! counts as a whole, at the timestamp at which it was evaluated. That timestamp is above every version that the transaction read, and
+//! preparing it advances each participant's clock further. So the writes before any timestamp form a consistent state.
+//!
+//! Only the second phase of two-phase commit shows that a transaction committed, and it may be logged long after the client got its reply.
+//! So the replay reads past the target, to the next complete restore point.
 
 use std::collections::BTreeMap;
 use std::ops::{ControlFlow, Range};

@@ -89,8 +89,8 @@ pub(crate) trait StorageBackend: fmt::Debug + Send + Sync {
     /// Writes a file atomically. Failures may be reported by a later call, at the latest by [`StorageBackend::sync`].
     fn write(&self, name: &str, bytes: Vec<u8>) -> Result<(), StoreError>;
 
-    /// Waits until all writes and removals of this process are durable. In a file system, this includes the files that other processes have written
-    /// to `directories`.
+    /// Waits until all writes and removals of this process are durable. In a file system, this includes the files that other processes have
+    /// written to `directories`.
     fn sync(&self, directories: &BTreeSet<String>) -> Result<(), StoreError>;
 
     /// Appends to a file durably, and creates the file if needed. `warn` receives the reason for each retry.

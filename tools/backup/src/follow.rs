@@ -1,11 +1,11 @@
 //! [`run_log_archiver`] continuously archives the Raft log of a running cluster, for point-in-time recovery.
 //!
-//! Twice a second, the archiver asks the leader for the newest timestamp, and a node for the log up to that timestamp.
-//! Then the archive has every write that was acknowledged before. If a node fails, another node takes over: committed
-//! entries are the same everywhere.
+//! Twice a second, the archiver gets the leader's newest timestamp, and copies a node's log up to that timestamp. The archive then has
+//! every write that was acknowledged before the request. If that node fails, the archiver switches to another: committed entries are the
+//! same everywhere.
 //!
-//! With several ranges, the archiver requests a [`RestorePoint`](crate::RestorePoint) instead of a timestamp. It
-//! [archives](MultiRangeArchiver) each range's log up to that point, and then the point itself.
+//! With several ranges, the archiver instead asks for a [`RestorePoint`](crate::RestorePoint): one log index per range, which together form
+//! a consistent snapshot. [`MultiRangeArchiver`] copies each log up to its index, and then records the restore point.
 //!
 //! While uploads fail, entries queue in memory. When that backlog is full, reading pauses, and further entries wait in the cluster's log.
 
@@ -61,7 +61,7 @@ pub enum ArchiverOutcome {
         /// The archive has every write that was acknowledged until this time, in milliseconds since the Unix epoch.
         covered_ms: u64,
     },
-    /// The cluster no longer has the log entries that the archive needs next. Archiving can continue only from a new backup.
+    /// The nodes no longer have the next log entries, or belong to another cluster. Archiving can continue only from a new backup.
     Lost,
     /// A range went through disaster recovery, and may have discarded log entries that are already archived. Archiving can continue only
     /// from a new backup.

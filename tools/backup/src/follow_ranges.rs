@@ -1,11 +1,12 @@
 //! [`MultiRangeArchiver`]: archives the logs of several ranges from one [`RestorePoint`] to the next, through splits and merges.
 //!
-//! A restore point lists only the ranges that exist at its time. Ranges that existed in between are found in the logs:
-//! a split entry names the new range, and a merge entry names the absorbed range and its final index.
+//! A restore point holds a log index for each range that exists at its time. A range can be created and merged away between two restore
+//! points, so the archiver also discovers ranges from the logs: a split entry names the new range, and a merge entry names the absorbed
+//! range and its final index.
 //!
-//! While the cluster cannot provide a consistent restore point, each log is archived up to its commit index (its
-//! *tip*). The [`TransactionTracker`] then tells which logs must be read further, so that each committed transaction is archived in
-//! all its ranges. The result is a partial restore point.
+//! While a range has no leader, the cluster cannot provide consistent indexes. The archiver then copies each log up to its commit index,
+//! which may capture a committed transaction in only some of its ranges. The [`TransactionTracker`] tells which logs to read further to
+//! find the rest. The positions reached are recorded as a *partial* restore point.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,7 +1,7 @@
 //! [`Gaps`] finds the periods between a cluster's backups that the log archive does not cover.
 //!
-//! No file records a gap. A gap shows as a backup that the archive of the earlier backups does not reach, so gaps are found in archives of older
-//! releases too.
+//! Gaps are inferred rather than recorded: there is one wherever the archived log of earlier backups does not reach the next backup. So
+//! this also works for archives written by older releases.
 
 use crate::error::StoreError;
 use crate::files::now_ms;

@@ -38,8 +38,9 @@
 //! | `reporter` | [`BackupStatusReporter`]: tells the cluster what is stored |
 //! | `timeline` | finds flushes, bursts of deletions and the changes of a key in the archive |
 //!
-//! A chunk is stored once, under the hash of its content. So a backup writes only what has changed since an earlier one, and still stands by
-//! itself. The manifest is written last: a backup exists completely or not at all. `docs/manual/backup.md` describes the files.
+//! A backup consists of *chunks*, files of about 1 MiB of records, and a *manifest* that lists them. A chunk is stored once, under the hash
+//! of its content. So a backup writes only the changed chunks, yet can be restored without any earlier backup. The manifest is written
+//! last, which makes the backup atomic. `docs/manual/backup.md` describes the files.
 
 mod archive;
 mod bucket;

@@ -1,4 +1,4 @@
-//! [`LogSource`] fetches committed Raft entries from a node for the archiver.
+//! [`LogSource`] fetches committed Raft entries from a node for the log archiver, which stores them for point-in-time restores.
 //!
 //! Disaster recovery or a disk rollback can replace entries that are already archived. The checks here report that as
 //! [`LOG_DIVERGED_ERROR_CODE`], so that an archive does not mix two histories.
@@ -58,8 +58,8 @@ pub(crate) trait LogSource {
 /// A `LogSource` that reads from a node. Older releases reply `ERR` to requests for a term or a commit index.
 pub(crate) struct NodeLogSource<'a> {
     pub(crate) client: &'a mut Client,
-    /// Looks for the entries after a log position in the spool, the temporary file that buffers the logs during a backup. It returns the
-    /// position of the last entry found, and the entries. The entries are fetched from the node only if the spool lacks them.
+    /// Reads the entries after a log position from the temporary file that buffers the logs during a backup, and returns them with the
+    /// position of the last one. The node is asked only for entries that the file lacks.
     pub(crate) saved: &'a dyn Fn(ArchivedLogEnd) -> Option<(ArchivedLogEnd, Bytes)>,
     /// How long to wait for entries that no node has applied yet.
     pub(crate) timeout: Duration,
@@ -125,9 +125,10 @@ pub(crate) fn fetch_log_entries(
     }
 }
 
-/// Detects that all of the cluster's disks were rolled back to older copies, which Raft terms do not reveal. Fails with
-/// [`LOG_DIVERGED_ERROR_CODE`] if the node's last non-empty entry up to `end` has a timestamp outside `written_ms`. Fails with
-/// [`NotYetApplied`] if the node's log does not reach `end`.
+/// Detects that all of the cluster's disks were rolled back to older copies, which Raft terms do not reveal.
+///
+/// Fails with [`LOG_DIVERGED_ERROR_CODE`] if the node's last non-empty entry up to `end` has a timestamp outside the expected interval,
+/// `written_ms`. Fails with [`NotYetApplied`] if the node's log does not reach `end`.
 pub(crate) fn check_log_not_rewritten(
     client: &mut Client,
     subcommand: &str,

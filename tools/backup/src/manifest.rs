@@ -1,5 +1,7 @@
-//! [`Manifest`] lists a backup's ranges, log positions and chunks. It is stored as JSON followed by a line with its
-//! SHA-256, so truncation and corruption are detected.
+//! A [`Manifest`] describes one backup. For each range, it lists the log position of the snapshot and the *chunks*: the files that hold the
+//! snapshot's records.
+//!
+//! It is stored as JSON followed by a line with its SHA-256, so truncation and corruption are detected.
 
 use std::ops::Range;
 
@@ -127,9 +129,10 @@ impl Manifest {
         Ok(manifest.with_recovery_epoch())
     }
 
-    /// Appends the number of disaster recoveries, if any, to the cluster id of a single-range backup. This gives a recovered log its own
-    /// archive, which it needs because it reuses log indexes. Multi-range archives instead detect a recovery from the Raft terms in their
-    /// restore points.
+    /// Appends the number of disaster recoveries, if any, to the cluster id of a single-range backup.
+    ///
+    /// A recovered cluster reuses log indexes, so its log needs a new archive, and the id names the archive. A multi-range backup keeps its
+    /// id, because the Raft terms in its archive's restore points reveal a recovery.
     pub(crate) fn with_recovery_epoch(mut self) -> Manifest {
         let epoch = self.ranges.first().map_or(0, |range| range.term / TERMS_SKIPPED_ON_RECOVERY);
         if epoch > 0 && !self.uses_restore_points() {

@@ -1,5 +1,7 @@
-//! A [`RestorePoint`] holds one log position for each range, to which the cluster can be restored. This module also advances these
-//! positions through log entries, splits and merges.
+//! Restore points: the log positions at which a restore of several ranges can stop.
+//!
+//! Each range has its own Raft log, so cutting the logs at arbitrary positions could restore half of a cross-range transaction. A
+//! [`RestorePoint`] records one position for each range. This module also advances such positions through entries, splits and merges.
 
 use std::collections::BTreeMap;
 
@@ -20,9 +22,11 @@ pub(crate) struct LastLogEntryTerm {
     pub(crate) since: u64,
 }
 
-/// Log positions of all ranges. A *complete* restore point is a consistent snapshot: it has each transaction as a whole
-/// or not at all. A *partial* point is taken while the cluster cannot confirm such a snapshot, and needs a
-/// [`TransactionResolution`](crate::TransactionResolution).
+/// One log position for each range, to which the cluster can be restored.
+///
+/// A *complete* restore point is a consistent snapshot: it includes each transaction entirely or not at all. A *partial* one is taken while
+/// the cluster cannot confirm such a snapshot, and may cut through transactions. A [`TransactionResolution`](crate::TransactionResolution)
+/// tells the restore what to do with those.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RestorePoint {
     /// The restore point's time, in milliseconds since the Unix epoch. The point includes no write with a later
@@ -30,8 +34,8 @@ pub struct RestorePoint {
     pub at_ms: u64,
     /// Maps each range's id to the index of the last log entry that the restore point includes.
     pub indexes: BTreeMap<u64, u64>,
-    /// The ranges whose logs are not archived up to this restore point's time, each with the time that it does reach. It is `None` if the
-    /// restore point is consistent across all ranges.
+    /// `None` for a complete restore point. For a partial one, maps each range whose archived log ends before `at_ms` to the time at which
+    /// it ends.
     pub behind: Option<BTreeMap<u64, u64>>,
     /// The term of each range's last entry. Empty in the archives of older releases.
     pub(crate) terms: BTreeMap<u64, LastLogEntryTerm>,

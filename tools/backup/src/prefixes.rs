@@ -1,14 +1,15 @@
-//! [`ConsistentLogPrefixes`] decides how much of each range's log to restore when the target time lies between two restore points.
-//! Restore points can be far apart: an archiver that catches up after downtime writes no restore points for that period.
+//! [`ConsistentLogPrefixes`] decides how much of each range's log to restore when the target time lies between two restore points (recorded
+//! log positions of all ranges). These can be far apart: none are written for a period in which the archiver was down.
 //!
-//! An entry is *late*, and is not restored, if its last timestamp is after the target time, or if it depends on
-//! something late:
+//! Cutting each log at the target time is not enough: the leaders' clocks differ, so an entry could be restored without one that it depends
+//! on. The restore therefore leaves out every *late* entry. An entry is late if:
 //!
-//! - on its predecessor, on the split that created its range, or on the range that it absorbs;
-//! - on a transaction that it finishes. A transaction is late if any of its Prepares is.
+//! - its last timestamp is after the target time;
+//! - the previous entry in its log is late, or the split that created its range is;
+//! - it merges in another range whose writes include a late entry; or
+//! - it commits a cross-range transaction whose Prepare, the first phase of two-phase commit, is late in any range.
 //!
-//! A committed transaction that is not late is restored as a whole, even if its commit is logged after the target time.
-//! So the state is causally consistent despite clock skew between leaders.
+//! A committed transaction without a late Prepare is restored in full, even if its commit is logged after the target time.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -101,9 +102,8 @@ impl EntriesAfterCutoffScan {
             || begun.any(|id| self.late_transactions.contains(&id) && !is_aborted(id))
     }
 
-    /// Decides the outcome of the transactions that are still open at the time being restored. The log is read past that time, and `whole`
-    /// lists the unresolved transactions and lagging ranges where the reading ended. The result keeps only those that affect the restored
-    /// state.
+    /// Decides the outcome of the transactions that are still open at the target time. `whole` is the resolution at the later restore point
+    /// up to which the logs were read. The result keeps only those of its transactions and lagging ranges that affect the restored state.
     fn resolve_open_transactions(&mut self, mut whole: TransactionResolution) -> TransactionResolution {
         for id in self.committed.difference(&self.late_transactions) {
             self.transactions.mark_committed(*id);

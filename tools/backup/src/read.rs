@@ -1,4 +1,5 @@
-//! Reads and verifies the records of backups. No record is delivered before its chunk's hash is checked.
+//! Reads and verifies the records of backups. Records are stored in files called chunks, and no record is delivered before its chunk's hash
+//! is checked.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -30,11 +31,12 @@ pub(crate) fn chunk_bytes_max(range: &RangeBackup) -> u64 {
 }
 
 impl Store {
-    /// Passes the records of a range to `take`, in order. Each chunk is checked before its records are used, and the range's checksum at the end.
+    /// Passes the records of a range to `take`, in order. Verifies each chunk before using its records, and the range's checksum at the
+    /// end.
     ///
     /// # Errors
     ///
-    /// A chunk is missing or damaged, the chunks are not those of one state, or `take` has failed.
+    /// A chunk is missing or damaged, the records do not match the manifest's totals and checksum, or `take` has failed.
     pub fn read_range_records<E: From<StoreError>>(
         &self,
         range: &RangeBackup,
@@ -65,7 +67,7 @@ impl Store {
         Records::parse(chunk).map_err(|why| self.damaged_file_error("", format!("chunk {id} has {why}")))
     }
 
-    /// Reads every chunk of these backups once, and all archived logs. `show` is told how many chunks are read, and how many there are.
+    /// Verifies all chunks of these backups, and all archived logs. Calls `show` with the number of chunks read so far and their total.
     ///
     /// # Errors
     ///

@@ -1,4 +1,6 @@
-//! Removes backups, and garbage-collects the chunks and log files that no other backup needs. Manifests are removed before their chunks.
+//! Removes backups, and garbage-collects the data files (chunks) and log files that no other backup needs.
+//!
+//! Manifests are removed first, so an interrupted removal never leaves a backup with missing chunks.
 
 use std::collections::BTreeSet;
 

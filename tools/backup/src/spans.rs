@@ -1,7 +1,7 @@
 //! Reads selected key spans from a backup, skipping the chunk files outside those spans.
 //!
-//! A manifest stores a prefix of each chunk's first key. Manifests of older releases do not, so the binary search then
-//! reads the chunks themselves.
+//! The chunks are found by a binary search over their first keys, of which the manifest stores a prefix. If that prefix is too short to
+//! decide, or an older release wrote no prefixes, the search reads the chunk itself.
 
 use std::collections::BTreeSet;
 use std::ops::{ControlFlow, Range};

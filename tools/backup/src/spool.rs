@@ -1,8 +1,9 @@
 //! [`Spool`] saves new Raft log entries in a temporary file while a backup runs, because the cluster may truncate its logs before the
 //! backup finishes.
 //!
-//! The entries cannot be archived yet: if the backup failed, they would follow a gap. After the backup, the archiver reads from the spool first, and
-//! fetches missing entries from a node. So a spool may miss entries, or stop at any time.
+//! The entries cannot go into the log archive yet: if the backup failed, there would be no snapshot to replay them on. After the backup,
+//! the archiver reads from the spool first, and asks a node for whatever the spool lacks. So it is safe for a spool to miss entries, or to
+//! stop at any time.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -96,9 +97,9 @@ impl Spool {
         lock(self.file.borrow().as_ref()?).read(end)
     }
 
-    /// Drops the temporary file of log entries once the archiver has caught up. The archiver calls this after each pass over the ranges'
-    /// logs, having stored everything logged before the pass began. The file is dropped if the pass was quick (`took`), or if the file is
-    /// full and the pass did not read from it.
+    /// Drops the temporary file once the archiver no longer needs it. Called after each of the archiver's passes over the ranges' logs,
+    /// with the time that the pass `took`. A quick pass means that the archiver has caught up. A full file is also dropped if the pass did
+    /// not read from it.
     pub(crate) fn discard_if_caught_up(&self, took: Duration) {
         self.file.borrow_mut().take_if(|file| {
             let mut file = lock(file);

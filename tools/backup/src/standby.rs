@@ -1,9 +1,8 @@
 //! [`SpareConnections`] keeps an authenticated spare connection to each node, so that the archiver can fail over during an
 //! outage.
 //!
-//! While the metadata range has no quorum and fewer than half of the nodes are in contact, nodes admit no new clients,
-//! but go on serving existing connections. So the archiver can change to another node then only if it has logged in
-//! there before.
+//! A node admits no new clients while the range that stores the ACL users has no quorum and fewer than half of the nodes are in contact. It
+//! still serves existing connections, so the archiver logs in to every node in advance.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, Weak};

@@ -1,4 +1,5 @@
-//! [`Store`]: a directory or a bucket with backups.
+//! [`Store`]: a directory or an S3 bucket with backups. A backup consists of *chunks*, which are content-addressed files of key-value
+//! records that backups share, and a *manifest* that lists them.
 //!
 //! ```text
 //! DIR/FORMAT              "dstore backup 1"

@@ -4,8 +4,8 @@
 //! every write acknowledged before the backup began, so the leader is asked for its newest timestamp first. If the node
 //! fails, the backup restarts on another node, and reuses the chunks already stored.
 //!
-//! With several ranges, all snapshots are taken at one consistent [`RestorePoint`], and are downloaded in parallel through one
-//! node.
+//! With several ranges, the snapshots are taken at log positions that together form a consistent state (a [`RestorePoint`]). They are
+//! downloaded in parallel through one node.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

@@ -1,11 +1,15 @@
-//! [`TransactionTracker`] tracks the cross-range transactions that are unfinished where the archived logs end, so that a restore can keep
-//! them atomic. Tracking starts, with no transactions, at a complete restore point: one log position per range, which together form a
-//! consistent state.
+//! [`TransactionTracker`] finds the cross-range transactions that are unfinished where the archived logs end, so that a restore can keep
+//! them atomic.
 //!
-//! A *part* is a transaction's reads and writes in one range. Two-phase commit logs a Prepare and then a Finish for
-//! each part. Only a Finish proves a commit: a transaction can be aborted although all its parts were prepared. Every
-//! Prepare is committed before the first Finish is logged. So once any range shows a Finish, reading the other ranges'
-//! logs finds their Prepares.
+//! Each range's log is archived separately, so the archive may show a transaction's commit in one range but not in another. Tracking starts
+//! at a complete restore point: log positions of all ranges that cut through no transaction.
+//!
+//! A transaction's reads and writes in one range are called a *part*. Two-phase commit logs each part twice: when it is prepared, and when
+//! it is committed or aborted. The tracker relies on two rules:
+//!
+//! - Only a logged commit proves that a transaction committed. It may still abort after all its parts were prepared.
+//! - All parts are durably prepared before the first one commits. So once any range's log shows a commit, reading further in the other
+//!   ranges' logs finds the remaining parts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,11 +21,11 @@ use dstore_storage::{RangeId, WriteOp};
 use dstore_transaction::messages::{Id, Part, Record};
 use prost::Message as _;
 
-/// The plan for restoring to a [restore point](crate::RestorePoint) that was taken while some ranges were down. Lists which unfinished
-/// cross-range transactions the restore completes or omits, and which data is missing.
+/// Tells a restore which unfinished cross-range transactions to complete or omit, and which data is missing. Needed when the restore ends
+/// between two [restore points](crate::RestorePoint), or at one that was taken while some ranges were down.
 #[derive(Debug, Default)]
 pub struct TransactionResolution {
-    /// The time of the latest earlier restore point that covers all ranges, in milliseconds since the Unix epoch.
+    /// The time of the latest earlier restore point at which all ranges are consistent, in milliseconds since the Unix epoch.
     pub complete_ms: u64,
     /// The ranges whose archived logs end before the restore point, each with the time until which it is archived.
     pub behind: BTreeMap<u64, u64>,
@@ -52,7 +56,7 @@ pub(crate) struct TransactionTracker {
     /// For each range, the transactions that have committed in another range but have not yet appeared in this range's log.
     awaited: BTreeMap<u64, BTreeSet<Id>>,
     /// Detects the start of a commit that spans several log entries. For each range, maps a key to the prepared transaction whose commit
-    /// may begin by writing it. The key is locked, so any write to it must come from that commit.
+    /// may begin by writing it. The key is locked, so a write to it comes from that commit, unless the same entry aborts the transaction.
     first_keys: BTreeMap<u64, BTreeMap<Bytes, Id>>,
 }
 

@@ -1,4 +1,4 @@
-//! Reports cross-range commands (*crossings*), which cost more than commands within one range.
+//! Reports commands whose keys lie in several ranges (*crossings*), which cost more than commands within one range.
 //!
 //! [`CrossRangeTraffic`] has their share of the traffic, the keys that cause them, and advice. Key names are always escaped for
 //! display.

@@ -12,9 +12,8 @@ pub const PROBLEM_PERSISTENT_AFTER: Duration = Duration::from_secs(2);
 /// problems.
 const POLL_GAP_MAX: Duration = Duration::from_secs(5);
 
-/// A long pause between health polls normally resets a problem's age. Once the problem has outlasted this many such pauses, its age counts
-/// from when it was first seen. Otherwise callers that poll rarely, such as scripts and background browser tabs, would never see a
-/// persistent problem.
+/// A problem that outlasts this many long pauses between polls counts as continuous, although such a pause normally resets its age.
+/// Otherwise callers that poll rarely, such as scripts and background browser tabs, would never see a persistent problem.
 const CONTINUOUS_AFTER_POLL_GAPS: u32 = 2;
 
 /// A series of consecutive polls that have all found the same problem.

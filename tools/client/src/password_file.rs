@@ -63,7 +63,7 @@ impl PasswordFile {
 
     fn candidate_passwords(&self, last: Vec<u8>) -> Vec<Vec<u8>> {
         let current = reread_password(&self.path).ok();
-        // Old releases (before feature level 5) use the whole file as the password, so try that too.
+        // Nodes of old releases (before feature level 5) use the whole file as the password, so try that too.
         let whole = current.as_ref().and_then(|_| read_private(&self.path, "password").ok());
         let mut all = Vec::new();
         for password in [current, Some(last), whole.map(|whole| whole.trim_ascii().to_vec())].into_iter().flatten() {

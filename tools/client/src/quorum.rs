@@ -29,9 +29,8 @@ pub(crate) type TermAndLeader = (u64, String);
 pub(crate) enum QuorumStatus {
     /// The leader has replied, and a majority of the voters, counting the leader itself, report it as their leader.
     Confirmed(TermAndLeader),
-    /// Some voters report a leader, but this tool cannot reach that leader, or enough voters, to confirm it. The voters that report it
-    /// would form a majority together with the unreachable ones. The report is credible, since a leader without a majority steps down
-    /// within seconds.
+    /// Some voters report a leader, and would form a majority together with the voters that this tool cannot reach. The report is
+    /// unconfirmed but credible, since a leader without a majority steps down within seconds.
     Reported(TermAndLeader),
     /// A majority of the voters is running, but this tool cannot query them.
     Unknown,

@@ -1,7 +1,7 @@
 //! [`UpgradeProgress`] summarizes a rolling upgrade, for the status, the web console and `dstore cluster upgrade`.
 //!
-//! The *feature level* is the cluster-wide version of data formats. An upgrade is *open* while some binary supports a
-//! higher level than the cluster uses; nodes can be downgraded until it is finalized.
+//! The *feature level* is the cluster-wide version of the data formats. An upgrade is *open* while some node's binary supports a higher
+//! level than the cluster uses, and nodes can still be downgraded. *Finalizing* the upgrade raises the level, and cannot be undone.
 
 use std::time::Duration;
 

@@ -150,8 +150,10 @@ impl Import {
     }
 }
 
-/// Prints the import's messages above the progress bar, and handles SIGINT and SIGTERM. While imported keys have their expiry times shifted
-/// into the far future, the observer defers the first signal, so that the import can restore the real times.
+/// Prints the import's messages above the progress bar, and handles SIGINT and SIGTERM.
+///
+/// An import temporarily shifts its keys' expiry times into the far future. Meanwhile the first signal is deferred, so that the import can
+/// restore the real times before it exits.
 struct ImportObserver {
     bar: ProgressBar,
     ends_at_once: Arc<AtomicBool>,

@@ -4,10 +4,11 @@
 //! [`CHECKPOINT_KEY`], and WATCHes that key. After any failure, the key tells which transactions were executed. If a retry races with its
 //! delayed original, only one commits, because a commit changes the watched key.
 //!
-//! Each run numbers its transactions from a random start, so it never takes another import's checkpoint for its own. The key's value is:
+//! The key holds the import's progress and the number of its last transaction. Each run starts numbering at a random value, so that it does
+//! not mistake another import's checkpoint for its own:
 //!
 //! ```text
-//! state #number of the transaction
+//! <progress> #<transaction number>
 //! ```
 
 use std::hash::{BuildHasher, RandomState};
@@ -322,8 +323,8 @@ impl TransactionApplier {
                             if !commands.is_empty() {
                                 self.report.record_lost_reply();
                             }
-                            // Without the reply, we cannot tell if commands like FT.CREATE succeeded, not even by comparing keys. Report
-                            // them as refused.
+                            // Comparing keys later cannot show whether commands like FT.CREATE succeeded, so without a reply, report them
+                            // as refused.
                             for command in commands.iter().filter(|command| is_search_definition(command)) {
                                 self.report.record_refused_command(command, "its reply was lost when a node failed");
                             }
@@ -407,7 +408,7 @@ fn try_transaction(
     commands: &[Command],
     next: &str,
 ) -> anyhow::Result<(Option<TransactionOutcome>, Option<String>)> {
-    // Each sent command's index in `commands`; `None` for an added SELECT or DEL.
+    // Each sent command's index in `commands`; `None` for a command that this function adds.
     let (mut positions, mut database) = (Vec::new(), 0);
     client.queue_command(&["MULTI"]);
     for (at, command) in commands.iter().enumerate() {

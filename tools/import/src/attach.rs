@@ -1,10 +1,11 @@
-//! Opens a replication link to each source server: at the start of an import, and when the primaries of a Redis Cluster have changed.
+//! Connects to each source Redis primary as a replica: when an import starts or resumes, and when the primaries of a source Redis Cluster
+//! have changed. After such a change the target may have missed writes, so the affected keys are compared with the source.
 //!
 //! | a primary | what happens |
 //! |---|---|
 //! | has a replication id that the import has followed, also after a failover | replication resumes at the saved offset |
-//! | is new | its RDB is loaded, and the cluster's keys in its slots are compared |
-//! | has left | the cluster's keys in its former slots are compared |
+//! | is new | its RDB is loaded, and the target's keys in its hash slots are compared |
+//! | has left | the target's keys in its former hash slots are compared |
 //!
 //! If one primary has left and another is new, the second has probably replaced the first without its data. The import then refuses to
 //! resume: the target cluster may have the only copy of that data.

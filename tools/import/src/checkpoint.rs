@@ -1,4 +1,7 @@
-//! [`Checkpoint`]: what an interrupted import needs to continue.
+//! [`Checkpoint`]: the state from which an interrupted import resumes. It is stored in the target cluster as one line of text.
+//!
+//! The line starts with the first source server's replication id (`history`), offset and selected database. `more` has the same for the
+//! other primaries of a Redis Cluster. The remaining words are the other fields of [`Checkpoint`].
 //!
 //! ```text
 //! history offset database [switched] [keeps=true|false] [lost=count] [more=history:offset:database,...] [moved=slots]

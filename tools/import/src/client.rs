@@ -67,7 +67,8 @@ impl Stream for UnixStream {
     }
 }
 
-/// The path in an address of the form `unix:path`. The path must have a slash, which distinguishes it from the port of a host that is called `unix`.
+/// The path in an address of the form `unix:path`. The path must have a slash, which distinguishes it from the port of a host that is
+/// called `unix`.
 pub fn socket_path(address: &str) -> Option<&str> {
     address.strip_prefix("unix:").filter(|path| path.contains('/'))
 }

@@ -1,7 +1,7 @@
 //! [`KeyComparer`]: reads keys from the source and from the cluster, and says how they differ.
 //!
-//! The source and the cluster encode values differently, so values are decoded as they arrive, and their digests are compared. The two sides are read
-//! at different times: a key or field that has expired by the end of both reads counts as absent on both.
+//! The source and the cluster encode values differently, so values are decoded as they arrive, and their digests are compared. The two
+//! sides are read at different times: a key or field that has expired by the end of both reads counts as absent on both.
 
 use std::fs::File;
 use std::io::{Seek, Write};
@@ -98,8 +98,8 @@ impl KeyComparer {
         Ok(KeyComparer { source, cluster: Connection::to_cluster(target), has_exact_deadlines, string_bytes_max })
     }
 
-    /// Compares keys between the source and the cluster. With `allows_postponed`, an expiry time that the import has shifted into the future counts
-    /// as its original value.
+    /// Compares keys between the source and the cluster. With `allows_postponed`, an expiry time that the import has shifted into the
+    /// future counts as its original value.
     pub(crate) fn compare(
         &mut self,
         database: u64,

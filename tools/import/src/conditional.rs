@@ -111,8 +111,8 @@ pub(crate) fn write_if_versions_match(
     }
 }
 
-/// Runs commands in one MULTI, on the condition that the watched keys still have their expected versions. Returns the replies, or the reason why
-/// there are none.
+/// Runs commands in one MULTI, on the condition that the watched keys still have their expected versions. Returns the replies, or the
+/// reason why there are none.
 pub(crate) fn run_watched_transaction(
     cluster: &mut Connection,
     (names, seen): (&[&Bytes], &[u64]),

@@ -52,8 +52,8 @@ impl Connection {
         Connection { side: FailedSide::Cluster, open, patience: RETRY_TIMEOUT, client: None }
     }
 
-    /// Runs `dialogue` with `database` selected, and reconnects and retries after transient errors. `dialogue` must read the replies to all its
-    /// commands.
+    /// Runs `dialogue` with `database` selected, and reconnects and retries after transient errors. `dialogue` must read the replies to all
+    /// its commands.
     pub(crate) fn run_with_retries<T>(
         &mut self,
         database: u64,

@@ -1,9 +1,12 @@
 //! [`DeadlinePostponer`]: shifts the expiry times (deadlines) of imported keys and hash fields into the far future, so that only the source
 //! Redis decides what expires during an import.
 //!
-//! The copy lags behind its source. If the cluster expired a key by its own clock, a later EXPIRE or PERSIST of the source would find
-//! nothing. So every deadline is moved by [`POSTPONE_OFFSET_MS`], and keys go when the source's DEL arrives, as at a Redis replica. The real deadline
-//! can be computed from the stored one: it moves with a RENAME, and survives an import that is killed. `expiry` moves it back.
+//! The cluster lags behind the source. If it expired a key by its own clock, an EXPIRE or PERSIST that is still on its way would find no
+//! key to keep alive. So the import adds [`POSTPONE_OFFSET_MS`] to every expiry time, and a key disappears only when the source's DEL
+//! arrives, as on a Redis replica.
+//!
+//! The offset is constant, so the real time can always be computed from the stored one, even after a RENAME or a killed import. The
+//! `expiry` module subtracts the offset at the end.
 
 use std::cell::Cell;
 

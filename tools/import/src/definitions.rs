@@ -1,7 +1,7 @@
-//! The commands that define search indexes, aliases, synonyms and dictionaries.
+//! Translates the source's commands that define search indexes, aliases, synonyms and dictionaries.
 //!
-//! Each primary of a Redis Cluster sends them, and a source that was asked for its indexes sends some again. So they are made idempotent: an index or
-//! an alias replaces an existing one of the same name.
+//! The same definition can arrive more than once: every primary of a Redis Cluster replicates it, and the import may already have fetched
+//! it with FT.INFO. So the translated commands are idempotent: an index or alias replaces an existing one of the same name.
 
 use bytes::Bytes;
 use dstore_transfer::command::{Command, equals_any_ignore_case};
@@ -48,7 +48,8 @@ pub(crate) fn translate_search_definition(command: &Command) -> Option<Vec<Comma
     })
 }
 
-/// Whether the command defines or drops a search index, alias, synonym or dictionary, in the form that [`translate_search_definition`] returns.
+/// Whether the command defines or drops a search index, alias, synonym or dictionary, in the form that [`translate_search_definition`]
+/// returns.
 pub(crate) fn is_search_definition(command: &Command) -> bool {
     command.has_name_in(&DEFINITION_COMMAND_ALIASES.map(|(ours, _)| ours))
 }

@@ -1,5 +1,5 @@
-//! [`ExpiryRestorer`]: resets the expiry times that the import has postponed to their original values. The module `deadlines` explains why they are
-//! postponed.
+//! [`ExpiryRestorer`]: resets the expiry times that the import has postponed to their original values. The module `deadlines` explains why
+//! they are postponed.
 
 use anyhow::ensure;
 use bytes::Bytes;
@@ -23,7 +23,8 @@ pub(crate) struct ExpiryRestorer {
     keys: u64,
 }
 
-/// Resets all expiry times that the import has postponed to their original values. No key may be renamed meanwhile, or the scan could miss it.
+/// Resets all expiry times that the import has postponed to their original values. No key may be renamed meanwhile, or the scan could miss
+/// it.
 pub(crate) fn restore_postponed_expiries(
     target: &Target,
     postponed: PostponedExpiryKinds,

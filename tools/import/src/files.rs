@@ -202,7 +202,8 @@ fn is_manifest(path: &Path) -> bool {
     path.extension().is_some_and(|extension| extension == "manifest")
 }
 
-/// Finds the AOF manifest in a directory, or else its only data file. Fails if there are several: of an RDB and an AOF, either may be outdated.
+/// Finds the AOF manifest in a directory, or else its only data file. Fails if there are several: of an RDB and an AOF, either may be
+/// outdated.
 fn find_data_file(directory: &Path) -> anyhow::Result<PathBuf> {
     let mut found = list_directory(directory)?;
     found.retain(|path| !file_name_of(path).starts_with("temp-") && !file_name_of(path).starts_with('.'));

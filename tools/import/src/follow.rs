@@ -32,7 +32,7 @@ const PRIMARY_SILENCE_MAX: Duration = Duration::from_secs(10);
 
 /// Applies the replication streams of all source servers to the cluster, and checkpoints their offsets.
 ///
-/// After an error with [`FailedSide::Source`], every change that was decoded is applied, and this value remains usable.
+/// An error marked [`FailedSide::Source`] can be retried: all decoded commands have been applied, and the follower remains usable.
 pub(crate) struct ReplicationFollower<'a> {
     upstreams: Vec<ReplicationUpstream>,
     /// The checkpoint that was last written to the cluster.
@@ -41,8 +41,7 @@ pub(crate) struct ReplicationFollower<'a> {
     deadlines: &'a DeadlinePostponer,
     applied: u64,
     unverified: UnverifiedKeys,
-    /// The keys that the source has not written during the latest `catch_up_and_drop_written_keys` call or since. The set starts with the
-    /// keys passed to that call.
+    /// While the follower catches up before a repair: the keys to repair that the source has not written meanwhile.
     unwritten: BTreeSet<Key>,
 }
 

@@ -1,8 +1,8 @@
 //! Imports the auxiliary data that Redis modules store in an RDB. The import copies search indexes and dictionaries, and reports all other
 //! such data as not copied.
 //!
-//! If indexes are saved in an unknown form, a server is asked to describe them. Its answers are newer than its RDB, but the [commands that
-//! follow](crate::definitions) converge to the same state.
+//! If the RDB stores indexes in an unknown encoding, the import fetches their definitions from the source with FT.INFO. These may be newer
+//! than the RDB. That is harmless, because the index commands that are replayed afterwards are [idempotent](crate::definitions).
 
 use std::collections::BTreeSet;
 

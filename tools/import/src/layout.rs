@@ -4,8 +4,8 @@
 //! id ip:port@bus[,hostname] flags primary ping pong epoch link slots ... [slot->-target]
 //! ```
 //!
-//! Nodes learn of changes at different times. A node's own line takes precedence; other nodes' lines about it are used only if it was not asked. Of
-//! two nodes that claim a slot, the one with the higher epoch has it, as among the nodes themselves.
+//! The replies can disagree, because nodes learn of changes at different times. What a node says about itself overrides what others say
+//! about it. If two nodes claim a slot, the one with the higher config epoch wins, as in Redis Cluster itself.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;

@@ -1,11 +1,12 @@
 //! Copies a running Redis or Valkey, a whole Redis Cluster of them, or their files, into a cluster.
 //!
-//! The program is a client of both sides. To the source it is a replica: it gets an RDB with all keys, and then every change, for as long as
-//! applications still use the source.
+//! The import is a client of both sides: the *source* (Redis) and the *cluster* (DSTORE). It connects to the source as a replica, so it
+//! receives an RDB snapshot and then every later write, while applications keep using the source. It ends with the *cutover*: the source's
+//! writes are paused, the cluster catches up, and the operator switches the applications over.
 //!
 //! ```text
-//! source --RDB, commands--> link --queue on disk--> load --RESTORE, many connections--> cluster
-//!                                              \--> Follower --MULTI ... EXEC, in order--> cluster
+//! source --> ReplicationLink --> disk queue --RDB-------> ParallelKeyLoader ----RESTORE, in parallel------> cluster
+//!                                          \--commands--> ReplicationFollower --MULTI ... EXEC, in order--> cluster
 //! ```
 //!
 //! | module | contents |
@@ -18,8 +19,8 @@
 //! | `indexes`, `definitions` | search indexes in the RDB and in commands |
 //! | [`dstore_transfer`] | read, write and digest one value; one file for each type |
 //! | `moves`, `slots` | the slots of a Redis Cluster whose keys need a comparison because they have moved |
-//! | `applier`, `checkpoint`, `presence` | execute each transaction exactly once, despite node failures and interruptions; one import at a time |
-//! | `deadlines`, `expiry` | postpone deadlines, so that only the source expires keys; restore them |
+//! | `applier`, `checkpoint`, `presence` | execute each transaction exactly once, despite failures; allow one import at a time |
+//! | `deadlines`, `expiry` | postpone expiry times (*deadlines*), so that only the source expires keys; restore them at the end |
 //! | `unverified`, `verify`, `compare` | compare both sides while the source changes, and repair what differs |
 //! | [`undo`] | the writer of `dstore undo`, which shares the import's code for connections, large values and digests |
 //! | `counts` | the keys and changes that were read, but not loaded |

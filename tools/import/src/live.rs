@@ -1,16 +1,20 @@
 //! Imports a running server or Redis Cluster, from loading its RDB to the cutover, when applications switch to the target cluster.
 //!
-//! | step | the source | deadlines in the cluster |
+//! The cutover pauses the source's writes, so it must be short. Work that grows with the data is therefore done before the pause where
+//! possible. Until the cutover, expiry times are *postponed* (shifted into the far future), so that only the source expires keys.
+//!
+//! | step | writes at the source | expiry times in the cluster |
 //! |---|---|---|
-//! | load, compare, follow | serves | postponed |
-//! | prepare: restore deadlines, compare all keys, then those written meanwhile | serves | become real |
-//! | verify: compare the last written keys | holds back writes | real |
-//! | ready | holds back writes | real |
+//! | load the RDB, replicate, compare keys | accepted | postponed |
+//! | restore expiry times, compare all keys, then those written meanwhile | accepted | being restored |
+//! | compare the last written keys | paused | real |
+//! | ready: the operator switches the applications | paused | real |
 //!
-//! All work that grows with the data is done while the source serves. Once deadlines are real, the cluster may expire a key whose TTL renewal is not
-//! replicated yet. The renewal writes that key, so it is compared again, and repaired.
+//! Once expiry times are real, the cluster may expire a key before a command that extends its TTL arrives. That command counts as a write,
+//! so the key is compared with the source and copied again.
 //!
-//! If a primary of a Redis Cluster fails or is new, the step begins again with the present primaries. After `ready`, that is an error.
+//! If the primaries of a source Redis Cluster change, the current step restarts with the new ones. In the last step, the import fails
+//! instead.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -258,8 +262,8 @@ impl LiveImport<'_> {
         Ok(missing)
     }
 
-    /// Makes the cluster hold the union of all primaries' function libraries. One primary may have deleted or replaced a library that another still
-    /// has.
+    /// Makes the cluster hold the union of all primaries' function libraries. One primary may have deleted or replaced a library that
+    /// another still has.
     fn merge_function_libraries(&mut self) -> anyhow::Result<()> {
         if self.sides.source.is_cluster()
             && !self.follower.is_cut_over()

@@ -1,7 +1,8 @@
-//! `--existing prefer`: adds only the keys that the cluster lacks. The cluster's value wins, even one that a client writes during the import.
+//! `--existing prefer`: adds only the keys that the cluster lacks. The cluster's value wins, even one that a client writes during the
+//! import.
 //!
-//! So each key is created by one command that fails if the key exists. No command of the source can be applied afterwards, since the
-//! key may be the cluster's by then. This mode therefore copies only snapshots.
+//! To guarantee this, each key is created by one atomic command that fails if the key exists. The source's later writes cannot be replayed,
+//! because they could change a value that a client of the cluster wrote. This mode therefore copies only a snapshot.
 
 use std::path::Path;
 

@@ -1,13 +1,12 @@
 //! [`SlotMigrations`] tracks the hash slots that move between the source's primaries. In these slots, replaying the replication streams may
 //! leave keys missing or outdated.
 //!
-//! The commands of different primaries have no common order. That is harmless while each slot has one writer. When a key moves, the old
-//! primary sends its last writes and a DEL, and the new one a RESTORE and further writes, and they arrive in any order. So a slot counts as
-//! *moved* from the first key that a second primary writes in it. Every key that is written there afterwards is compared with the source,
-//! and copied again if it differs.
+//! The streams of different primaries are not ordered relative to each other. When a key migrates, the old primary sends a DEL and the new
+//! one a RESTORE; if the DEL arrives last, the key is lost. So a slot counts as *moved* once a second primary writes to it. From then on,
+//! every key written in that slot is compared with the source, and copied again if it differs.
 //!
-//! A primary may also delete whole slots without naming their keys. That is never applied, since another primary may have the keys by now.
-//! Such slots are marked as suspect (`doubted`): all keys that the cluster has in them are compared.
+//! A primary may also delete whole slots, as with FLUSHALL. The import never replays that, since the keys may belong to another primary by
+//! now. It marks the slots as *possibly stale* instead, and compares all of the cluster's keys in them with the source.
 
 use std::time::{Duration, Instant};
 

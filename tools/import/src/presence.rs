@@ -1,8 +1,9 @@
 //! [`ImportPresence`]: keeps a second import from beginning while one runs.
 //!
-//! The checkpoint key cannot tell a running import from one that was killed. A connection can, because it ends with its process. So each import
-//! subscribes to a channel, and counts the subscribers at all nodes. This only refuses the second import early. Without Pub/Sub permissions, or after
-//! the loss of the connection, the checkpoint key still makes one of the two fail.
+//! The stored checkpoint looks the same whether its import is running or was killed, but a connection ends with its process. So each import
+//! subscribes to a Pub/Sub channel, and refuses to start if the channel has another subscriber.
+//!
+//! This check is best effort. If it misses an import, the two conflict on the checkpoint key later, and one of them fails.
 
 use std::time::{Duration, Instant};
 

@@ -158,7 +158,7 @@ impl Primaries {
         SourceServer { address: address.to_owned(), ..self.named.clone() }
     }
 
-    /// Returns the same primaries with new connections that fail immediately if a server is down, instead of retrying.
+    /// Returns the same primaries with new connections that retry only once, and so fail quickly if a server is down.
     pub(crate) fn clone_fail_fast(&self) -> Primaries {
         let members = self.members.iter().map(|member| Primary::new(&member.id, &member.server, Duration::ZERO));
         Primaries { named: self.named.clone(), members: members.collect(), layout: self.layout.clone() }

@@ -1,5 +1,5 @@
-//! Connects to the source of an import. [`SourceServer`] describes the source, and a replication link writes everything that the source sends to
-//! a queue on disk.
+//! Connects to the source of an import. [`SourceServer`] describes the source, and a replication link writes everything that the source
+//! sends to a queue on disk.
 //!
 //! ```text
 //! us                                      source
@@ -13,9 +13,13 @@
 //!  | ------------------------------------->  |
 //! ```
 //!
-//! The link does not announce a port, so that Sentinel never takes this program for a replica that could be promoted. It offers `eof`
-//! only to a source that fails without it, such as one that cannot write to its disk: with `eof`, the length of the RDB is unknown, and a
-//! delimiter follows it. Only then does it name a version, too: Valkey makes CLUSTER SETSLOT wait for every replica that has named one.
+//! The handshake announces as little as possible:
+//!
+//! - No listening port, so that Sentinel never tries to promote the import.
+//! - No diskless replication (`capa eof`), because the RDB's length would be unknown.
+//! - No version, because Valkey makes CLUSTER SETSLOT wait for every replica that has announced one.
+//!
+//! If that handshake fails, as when the source cannot write to its disk, a second one announces `capa eof` and a version.
 
 use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
 use std::path::Path;

@@ -1,4 +1,5 @@
-//! [`StagedWrite`]: builds a large value under a temporary name, and then renames it in one step.
+//! [`StagedWrite`]: writes a value that is too large for one command. Clients must never see half of the value, so it is built under a
+//! temporary key, which is then renamed atomically.
 //!
 //! The temporary key has a TTL, so it does not outlive a killed program for long. If the key vanishes between two writes, or a reply is
 //! lost, the attempt is given up. The next attempt uses another name, so no late command can reach the new key.

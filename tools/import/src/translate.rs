@@ -1,5 +1,5 @@
-//! Rewrites the source's replicated commands for the cluster: postpones their expiry times, and replaces forms that only a replica accepts. No
-//! command may change the cluster's users or settings.
+//! Rewrites the source's replicated commands for the cluster: postpones their expiry times, and replaces forms that only a replica accepts.
+//! No command may change the cluster's users or settings.
 
 use bytes::Bytes;
 use dstore_rdb::{VectorSetReader, seal_payload};

@@ -1,14 +1,16 @@
 //! [`VerifyRound`]: compares keys while the source changes, and repairs those that differ.
 //!
-//! The cluster is never ahead of the source, and nothing is applied while some keys are read on both sides. So:
+//! The difficulty is to tell a real difference from replication lag. The cluster is never ahead of the source, and the import applies no
+//! commands while it reads a batch of keys from both sides. Two rules follow:
 //!
-//! - A key that was found equal stays equal until a command writes it. `ReplicationFollower` collects such keys for the next round.
-//! - A key really differs if no command writes it up to an offset that was read after its value. Only then is it repaired.
+//! - An equal key stays equal until a replicated command writes it. During the cutover, such keys are queued to be compared again.
+//! - A difference is real if the cluster then catches up with the source, and no command has written the key. Only then is it repaired.
 //!
-//! If the source changes nothing during a round, that round has seen every difference. All this also holds for a Redis Cluster, with one
-//! offset for each primary: a key that moves is written by both primaries.
+//! A *round* is one pass over the queued keys, or over all keys. If the source takes no write during a round, the round finds every
+//! difference. The rules also hold for a Redis Cluster, because a migrating key appears in the streams of both primaries.
 //!
-//! Vector sets are the exception: Redis 8.8 does not replicate a VADD that replaces an element. So each round of the cutover compares them all.
+//! Vector sets break the first rule: Redis 8.8 does not replicate a VADD that replaces an element. So every round of the cutover compares
+//! all vector sets.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -153,7 +155,7 @@ impl VerifyRound<'_, '_> {
                 self.follower.unverified_keys().add(key)?;
             }
         }
-        // A repair waits until the cluster has caught up.
+        // Repair only if the lag is small, because a repair must first catch up with the source.
         if !differences.is_empty() && self.repairs && self.follower.is_nearly_caught_up() {
             let copied = self.repair(database, &differences)?;
             let remaining = self.sides.compare(database, &copied, self.deadlines.is_postponing())?.differences;

@@ -61,8 +61,8 @@ impl WritePause {
 
 /// Pauses writes on all source servers. If that fails for any server, leaves none of them paused.
 ///
-/// A primary that sends a key with MIGRATE blocks until the receiver accepts it, and a paused receiver does not. To avoid this deadlock, if a server
-/// does not answer, the servers paused so far are released, and paused again after it.
+/// Pausing can deadlock: a primary that runs MIGRATE blocks until the receiver accepts the key, which a paused receiver never does. So if a
+/// server does not answer in time, the others are unpaused until it has answered.
 fn pause_writes_on_all_servers(mut waiting: VecDeque<Connection>) -> anyhow::Result<Vec<Connection>> {
     let (mut paused, mut patience) = (Vec::new(), PAUSE_CONFIRMATION_TIMEOUT);
     while let Some(mut server) = waiting.pop_front() {

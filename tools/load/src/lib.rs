@@ -4,9 +4,8 @@
 //! `dstore bench` and the comparisons in `benches/compare` use it. Begin with [`run_load`] and [`LoadGenerator`]: a generator produces the
 //! requests, and receives their outcomes.
 //!
-//! Each connection sends a group of requests, waits for all of their replies, and sends the next group. So a server that
-//! stands still gets no more requests, and the percentiles count that pause once for each connection, not for every request that
-//! would have come meanwhile.
+//! The load is closed-loop: each connection sends a pipeline of requests, and waits for all replies before it sends the next. The
+//! percentiles are not corrected for coordinated omission, so a server stall counts only for the requests that were in flight.
 
 mod connector;
 mod drive;

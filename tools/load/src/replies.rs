@@ -61,7 +61,7 @@ impl ReplyCounter {
         Ok(whole)
     }
 
-    /// Parses a RESP header line. Returns whether it completes a reply.
+    /// Parses a RESP header line. Returns whether the line is a complete value, which may be a reply or an element of an array.
     fn parse_header(
         &mut self,
         line: &[u8],

@@ -16,8 +16,7 @@ pub struct Command {
     pub database: u64,
     /// The command's name and arguments. Never empty.
     pub args: Vec<Bytes>,
-    /// An import numbers the commands and transactions that it receives from the source server. This is the number of the one that this
-    /// command came from, if any.
+    /// In an import, the sequence number of the source's command or transaction from which this command was translated.
     pub change: Option<u64>,
 }
 

@@ -2,7 +2,8 @@
 //! uses it to restore them.
 //!
 //! A value may come from a DUMP payload, from paginated reads of a cluster ([`pages`]), or from a backup ([`old_value`]). Equal values must
-//! have the same [`digest`] whichever way they are read. A value that is too large for one RESTORE is written by several commands ([`pieces`]).
+//! have the same [`digest`] whichever way they are read. A value that is too large for one RESTORE is written by several commands
+//! ([`pieces`]).
 //!
 //! Start with [`types`], which has one file for each type. The crate opens no connection and no database: callers pass these in.
 

@@ -1,19 +1,19 @@
 //! [`Batches`]: decides which requests run together as one transaction (a *batch*), and where they are retried when a batch fails.
 //!
-//! Requests that contend for a key are forwarded to the leader of one range, their *home*, which queues them and runs
-//! them in batches. A request in a batch is called a *member*.
+//! Batching lets many requests (the batch's *members*) share one commit, but one conflict aborts them all. So requests that contend for a
+//! key are collected in one place: they are forwarded to the leader of the key's range, which is then their *home* range. There they wait
+//! in a [`BatchQueue`], which runs one batch at a time.
 //!
 //! ```text
-//!  own clients ──> gathered in a turn ───> batch ── a conflict ──> the key's leader, through the gateway
-//!  forwarded ────> the queue of a range ─> batch ── a conflict ──> the queue again, which then locks the key
-//!                                            └───── anything else ─> unbatched, or back to the gateway
+//!  local requests ─────────────────> batch ── conflict ──> forwarded to the leader of the key's range
+//!  forwarded requests ──> queue ───> batch ── conflict ──> requeued; the next batch locks the key
+//!                                      └── other failure ──> each runs as its own transaction, on its client's node
 //! ```
 //!
-//! Local requests are gathered during one event loop iteration, and any number of their batches may be in flight. A
-//! [`BatchQueue`] runs one batch at a time.
+//! Local requests are batched once per event loop iteration, and any number of their batches may be in flight.
 //!
-//! One conflict aborts a whole batch. When too many requests abort for the conflicts of others, local writes go through
-//! [`QueueId::Reserving`], whose batches try-lock their keys first.
+//! If too many local writes abort only because another member of their batch had a conflict, they go through [`QueueId::Reserving`]
+//! instead. Its batches try-lock their keys first, and leave out the requests whose keys are taken.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -105,9 +105,8 @@ impl Batches {
         self.gathered.entry(kind).or_default().push_back(member);
     }
 
-    /// Queues a request that was forwarded to the range `home`, or redirects it if it also uses a contended key in a range with a lower id.
-    /// The redirect gathers the requests for that key in one queue. Otherwise two queues would take turns locking the key, and would never
-    /// see the conflict that makes a client's node switch queues.
+    /// Queues a request that was forwarded to the range `home`. If it also uses a contended key in a range with a lower id, redirects it
+    /// there instead, so that all requests for that key meet in one queue. Otherwise two queues would keep taking turns to lock the key.
     pub(super) fn enqueue_or_redirect(
         &mut self,
         now: Time,

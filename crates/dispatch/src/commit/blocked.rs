@@ -1,10 +1,9 @@
-//! [`BlockedRequests`]: tracks blocking commands, such as BLPOP, whose keys lie in several ranges. Each command was forwarded to one range
-//! (its *home*), and waits at this node because this node leads that range.
+//! [`BlockedRequests`]: tracks blocking commands, such as BLPOP, whose keys lie in several ranges. Each was forwarded to this node because
+//! it leads one of those ranges, the command's *home* range.
 //!
-//! Each command is a transaction that is registered as a blocked client in all these ranges, so any of their leaders
-//! can wake it. But that takes several commits, so the leaders redirect writes of these keys here. The batch that
-//! pushes to a key then pops for the blocked client too. The client's own transaction is suspended until the batch's
-//! outcome is known.
+//! Each command has a transaction that waits in all its ranges, so any of their leaders can wake it. But a push followed by a separate pop
+//! takes several commits. So the leaders redirect writes of the awaited keys to this node, where one batched transaction does both the push
+//! and the pop. Until that batch's outcome is known, the blocked command's own transaction is suspended, so that it cannot pop too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

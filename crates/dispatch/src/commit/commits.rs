@@ -1,4 +1,7 @@
-//! [`Commits`]: the atomic commit protocol, from Prepare to Forget. A commit runs to its end even after the client is answered or gone.
+//! [`Commits`]: the atomic commit protocol for transactions across ranges. A commit runs to its end even if its client has left.
+//!
+//! The coordinator sends a Prepare message to each participating range, which votes Yes or No. A Finish message then tells the ranges the
+//! outcome, and after a commit, Forget lets them delete their records of the transaction.
 //!
 //! ```text
 //!  Voting ── all say Yes to the coordinator ──────────────────────────┬─> Finishing(commit) ──> Forgetting
@@ -8,9 +11,12 @@
 //!  in Voting, Confirming or Revoking: a participant says No ──> Finishing(abort)
 //! ```
 //!
-//! A transaction is committed once its coordinator has all votes, or all participants have logged a Confirm. Until then
-//! the coordinator can abort it at any participant that has not confirmed. So any number of nodes may run the protocol
-//! at once. A leader that recovers a transaction begins by asking for the votes (Probe).
+//! The coordinator keeps nothing on disk. If it falls silent, a participant's leader recovers the transaction by asking for the votes again
+//! (Probe). But the coordinator may still be alive, and be aborting the transaction because a vote is late (Revoke). So before a recovering
+//! node commits, it has every participant log a promise to refuse such an abort (Confirm).
+//!
+//! Invariant: a transaction is committed once its coordinator has a Yes from every participant, or all participants have logged a Confirm.
+//! Any number of nodes can therefore run the protocol at once, and reach the same outcome.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -23,9 +23,8 @@ const RECENT_CONFLICT_KEYS_MAX: usize = 16;
 /// Leaky-bucket counters of the conflicts of this node's write batches.
 #[derive(Debug, Default)]
 pub(super) struct ConflictStats {
-    /// Two leaky buckets. `waste` fills when requests are aborted only because another request in their batch had a conflict, and
-    /// `contention` fills when writes conflict. `REQUESTS_PER_NEEDLESS_ABORT_MIN` and `WRITES_PER_CONFLICT_MIN` set the rates that they
-    /// tolerate.
+    /// Two leaky buckets, both drained by every request. `waste` fills when a request aborts only because another one in its batch had a
+    /// conflict. `contention` fills when a write conflicts on a key that is not in `recent`.
     waste: usize,
     contention: usize,
     /// The hashes of the keys of the last conflicts.

@@ -1,7 +1,7 @@
 //! [`GroupCommitDelay`]: briefly delays the next batch of a queue with few clients, so that their writes share one commit.
 //!
-//! Clients that were just answered mostly write again at once. Without a pause, a few clients alternate: each has a batch of its own, and also waits
-//! for another client's batch. So the next batch waits briefly for all their next requests. A single client never waits.
+//! A client that was just answered usually writes again at once. Without a delay, a few such clients fall out of step: each write waits for
+//! another client's commit, and then pays for its own. So the next batch waits briefly for all of them. A lone client never waits.
 
 use std::time::Duration;
 

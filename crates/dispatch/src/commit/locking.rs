@@ -1,11 +1,12 @@
 //! [`TransactionLocks`]: tracks the locks and wait queue entries that range leaders hold in memory for one transaction, and the locks that
 //! its next attempt needs.
 //!
-//! Locks are taken in the order of range ids, which prevents deadlock but costs a round trip for each range. A
-//! transaction that still lacks locks at its first renewal requests all remaining locks at once. While it is queued in
-//! one range, it releases its locks in later ones.
+//! Locks are normally taken in range id order, which prevents deadlock but costs a round trip per range. They expire unless they are
+//! renewed periodically. A transaction that still lacks locks when the first renewal is due requests the rest in parallel. To stay free of
+//! deadlock, whenever it must wait for another holder in one range, it releases its locks in ranges with higher ids.
 //!
-//! A transaction that waits long for one range releases its other locks, and begins again when that range grants the lock.
+//! One slow range must not block keys in the others. So a transaction that waits long for one lock releases all its other locks, and starts
+//! over when that lock is granted.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -77,8 +78,7 @@ pub(super) struct TransactionLocks {
     busy: BTreeSet<RangeId>,
     /// The range whose leader has woken this blocked client, and has granted it a lock under which to run its command again.
     offered: Option<RangeId>,
-    /// A blocked client that was woken asks the leader to keep it first in the wait queues, even if its attempt to pop fails. This holds
-    /// that leader and the id of that request.
+    /// The leader that keeps this woken client first in its wait queues in case the pop fails, and the id of the request to do so.
     turn: Option<(Participant, Id)>,
     /// The lock options, if the transaction is a batch.
     batch: Option<BatchLocks>,
@@ -389,9 +389,9 @@ impl TransactionLocks {
         self.grants().map(|(_, grant, at)| grant.date_ms.saturating_add(now.since(at).as_millis() as u64)).max()
     }
 
-    /// Counts one more retry interval spent waiting for the local replica of `range`, and returns whether the transaction should release
-    /// its locks. That is the case after 2, 4, 8, ... intervals, or after 8, 16, ... if this node leads the range. An interval in which the
-    /// transaction has progressed to a range with a higher id does not count.
+    /// Counts one more retry interval spent waiting for the local replica of `range`. Returns whether the transaction should release its
+    /// locks, which it does ever less often: after 2, 4, 8, ... intervals, or from 8 on if this node leads the range. Moving on to a range
+    /// with a higher id is progress, and is not counted.
     pub(super) fn has_lagged_too_long(&mut self, range: RangeId, outbox: &mut Outbox<'_>) -> bool {
         let is_led_here = outbox.ranges.leader(range) == Some(outbox.last_id.node);
         if self.lagging.replace(range).is_some_and(|before| before < range) {

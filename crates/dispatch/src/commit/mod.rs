@@ -1,7 +1,10 @@
 //! [`Coordinator`]: runs the requests of this node's clients that need several ranges.
 //!
-//! A request is evaluated optimistically, and its result counts only once the leaders of all its ranges have validated or prepared it. Contending
-//! requests are forwarded to the coordinator at the leader of one range, their *home*.
+//! A request's commands first execute optimistically on this node, with their writes buffered (an *evaluation*). The result counts only
+//! once the leaders of all its ranges have validated the reads, or prepared the writes.
+//!
+//! Optimistic attempts on a hot key would keep aborting each other. So contending requests are forwarded to the node that leads one of
+//! their ranges (their *home* range), whose coordinator runs them in batches.
 
 mod batches;
 mod blocked;
@@ -50,7 +53,7 @@ pub(crate) struct Coordinator {
     /// The scatter-gather reads in flight, oldest first.
     scatters: BTreeMap<TransactionName, ScatterGatherRound>,
     timers: BTreeSet<(Time, TransactionName)>,
-    /// The transactions that have their locks, and wait for this node's replicas.
+    /// The transactions that wait for a local replica to apply more log entries.
     catching_up: BTreeSet<TransactionName>,
     repeats_at: Time,
 

@@ -1,9 +1,9 @@
-//! [`ScatterGatherRound`]: scatter-gather reads, which the leaders execute in one round trip. All reads of an event loop iteration
-//! share one message for each range.
+//! [`ScatterGatherRound`]: splits reads by range, and has the leaders execute them in one round trip. The reads of an event loop iteration
+//! are batched into a *round*, which sends one message to each range.
 //!
-//! Each message names a timestamp that its range had applied before any message was sent. A leader answers a command
-//! only if its keys have not changed since. So all values that a request gets were current together, at the time of
-//! sending.
+//! The leaders read at different moments, yet their replies must form a consistent snapshot. So each message carries a timestamp that its
+//! range had applied before any message was sent, and a leader answers a command only if its keys have not changed since. All values that a
+//! request gets were therefore current at the time of sending.
 
 use std::ops::Range;
 
@@ -51,8 +51,7 @@ struct PendingRead {
     /// How to assemble the reply to each of the request's commands. An entry holds the rule for merging the ranges' replies, the positions
     /// of those replies in [`PendingRead::shares`], and the order of the command's keys.
     items: Vec<(ReplyMerge, Range<usize>, Vec<usize>)>,
-    /// The request's commands are split into one subcommand for each range. This says where in [`ScatterGatherRound::pieces`] the reply to
-    /// each subcommand is.
+    /// For each per-range subcommand of the request, the position of its reply in [`ScatterGatherRound::pieces`].
     shares: Vec<Range<usize>>,
     missing: usize,
     is_outdated: bool,
@@ -77,7 +76,7 @@ pub(super) struct ScatterGatherRound {
     pub(super) began: Time,
     /// The requests of this round. An entry becomes none when its request ends.
     readers: Vec<Option<PendingRead>>,
-    /// The commands to send to each range that has a leader, sorted by range id.
+    /// The commands for each range, sorted by range id. Once they are sent, only the ranges that have yet to answer remain.
     ranges: Vec<RangeRequest>,
     pieces: Vec<Bytes>,
 }

@@ -1,8 +1,8 @@
 //! [`LargeValueStaging`]: replicates values that do not fit in a Prepare message ([`StagedRecords`]). They are sent before the Prepare,
 //! while the transaction holds its locks.
 //!
-//! The values are sent in chunks of one log entry each (*portions*). The next is sent when the previous one is
-//! committed. A chunk that was spilled to a file is loaded first.
+//! The values are sent in chunks ([`Portion`]s) of one Raft log entry each, and each chunk waits until the previous one is committed. A
+//! chunk that was spilled to a temporary file is read back first.
 
 use std::time::Duration;
 

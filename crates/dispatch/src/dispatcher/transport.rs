@@ -202,8 +202,8 @@ impl Dispatcher {
         }
     }
 
-    /// A forwarded blocking command may commit only with a permit from the range leader that forwarded it. This method renews those
-    /// permits, and cancels each command whose permit is no longer valid. The node calls it once a second.
+    /// Renews the commit permits of forwarded blocking commands, and cancels each command whose permit is no longer valid. A command may
+    /// commit only with such a permit from the leader of the range that it was forwarded to. The node calls this once a second.
     pub fn renew_commit_permits(&mut self, now: Now, ranges: &mut impl LocalRanges) {
         let is_valid =
             |home, forwarded: &_| ranges.replica(home).is_some_and(|home| home.renew_commit_ticket(now, forwarded));

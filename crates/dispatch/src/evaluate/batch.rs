@@ -1,8 +1,8 @@
-//! The evaluation of a batch: the requests (*members*) of several clients, each evaluated over the changes of the earlier ones.
+//! Executes a batch: the requests of several clients (its *members*), run in order as one transaction. Each sees the earlier ones' writes.
 //!
-//! Unlike in a MULTI, each command of a batch has its own limits. If a request exceeds one, or does something that batches do not support,
-//! such as a key scan, the batch is evaluated again without that request. One run of the commands (a *pass*) finds all such requests, or
-//! all remote records that must be fetched.
+//! Unlike in a MULTI, each command has its own limits. If a request exceeds one, or does something that batches do not support, such as a
+//! key scan, the batch runs again without it. To keep reruns few, a run (a *pass*) continues after the first problem, and collects all
+//! requests to exclude, or all remote records to fetch.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::ControlFlow;

@@ -1,10 +1,11 @@
-//! [`ClusterView`]: one view over the records of all ranges. It collects the *misses*: the remote records that were read
-//! but are not fetched yet.
+//! [`ClusterView`]: lets commands read the records of all ranges as if they were local.
 //!
-//! A missing record is guessed to be absent, so that one run of the commands (an *execution pass*) finds many misses. A scan of user keys
-//! fails with [`ViewError::NotHere`] instead. After the first miss, the result of the pass is discarded, even an error.
+//! A read cannot wait for the network. So a remote record that is not fetched yet (a *miss*) is noted and reads as absent, which lets one
+//! run of the commands find many misses. A scan of user keys fails with [`ViewError::NotHere`] instead. The result of a run with any miss
+//! is discarded, even if it is an error, and the commands run again once the records are fetched.
 //!
-//! A command that [needs](Need) no values fetches [`Stub`]s (a header and the value's length). For any other command, a stub counts as a miss.
+//! A command that [needs](Need) no values fetches only [`Stub`]s: a record's header and its value's length. For any other command, a stub
+//! counts as a miss.
 
 use std::cell::{Cell, RefCell};
 use std::ops::{ControlFlow, Range};
@@ -31,8 +32,8 @@ pub(super) struct ClusterView<'a> {
     local: &'a dyn View,
     sources: &'a EvaluationInputs,
     misses: RefCell<Misses>,
-    /// The unreachable range that the commands need, if any. Only the first read of an unfetched record can set this field: such a record
-    /// reads as absent, so the commands may not really need what they read after it.
+    /// The unreachable range that the commands need, if any. It is not set after a miss, because the commands are then running on a guess,
+    /// and may not really need what they read.
     lacking: Cell<Option<&'a RangeSource>>,
     /// The size of `misses` at the last call of [`ClusterView::should_continue`].
     seen: Cell<u64>,

@@ -1,9 +1,9 @@
 //! Decides which locks a transaction needs to read or change cluster metadata: users, settings, scripts, functions and search indexes.
 //! Identifiers call the last three *code*.
 //!
-//! A metadata change involves every range. At Prepare it needs a lock on all keys, so that no older transaction is
-//! under way. Afterwards it locks only the keys that it uses, and the scripts, functions and indexes that it removes.
-//! So a change that is left in doubt stops no other work.
+//! A metadata change involves every range. To prepare, it needs a lock on all keys, which ensures that no older transaction is still under
+//! way. Once prepared, it locks only the metadata version, the keys that it uses, and the code that it removes or replaces. So a change
+//! whose outcome stays unknown does not block unrelated commands.
 
 use std::cell::Cell;
 use std::ops::Range;

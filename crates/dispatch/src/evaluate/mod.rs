@@ -1,9 +1,9 @@
 //! [`Evaluations`]: executes the commands of the transactions that this node coordinates, on the event loop or on a background thread.
 //!
-//! ```text
-//!  on the loop ── not in memory ──> cold: another thread, with the loop's limit
-//!       └──────── too much ───────> long: another thread, a few at a time <──┘
-//! ```
+//! Commands normally start on the event loop, which must not block. They start over on another thread in two cases:
+//!
+//! - They need data from disk. They then keep the event loop's limit on how much they may read.
+//! - They exceed that limit. They then count as *long-running*, and only a few such transactions execute at a time.
 //!
 //! A *pass* is one run of the commands. A pass that lacks records of [remote] ranges is repeated once those records are fetched.
 
@@ -462,7 +462,7 @@ impl Evaluations {
         self.fetches.handle_spilled(id);
     }
 
-    /// Evaluates a task on another thread.
+    /// Builds the job that runs a task's commands on another thread.
     fn background_pass_job(
         &mut self,
         mut task: Task,

@@ -1,7 +1,7 @@
-//! The evaluation of `KV.BACKUP POINT`: it counts as a read of all keys, and returns the applied log index of each range.
+//! Executes `KV.BACKUP POINT`, which chooses a *restore point*: one applied log index for each range.
 //!
-//! Once the leaders have validated it, these indexes form a consistent snapshot: no range lacks an acknowledged write,
-//! and none has prepared writes.
+//! The command runs as a transaction that reads all keys. Once the leaders have validated that read, the indexes form a consistent
+//! snapshot: no range lacks an acknowledged write, and none has prepared writes.
 
 use dstore_resp::Reply;
 use dstore_storage::layout::Stamp;

@@ -156,8 +156,8 @@ pub(super) fn local_replica_state(ownership: &Ownership, applied: AppliedState, 
     }
 }
 
-/// Sorts the sources, and adjusts them so that exactly one covers each user key. The node learns of splits and merges range by range, so their spans
-/// may overlap or leave gaps. The metadata range must be among the sources.
+/// Sorts the sources, and adjusts them so that exactly one covers each user key. The node learns of splits and merges range by range, so
+/// their spans may overlap or leave gaps. The metadata range must be among the sources.
 pub(super) fn cover_key_space(all: &mut Vec<RangeSource>) {
     // Of two ranges with the same start, the one with the lower id was merged away.
     all.sort_by(|a, b| a.span().start.cmp(&b.span().start).then(b.range.cmp(&a.range)));

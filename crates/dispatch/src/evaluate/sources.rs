@@ -1,5 +1,5 @@
-//! [`EvaluationInputs`]: one applied state of each range. Commands are evaluated over these states, and their reads and writes
-//! are then partitioned by range.
+//! [`EvaluationInputs`]: runs a transaction's commands over the data of all ranges, each read at a single log index. It then partitions the
+//! reads and writes by range, so that each leader can validate its own share.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -55,7 +55,7 @@ pub(super) struct EvaluationInputs {
     pub(super) are_frozen: bool,
     /// The requests, if several are evaluated as one transaction.
     pub(super) members: Option<Arc<BatchRequests>>,
-    /// If a range leader forwarded the request and it runs in a transaction of its own, this holds that leader's range and the request.
+    /// For an unbatched request that a range leader forwarded to this coordinator: that range, and the request.
     forwarded: Option<(RangeId, Member)>,
     /// The clients waiting in commands such as BLPOP, by key. It covers only clients of the range where this transaction's requests were
     /// queued.
@@ -444,8 +444,8 @@ fn remote_user_ranges(cache: &RangeCache) -> Vec<RangeSource> {
         .collect()
 }
 
-/// Builds the entry that a transaction's Prepare message carries back to the range that forwarded this request. It holds that range's
-/// permission to commit (`ticket`) and any dedup record. Returns `None` if the request was not forwarded.
+/// Describes a forwarded request for the Prepare message to the range that forwarded it. That range checks the `ticket`, its permission to
+/// commit, and stores the deduplication record. Returns `None` if the request was not forwarded.
 pub(super) fn forwarded_request_record(Member { request, ticket }: &Member, done: &[Done]) -> Option<ForwardedRequest> {
     let (batch, ticket) = (&request.batch, (*ticket)?);
     let record = (request.is_remembered && batch.writes()).then(|| encode_request_record(batch, done));

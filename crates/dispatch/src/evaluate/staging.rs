@@ -1,5 +1,5 @@
-//! Divides a large new collection or string into chunks of one log entry each (*portions*), which its range replicates
-//! before the Prepare.
+//! A new collection or string can be too large for a transaction's Prepare message. This module splits it into chunks of one Raft log entry
+//! each (`portions` in the code), which its range replicates before the transaction prepares.
 
 use dstore_kv::{Change, ViewError};
 use dstore_range::eval::{NewValueRecords, SpillingMemoryBudget};

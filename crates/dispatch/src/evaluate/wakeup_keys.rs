@@ -1,10 +1,12 @@
-//! [`WakeupKeys`]: tracks the lists, sorted sets and streams that a batch of requests has written (*filled*), because clients may be
-//! blocked on those keys, as in BLPOP.
+//! [`WakeupKeys`]: keeps the commands of a batch (many clients' requests in one transaction) from overtaking blocked clients.
 //!
-//! A blocked client must get its element before the next command runs. A batch knows only the clients that wait at the
-//! range which queued it, for keys that its requests declare, and serves these itself. If any other key is written and
-//! then used again (*reused*), its leader refuses the batch if a client waits for it. If the batch knows a waiting
-//! client but cannot serve it, the key is *due*, and no later command may use it.
+//! After a push, a client that is blocked on the key, as in BLPOP, must get its element before the next command runs. But a batch knows
+//! only some blocked clients: those that wait for its declared keys at the range where it was queued. So there are three cases when the
+//! batch writes a list, sorted set or stream:
+//!
+//! - A known client waits for the key, and the batch serves it.
+//! - A known client waits, but the batch cannot serve it. No later command of the batch may use the key.
+//! - No known client waits. If the batch uses the key again, the key's leader refuses the batch if a client does wait there.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,8 +1,8 @@
 //! [`SnapshotRateLimiters`]: limit how often the searches of all nodes block an index's writers to take a cross-range snapshot. The
 //! limiters affect only latency, never results.
 //!
-//! A limiter admits all waiting snapshots together. When they have released their locks, it admits no further snapshot for a multiple of
-//! the time that they took.
+//! Taking such a snapshot locks the index's keys, so constant searches could starve writers. A limiter therefore admits all waiting
+//! snapshots at once, and measures how long they hold their locks. It then leaves the index to the writers for a multiple of that time.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;

@@ -1,7 +1,8 @@
 //! [`SharedSnapshots`] lets concurrent searches read one [`SharedSnapshot`] of several ranges, instead of taking a snapshot each. See
 //! `docs/internals/search-across-ranges.md`.
 //!
-//! Invariant: a search joins a snapshot only before the snapshot requests a lock. So neither its data nor its timestamp is older than the search.
+//! A search must see every write that completed before it arrived. So it may join a snapshot only until that snapshot requests its first
+//! lock. Neither the snapshot's data nor its timestamp is then older than the search.
 
 use std::sync::{Arc, Weak};
 

@@ -1,7 +1,9 @@
 //! [`ContentionRoutes`]: routes contended transactions to one coordinator, instead of this node's own.
 //!
-//! Transactions of different nodes on one key can only fail or wait for each other. So all gateways forward them to the leader of that key's range,
-//! their *home*, which runs them in batches. Nodes do not agree on homes: each gateway learns from its own conflicts, and its entries expire.
+//! When several nodes coordinate transactions on the same key, those transactions abort or wait for each other. So the nodes forward them
+//! to the leader of one range, called their *home*, which runs many of them as a single transaction.
+//!
+//! The routes are only hints, and the nodes need not agree on them. Each node learns from its own conflicts, and its entries expire.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};

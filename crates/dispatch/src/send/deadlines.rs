@@ -1,8 +1,9 @@
 //! Timeouts for clients' commands in flight. After a timeout, a client is told "not executed" only if its commands have certainly changed
 //! nothing.
 //!
-//! A sub-batch fails `request_timeout` after the last sign of progress, and at once if its range is down. As a keepalive, the sender lists its slow
-//! sub-batches to their leader, which answers with the ones that it still works on. Each side gives a sub-batch up when the other falls silent.
+//! Commands fail `request_timeout` after the last sign of progress, or at once if their range is down. A slow command on a healthy leader
+//! should not time out, so the two nodes exchange keepalives. This node lists the commands that it still awaits, and the leader answers
+//! with those that it is still processing. Either side gives up when the other falls silent.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! Keeps a session's Pub/Sub messages in order, even when its commands run on different leaders that publish independently.
 //!
-//! A sub-batch that may publish waits at an ordering barrier (a *fence*) if another node has executed the last such
-//! sub-batch. That node's gateway opens the fence once its peers have acknowledged its earlier messages.
+//! If a session publishes through node A and then through node B, B's message could reach a subscriber first. So commands that may publish
+//! wait at a barrier (a *fence*) before they go to B. Node A lifts the fence once its peers have acknowledged its earlier messages.
 
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -6,12 +6,13 @@
 //!                 └──> lane of range B ──> outcomes ──┴──> in the order of the requests
 //! ```
 //!
-//! Each lane has its own [`Queue`], sequence numbers and deduplication record. So a range merge, which keeps one record
-//! for each lane, loses none that is needed.
+//! Consecutive commands that are spread over the lanes form a *parallel run*. Two rules keep the commands for each key in order:
 //!
-//! A *parallel run* is a sequence of consecutive commands that is distributed over the lanes. Invariants: one state of
-//! the range cache routes a whole run, so the commands for a key share a lane. Nothing else of the session is in flight
-//! during a run.
+//! - The whole run is routed at once, so the commands for a key share a lane even if their range splits meanwhile.
+//! - The session sends nothing else until the whole run is answered.
+//!
+//! Each lane has its own [`Queue`], sequence numbers and deduplication record. A merged range keeps only one record per lane, so a lane
+//! that had commands in flight to two ranges could lose a record that it still needs.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

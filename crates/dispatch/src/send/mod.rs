@@ -7,11 +7,12 @@
 //!                                └──retry───┴──── Held <── refused, lost, or a new leader
 //! ```
 //!
-//! A sub-batch that ran on this node leaves no deduplication record: if leadership is lost before its entry is known to be committed, the range waits
-//! for the log to decide. A sub-batch sent to another node does leave a record, so it can safely be resent with the same sequence numbers to any
-//! later leader, including this node.
+//! A *lane* is one ordered queue of a connection's commands. A *sub-batch* is the commands that a lane sends together, to one range or to
+//! the transaction coordinator.
 //!
-//! A *lane* is one ordered request stream of a connection. A *sub-batch* is the commands of a lane that are in flight to one range.
+//! A resent write must not run twice. So a leader logs a deduplication record with each write from another node, and any later leader
+//! recognizes a resend by its sequence numbers. A write from the leader's own node needs no record: if that node loses leadership, it waits
+//! until its Raft log shows whether the write committed.
 
 mod closed;
 mod contention_routes;
@@ -285,8 +286,8 @@ impl Sender {
                 return self.retries.due.push_back(id);
             }
             RefusalCode::Lost if sub_batch.is_recorded => sub_batch.maybe_executed |= sub_batch.batch.writes(),
-            // The write may have committed: either it ran here and its log entries were truncated, or it ran remotely and its reply was
-            // lost.
+            // A resend could repeat the write. Either it ran here and the log no longer shows whether it committed, or it ran remotely and
+            // its reply was lost.
             RefusalCode::Lost | RefusalCode::Forgotten if sub_batch.batch.writes() => {
                 return self.retries.in_doubt.push_back(id);
             }
@@ -549,7 +550,7 @@ impl Sender {
         self.stamp = self.stamp.max(stamp);
     }
 
-    /// The highest timestamp that any range is known to have committed, or 0. Writes get versions above it, so versions rise along each connection.
+    /// The highest timestamp known to be committed in any range, or 0. New writes get higher versions, so a connection's versions rise.
     pub fn highest_commit_timestamp(&self) -> u64 {
         self.stamp
     }

@@ -64,8 +64,8 @@ impl Router {
     #[inline(never)]
     pub(super) fn initial_forward_target(&self, batch: &Batch) -> Option<RangeId> {
         if let Some(taker) = batch.blocking_pop() {
-            // Send all consumers of these keys to the keys' range with the lowest id, so that a push can serve a consumer without asking
-            // other nodes.
+            // Send all consumers of these keys to one of their ranges, the one with the lowest id. A push can then serve a consumer without
+            // asking other nodes.
             let names = Wait::of(taker.spec, &taker.args)?.keys;
             let home =
                 names.iter().map(|name| self.ranges.target_range_for_key(&key::encode_buf(taker.db, name))).min();

@@ -1,18 +1,18 @@
 //! [`BlockedClients`]: the clients of BLPOP, BZPOPMIN and similar commands.
 //!
-//! A blocking command is evaluated like any other. If its keys are empty, its batch waits on the leader, in the order of arrival
-//! across all nodes. After a write to one of its keys, the command is evaluated again before any other work. Its pop is in the same
-//! log entry as the write. A client that found nothing is not evaluated again until the next change, however many of its keys were
-//! written. Clients that exceed the budget of one event loop iteration are served in the next.
+//! A blocking command first runs like any other. If it finds no data, it waits at the leader, where the clients of all nodes queue in
+//! arrival order. After a write to one of its keys, it runs again before any other command, so that nobody can take its element first. The
+//! pop normally shares a log entry with the write. If one event loop iteration cannot serve all clients, the next one continues.
+//!
+//! A client that still finds nothing does not run again until the next change, however many of its keys were written.
 //!
 //! ```text
 //!  BLPOP k ── nothing there ──> waits ─ k was written ──> evaluated again ──> waits for its entry ──> answered
 //!                                └───── its time is up ──> answered with nothing
 //! ```
 //!
-//! The queue is only in the leader's memory. After a change of leader, gateways resend these batches like any other and say how long
-//! they have waited, which preserves the order. A batch that got an element has logged its deduplication record with the effects, so a
-//! resend pops no second element.
+//! The queue is only in the leader's memory. After a leader change, the clients' nodes resend the commands and say how long each has
+//! waited, which restores the order. A pop is logged together with its deduplication record, so a resend pops no second element.
 //!
 //! This module tracks which clients wait for which key. `Leader::wake_blocked` in `leader/waking.rs` evaluates their commands.
 
@@ -58,8 +58,7 @@ pub(crate) struct BlockedClients {
     /// Counts how often a key with blocked clients was marked as ready. A client's cached result is valid only while this counter is
     /// unchanged.
     changes: u64,
-    /// The number of blocked clients with forwarded requests. Such a request was sent to a range's leader, which passed it to the
-    /// transaction coordinator on the leader's node.
+    /// The number of blocked clients whose requests a range leader has forwarded to its node's transaction coordinator.
     forwarded_requests: usize,
     /// The number of clients blocked in XREADGROUP.
     of_groups: usize,
@@ -135,7 +134,7 @@ impl BlockedClients {
         }
     }
 
-    /// The earliest deadline of a waiting client.
+    /// When the next client times out, or the XREADGROUP CLAIM clients must be retried, whichever is earlier.
     pub(crate) fn deadline(&self) -> Option<Time> {
         self.deadlines.first().map(|(end, _)| *end).into_iter().chain(self.next_stream_claim_at()).min()
     }

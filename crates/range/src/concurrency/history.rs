@@ -11,7 +11,7 @@ use dstore_storage::layout::Stamp;
 use dstore_transaction::messages::Id;
 use dstore_transaction::{KeySet, name_of};
 
-/// The history's memory limit: a few thousand keys. A transaction whose reads are older than the history is retried under unreplicated locks.
+/// The history's memory limit: a few thousand keys. A transaction whose reads are older than the history must retry with locks.
 const HISTORY_BYTES_MAX: usize = 256 << 10;
 
 /// The latest changes of a range, in log order.

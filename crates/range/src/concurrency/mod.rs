@@ -1,14 +1,16 @@
 //! [`ConcurrencyManager`] decides which commands and transactions may use a key of the range, and in which order. See
 //! `docs/internals/concurrency.md`.
 //!
-//! It owns the lock table, the queue of unreplicated locks, the history of changes, and the blocked clients. It logs nothing and reads no data.
+//! Transactions and background writes read without locks, and are then validated against a history of recent changes. After a conflict,
+//! they retry under *unreplicated locks*, which exist only in the leader's memory. This module owns the history, the locks and their queue,
+//! and the clients blocked in commands such as BLPOP. It logs nothing and reads no data.
 //!
 //! Invariants:
 //!
-//! 1. Only the owner of a lock changes the locked key. Commands, sweeps and eviction ask before they write.
-//! 2. Every logged change of a key passes [`ConcurrencyManager::record_logged_writes`]. So validation misses none.
-//! 3. Unreplicated locks are granted in the order of arrival. A holder gives up its lock in this range before it waits for another one here.
-//! 4. All of this ends with the term. The next leader rebuilds only the locks of prepared transactions.
+//! 1. Only the owner of a lock changes the locked key. Commands, background cleanup and eviction check for locks before they write.
+//! 2. Every logged change of a key goes through [`ConcurrencyManager::record_logged_writes`], so validation misses none.
+//! 3. Unreplicated locks are granted in arrival order. A holder releases its lock in this range before it waits for another one here.
+//! 4. This state lasts for one Raft term. The next leader rebuilds only the locks of prepared transactions.
 
 mod blocked;
 mod history;
@@ -109,7 +111,8 @@ impl ConcurrencyManager {
         self.locks.has_released_locks()
     }
 
-    /// Whether locks were released since the last call. The caller resumes the waiting commands, then blocked clients, then unreplicated locks.
+    /// Whether locks were released since the last call. If so, the caller resumes the waiting commands, then the blocked clients, then the
+    /// queued lock requests.
     #[inline]
     pub(crate) fn take_released_flag(&mut self) -> bool {
         let has_released = self.locks.take_released_flag();
@@ -369,7 +372,8 @@ impl ConcurrencyManager {
         }
     }
 
-    /// Releases the unreplicated locks that were not renewed within `timeout`, and records the transactions `in_doubt`, which must be sorted.
+    /// Releases the unreplicated locks that were not renewed within `timeout`. Also records `in_doubt`, the sorted ids of the prepared
+    /// transactions whose outcome is overdue.
     pub(crate) fn handle_timeout(&mut self, now: Time, timeout: Duration, in_doubt: Vec<Id>) {
         for id in self.unreplicated.expired(now, timeout) {
             self.unlock(id);

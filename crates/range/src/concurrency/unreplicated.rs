@@ -1,12 +1,13 @@
 //! [`UnreplicatedLocks`] holds the locks that exist only in a leader's memory. After a conflict, a transaction or background write retries
 //! under such a lock, so that other writers cannot invalidate its reads again.
 //!
-//! An unreplicated lock may end at any time, so validation first checks that the lock still exists. Coordinators wait for locks in the
-//! order of the ranges, and each range grants them in the order of arrival. So no transaction starves. A coordinator that has asked
-//! several ranges in parallel releases its locks in later ranges while it is queued, so no deadlock lasts.
+//! - Safety: a lock can be lost at any time, through a timeout or a leader change. So validation first checks that it still exists.
+//! - Fairness: each range grants its locks in arrival order, so no transaction starves.
+//! - Deadlock: coordinators wait for locks in range order. One that has asked several ranges in parallel, and is queued at one of them,
+//!   releases its locks in the later ranges.
 //!
-//! A lock that waits for a background write or long transaction is *parked*: it keeps its place, but others may overtake it until
-//! that work ends.
+//! A request that waits for a background write or a long transaction would hold up the requests behind it. So it is *parked*: it keeps its
+//! place in the queue, but others may overtake it until that work ends.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -210,7 +211,8 @@ impl UnreplicatedLocks {
         Some(state)
     }
 
-    /// Dequeues the locks that conflict neither with a granted lock nor with one ahead in the queue. Skips parked locks. The caller grants them all.
+    /// Dequeues the requests that conflict neither with a granted lock nor with a request ahead of them. Skips parked requests. The caller
+    /// must grant all that are returned.
     pub(super) fn dequeue_grantable(&mut self, table: &LockTable) -> Vec<(LockHolder, Locks)> {
         self.unpark_unblocked_requests(table);
         let (mut ahead, mut ready) = (LockBag::default(), Vec::new());

@@ -1,8 +1,8 @@
-//! [`DecidedTransactions`]: the prepared transactions of a range whose outcome is known, although the second phase of their
-//! two-phase commit (Finish) is not applied yet.
+//! [`DecidedTransactions`]: lets readers pass the locks of prepared transactions whose outcome is already known.
 //!
-//! The last participant's vote fixes the outcome. So a reader that knows the outcome need not wait for another Raft commit: it reads a
-//! committed transaction's changes from the prepared record, and ignores the locks of an aborted one.
+//! A two-phase commit is decided once the last participant has voted, but its keys stay locked until the range applies the outcome. That
+//! takes another Raft commit. A reader that knows the outcome need not wait: it reads a committed transaction's writes from the prepared
+//! record, and ignores the locks of an aborted one.
 
 use std::collections::BTreeMap;
 use std::ops::{Bound, Range};

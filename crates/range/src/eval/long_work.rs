@@ -23,8 +23,8 @@ const WRITE_COMMAND_READ_BYTES_MAX: u64 = 2 << 30;
 /// if it were bytes read. This amount corresponds to a few seconds of script execution in Redis.
 const WRITE_SCRIPT_BUDGET_BYTES: u64 = 8 << 30;
 
-/// On the event loop, a script that may write can read `portion_bytes_max` (the limit of a read-only command) times this factor. The script
-/// gets a higher limit because restarting it on a background thread costs more than restarting a read.
+/// On the event loop, a script that may write can read this many times as much as a read-only command. Restarting such a script on a
+/// background thread costs more than restarting a read.
 const SCRIPT_READ_LIMIT_FACTOR: u64 = 4;
 
 /// Limits a read-only script to about ten seconds. Running time is counted as if it were bytes read.
@@ -86,7 +86,8 @@ impl BackgroundEvaluation {
         SpillingMemoryBudget::new(self.claim.clone(), pool, limits)
     }
 
-    /// Calls `evaluate` with a meter that stops it at the read limit, when memory runs out, on cancellation, or once `should_continue` returns false.
+    /// Calls `evaluate` with a meter that stops it at the read limit, when memory runs out, on cancellation, or once `should_continue`
+    /// returns false.
     pub fn run_metered<T>(
         &self,
         limits: &NodeLimits,

@@ -261,9 +261,10 @@ impl<'a> Evaluator<'a> {
         }
     }
 
-    /// Evaluates the commands in `work` at timestamp `stamp` without blocking other writes. Returns their reply and changes, the records of
-    /// large new values (which must be logged before those changes), and the read set. The changes may commit only if the leader finds that
-    /// nothing in the read set has changed.
+    /// Evaluates `work` at timestamp `stamp` without taking locks. Returns the outcome, the records of any large new values, and the read
+    /// set.
+    ///
+    /// The caller may commit the outcome only if nothing in the read set has changed, and must log the new values' records first.
     pub fn evaluate_optimistically(
         &mut self,
         work: &Work,
@@ -418,8 +419,8 @@ fn encode_if_large(reply: Reply, version: ProtocolVersion) -> Reply {
 /// Finalizes the statistics of the commands that scripts have called. If a script passes a command's error on to the client, removes the
 /// error from these statistics, since it would otherwise be counted twice.
 ///
-/// If a script stopped at a command that only the gateway can answer, replaces `done` with that command
-/// ([`Done::Question`]) and returns empty statistics.
+/// If a script stopped at a command that only the client's node can answer, replaces `done` with that command ([`Done::Question`]) and
+/// returns empty statistics.
 pub fn finalize_script_calls(mut calls: Box<ScriptCalls>, done: &mut Done) -> Box<ScriptCalls> {
     if let Some(question) = calls.question.take() {
         *done = Done::Question(question);

@@ -9,8 +9,7 @@ use dstore_cache::KeyMap;
 use dstore_kv::{Bounds, Layer};
 use dstore_storage::{Direction, LogIndex, WriteOp};
 
-/// Sets how fast the table of unapplied writes forgets its peak size. With each proposed log entry, `keys_peak` drops by its own value
-/// divided by this number. The division rounds down, so the decay stops just below this many keys.
+/// Sets how fast the overlay forgets its peak size: `keys_peak` drops by 1/N with each proposed log entry.
 const PEAK_KEY_COUNT_DECAY_ENTRIES: usize = 32;
 
 /// The newest unapplied write to each key, and the unapplied range deletions.

@@ -136,14 +136,13 @@ pub(crate) fn decode_metadata_version(stored: Option<&[u8]>) -> u64 {
     stored.and_then(local::decode_count).unwrap_or(0)
 }
 
-/// Whether `key` is the engine key of a stored script. Scripts are part of the cluster metadata, but adding one does not raise that
-/// metadata's version number.
+/// Whether `key` is the engine key of a stored script. Adding a script does not raise the cluster's metadata version.
 pub fn is_script_key(key: &[u8]) -> bool {
     matches!(key, [tag::LIBRARY, table, ..] if *table <= Table::Texts as u8)
 }
 
-/// Whether `key` is the engine key of a script, function, search index definition or dictionary. If this node's copy of the cluster
-/// metadata lacks such a key, the object may still exist: a range is not always told of a new metadata version when one is created.
+/// Whether `key` is the engine key of a script, function, search index definition or dictionary. These can be created without every range
+/// learning of it, so one that is missing on this node may still exist.
 pub fn is_code_or_index_key(key: &[u8]) -> bool {
     matches!(key, [tag::LIBRARY, table, ..] if *table <= Table::Functions as u8)
         || library::catalog::name(key).is_some()

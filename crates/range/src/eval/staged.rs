@@ -1,17 +1,17 @@
 //! Staging: writes a large new value in several log entries, and makes it visible atomically with a final entry.
 //!
+//! A command such as COPY can create a collection that is too large for one Raft log entry, yet readers must never see half of it.
+//!
+//! A large collection is stored as a *head record* with its metadata, plus element records under a versioned key prefix. Readers find the
+//! elements only through the head record, so the leader logs that record last:
+//!
 //! ```text
-//!  the changes of the work ──────> records of new generations ──> a portion in each entry
-//!                              └─> everything else, with the heads that name these generations ──> the last entry
+//!  a command's changes ──┬──> elements of new values ──> one chunk per log entry, invisible to readers
+//!                        └──> head records and all other changes ──> the final entry
 //! ```
 //!
-//! A large value is a *head record* with its metadata, which points to a *generation*: the value's elements under one
-//! versioned key prefix. Staging logs these elements one chunk (a *portion*) per entry, so entries stay small however
-//! large the value is.
-//!
-//! Until the final entry, no head record points to the new generations, so their records are invisible. Meanwhile the
-//! expiry index lists them as orphans. If the final entry never comes, because leadership is lost or the write
-//! restarts, the expiry sweep deletes them.
+//! The final entry may never come, because the leader steps down or the write restarts. So the first chunk also schedules the elements for
+//! deletion by the *expiry sweep*, the periodic task that deletes expired keys. The final entry cancels that deletion.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

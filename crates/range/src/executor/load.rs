@@ -16,7 +16,7 @@ use super::hot_keys::COMMANDS_PER_SAMPLE;
 const RATE_WINDOW_SECONDS: usize = 5;
 /// Minimum time between two samples of requested keys, so that a full buffer of samples covers at least two seconds of traffic.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(8);
-/// The capacity of a sample buffer. With this many sampled keys, the sample's median is within about 3 percentiles of the true median.
+/// The capacity of a sample buffer. The median of this many keys is typically within 3 percentiles of the true median.
 const KEY_SAMPLES_MAX: usize = 256;
 /// Key samples older than this are ignored.
 const SAMPLE_AGE_MAX: Duration = Duration::from_secs(60);

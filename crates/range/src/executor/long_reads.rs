@@ -112,8 +112,7 @@ impl BackgroundReads {
     /// Queues the first command or MULTI block of `task` to run as a read on a background thread. The caller must have confirmed that the
     /// replica's applied state is up to date.
     pub(crate) fn push(&mut self, now: Time, task: Task, executor: &Executor, scheduler: &mut Scheduler) {
-        // Extends the deadline by a blocking command's timeout. During that time the client's node reports a disconnect, but sends no
-        // keepalives.
+        // Adds a blocking command's timeout to the deadline, because the client's node sends no keepalives during that time.
         let blocking_timeout = task
             .batch()
             .waiting_command()

@@ -7,16 +7,15 @@
 //!      └───────────────── handle_job_result <─────────────────────────┘  the records are in the engine's cache now
 //! ```
 //!
-//! A *prefetch* runs the same evaluation directly on the engine, below the write buffer, and drops the result. It only loads the data that
-//! the real evaluation will read, so it need not see the same data. (TigerBeetle separates prefetch from execution in the
-//! same way.) If the data is still missing after several prefetches, because it was evicted again or has changed, the loop reads
-//! it from the disk itself.
+//! A *prefetch* is a dry run of the command on an engine snapshot. The snapshot lacks the writes that are still in the write buffer, which
+//! is harmless when the aim is only to warm the caches. (TigerBeetle also separates prefetch from execution.) If the data is still missing
+//! after several prefetches, because it was evicted again or has changed, the event loop reads it from disk itself.
 //!
-//! The prefetch of a batch also returns the records that it has looked up. They enter the record cache, so the engine is not asked again.
+//! Two shortcuts avoid doing the work twice:
 //!
-//! The prefetch of a single read keeps its result. The loop sends that result, unless the write buffer has a newer version of a record
-//! that was read, or the engine was written meanwhile. The read is then linearized at the time when it was parked. Its records enter
-//! the record cache only if they are read again.
+//! - The prefetch of a batch can return the records that it has read, which then enter the record cache.
+//! - The prefetch of a single read command returns the reply. The event loop sends it if the records that were read are still current,
+//!   which linearizes the read at the time it was suspended. Its records enter the record cache only if they are read again.
 
 use dstore_cache::EngineWrites;
 use dstore_kv::{Mode, View, ViewError};

@@ -7,9 +7,8 @@ use dstore_wire::{NodeLimits, Work};
 /// A search counts as costly if this many such searches would use up the event loop's limit on bytes read. Running such a search costs
 /// about twice as much as handing it to another thread.
 const COSTLY_SEARCHES_PER_READ_LIMIT: u64 = 8;
-/// Keeps cheap searches from queueing behind very expensive ones that look similar. If a recent similar search read more than this multiple
-/// of the event loop's read limit, the next one is tried on the event loop first. If it proves expensive too, the wasted attempt is small
-/// in comparison.
+/// Keeps cheap searches from queueing behind very expensive ones that look similar. After a search that cost more than this multiple of the
+/// event loop's read limit, similar searches try the event loop first. For an expensive search, that wasted attempt matters little.
 const COST_TO_READ_LIMIT_RATIO_MAX: u64 = 4;
 const RECENT_SEARCH_COST_BUCKETS: usize = 16;
 /// On average, a search on another thread adds at most this many records to the cache.

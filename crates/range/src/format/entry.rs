@@ -3,15 +3,15 @@
 //! ```text
 //!  offset  size  field
 //!  0       1     version of this format: 1
-//!  1       8     stamp, little-endian: the time of the first command, and the version of the first key written
-//!  9       8     last stamp, little-endian: the highest version given out; the next entry's stamp is above it
+//!  1       8     first timestamp, little-endian: the time of the first command, and the version of the first key written
+//!  9       8     last timestamp, little-endian: the highest key version used; the next entry's timestamps are greater
 //!  17      4     number of operations, little-endian
 //!  21      ...   the operations
 //!
 //!  operation
 //!  0       1     kind: 1 put, 2 delete, 3 delete range
-//!  1       4     bytes of the key, little-endian (of the range's first key)
-//!  5       4     bytes of the value, little-endian (of the range's end key; 0 for a delete)
+//!  1       4     key length, little-endian (for a range deletion, the key is the start key)
+//!  5       4     value length, little-endian (0 for a delete; for a range deletion, the value is the end key)
 //!  9       ...   key, then value
 //! ```
 //!

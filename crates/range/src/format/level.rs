@@ -1,22 +1,26 @@
-//! The feature level of a cluster and of each range: which record formats may be written. See `docs/internals/node.md`.
+//! Feature levels, which make rolling upgrades safe. See `docs/internals/node.md`.
+//!
+//! A node must not write records that older nodes cannot read. So the cluster and each range store a level, and a feature stays off until
+//! its level is reached:
 //!
 //! ```text
 //! level 1    hashes, lists, sets and sorted sets
 //! level 2    streams, scripts and functions
 //! level 3    users
 //! level 4    deferred counting of sorted set members
-//! level 5    SCAN cursors of 53 bits; the record of replicas that differ
+//! level 5    SCAN cursors of 53 bits; the list of replicas that have failed a consistency check
 //! level 6    several ranges: descriptors, split and merge plans, and transactions
-//! level 7    nodes with only some ranges: the policy, assignments, and tombstones of dropped replicas
+//! level 7    ranges on a subset of the nodes: the placement policy, replica assignments, and tombstones of dropped replicas
 //! level 8    the commands and options of Redis 8, and what they store
 //! level 9    quotas for databases, counts of keys with an expiry, HOTKEYS, users that are limited to databases
-//! level 10   forwarding of contended requests, with their deduplication records; scatter-gather reads; prefixes that stay together; order-by-key
+//! level 10   forwarding of contended requests, with their deduplication records; scatter-gather reads;
+//!            key prefixes that splits keep together; per-key ordering of a connection's commands
 //! level 11   transactions that their coordinator can revoke; changes of the metadata and of ranges while a range is down
 //! level 12   JSON documents; definitions of indexes
 //! level 13   stored search indexes; suggestions and dictionaries
 //! level 14   vector sets; FT.HYBRID; KV.SIZES; the records of evictions and of the last backup; copies of the console's history
 //! level 15   data directories that record the level they need
-//! level 16   pages for the short members of hashes, sets and sorted sets
+//! level 16   short members of hashes, sets and sorted sets packed into shared records (pages)
 //! ```
 
 use bytes::Bytes;

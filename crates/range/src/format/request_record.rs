@@ -1,19 +1,18 @@
 //! [`DedupRecord`]: stores the latest results of a client connection, so that a command runs only once even if the gateway (the client's
 //! node) retries it.
 //!
-//! A batch from another node leaves a record in the same entry as its effects. A gateway sends a connection's next
-//! batch only after the previous one is answered. So one record per connection is enough, and each replaces the one
-//! before.
+//! When the leader runs a batch of writes from another node, it stores the results in the same log entry as the writes. A gateway sends a
+//! connection's next batch only after the previous one is answered, so one record per connection is enough.
 //!
-//! A leader may answer only the first commands of a batch. The gateway resends the rest as a new batch, some of which
-//! an earlier leader may already have executed. So each command or MULTI block (*piece of work*) has its own sequence
-//! number, independent of its batch.
+//! A leader may answer only the first commands of a batch. The gateway resends the rest as a new batch, some of which an earlier leader may
+//! already have executed. So each *item* (a command or MULTI block) has its own sequence number, independent of its batch.
 //!
 //! ```text
-//!  0   1   version of this format: 1
-//!  1   8   number of the batch's first piece of work, little-endian
-//!  9   4   pieces of work executed, little-endian
-//!  13  ... for each: bytes (u32, little-endian; 0xffffffff where the outcome was too large to be kept), the outcome
+//!  offset  size  field
+//!  0       1     version of this format: 1
+//!  1       8     sequence number of the batch's first item, little-endian
+//!  9       4     number of items executed, little-endian
+//!  13      ...   for each item: the result's length (u32, little-endian; 0xffffffff if too large to store), then the result
 //! ```
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};

@@ -35,8 +35,8 @@ impl AccessStatsSync {
         self.listeners.retain(|listener| *listener != peer);
     }
 
-    /// Starts a background job that reads the access statistics of the next group of keys, if a replica needs them. Call this once per
-    /// expiry sweep, so that the statistics are sent at a limited rate.
+    /// Starts a background job that reads the access statistics of the next group of keys, if a replica needs them. Called once per
+    /// periodic sweep for expired keys, which limits the sending rate.
     pub(super) fn start_next_scan(&mut self, context: &mut Context<'_, impl Engine>) {
         let uses = context.executor.settings().state.uses.as_ref().filter(|_| context.replica.id() != METADATA_RANGE);
         let Some(uses) = uses.filter(|_| self.running.is_none()).cloned() else { return };

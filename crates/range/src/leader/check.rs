@@ -1,14 +1,12 @@
 //! Online consistency check of the replicas: all compute a checksum of their data at the same entry, and the leader compares.
 //!
-//! ```text
-//!  leader: an entry that changes nothing but the range's check record ──> log ──> every replica
-//!  replica: applies it, and at once takes a snapshot ──> Output::Checksum ... handle_checksum ──> SUM to the leader
-//!  leader: all have answered, or some do not ──> ConsistencyCheckStatus, an error in the log if they differ
-//!  leader: stores the suspects in the range, so that every node reports them, also after elections and restarts
-//! ```
+//! Replicas apply the same entries in the same order, so at a given log index their data must be identical, byte for byte. If it is not, a
+//! disk, a machine or this program has failed, and an operator must investigate.
 //!
-//! Replicas apply the same entries in the same order, so at one position their data is identical, byte for byte. If it
-//! is not, a disk, a machine or this program has failed, and an operator must investigate.
+//! 1. The leader proposes a marker entry, which changes no user data.
+//! 2. Each replica takes a snapshot as it applies that entry, computes the snapshot's checksum, and sends it to the leader.
+//! 3. The leader compares the checksums once all have arrived or it has given up waiting, and logs an error if they differ.
+//! 4. The leader stores the list of suspect replicas in the range, so that every node reports them, even after elections and restarts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

@@ -1,9 +1,10 @@
-//! Delays the acknowledgement of a commit message (Finish) when BLMOVEs form a chain. In such a chain, a transaction serves one blocked
-//! BLMOVE, and the element that this BLMOVE pushes wakes a second blocked client in this range.
+//! Makes a chain of BLMOVEs look atomic to the client whose push sets it off.
 //!
-//! The second client is served only after the commit. The client that pushed the element must not see the element in an intermediate list,
-//! so its reply waits for the acknowledgement. The leader acknowledges only once the second client has been served. A repeated Finish is
-//! answered at once.
+//! Suppose that one client is blocked in `BLMOVE a b` and a second in `BLMOVE b c`. A client that pushes to `a` must not find its element
+//! in `b` afterwards. But if a cross-range transaction moves the element to `b`, the second client is served only after the commit.
+//!
+//! So the leader of the range with `b` delays acknowledging the commit message (Finish) until it has served the second client, and the
+//! reply to the push waits for that acknowledgement. A resent commit message is acknowledged at once.
 
 use std::time::Duration;
 
@@ -45,8 +46,8 @@ impl DeferredCommitAcks {
     }
 }
 
-/// Returns the keys through which a transaction continues a chain of wakeups. These are the keys that it pushes to and that further clients
-/// are blocked on in this range. The list is empty unless the transaction has itself served a blocked client, such as a BLMOVE.
+/// If a transaction has served a blocked client, such as a BLMOVE, returns the keys that it writes and that further clients are blocked on
+/// in this range.
 pub(super) fn chained_wakeup_keys(part: &Part, concurrency: &ConcurrencyManager) -> Vec<Bytes> {
     // If this range forwarded requests to the transaction, then the transaction has already served the clients blocked here.
     if !part.has_woken || !part.forwarded_requests.is_empty() || concurrency.blocked_clients().is_empty() {

@@ -7,11 +7,10 @@
 //!     └── the reply waits for its entry to commit; or the batch waits in the scheduler, if its first item cannot run
 //! ```
 //!
-//! A batch that may be retried stores a deduplication record ([`DedupRecord`]) in the same log entry as its writes. A
-//! retry does not execute the recorded items again. If a batch stops early, the gateway resends the remaining items.
+//! The client's node may retry a batch, so the results are stored ([`DedupRecord`]) in the same log entry as the writes. A retry gets the
+//! stored results instead of running again. If a batch stops early, the client's node resends the remaining items.
 //!
-//! To avoid conflicts, all nodes send contending cross-range requests to the leader of one range, their *home range*.
-//! The coordinator on that node commits them together in one transaction.
+//! Requests for keys that cross-range transactions compete for may go to a transaction coordinator instead; see [`forwarded_requests`].
 
 use dstore_kv::{Meter, View, ViewError};
 use dstore_resp::{CommandId, Reply};
@@ -71,9 +70,8 @@ impl Leader {
             Ok(Some(record))
                 if record.is_newer_than_batch(task.batch().first) && !planted!(context.replica, AcceptStale) =>
             {
-                // Later commands of this connection have already run. This happens only to reads that the client's node gave up on during
-                // the leadership check. A node gives up on writes only by dropping the connection, so a late write has already failed the
-                // `GatewayEpoch` check.
+                // The connection has moved on, so this is a read that the client's node gave up on. An abandoned write cannot get here: the
+                // node would have reconnected, and the write would have failed the `GatewayEpoch` check.
                 mark!(BatchOvertaken);
                 BatchOutcome::Refused(Refused::Stale)
             }
@@ -91,8 +89,7 @@ impl Leader {
                 context.executor.begin_batch(task.batch(), context.replica);
                 let record = record?;
                 let outcome = self.run_batch(&task, record.as_ref(), context)?;
-                // For a retried request, omit the list of commands that scripts called. It would be incomplete, as the deduplication record
-                // lacks them.
+                // A retry reports no script calls: the deduplication record lacks them, so the list would be incomplete.
                 let is_new = || record.is_none_or(|record| !record.covers_sequence_number(task.batch().first));
                 task.script_calls = context.executor.take_script_calls().filter(|_| is_new());
                 outcome
@@ -204,8 +201,7 @@ impl Leader {
                     return Ok(BatchOutcome::Refused(Refused::Forgotten));
                 }
                 RecordedOutcome::No => match self.run_item(&item.work, &mut run, context)? {
-                    // The script needs an answer from the client's node. Return only its question, and keep that out of the deduplication
-                    // record.
+                    // The script needs an answer from the client's node. Its question is not a result, so it is not recorded.
                     Attempt::Done(question @ Done::Question(_), _) if at == 0 => {
                         return Ok(BatchOutcome::Done(None, vec![question]));
                     }
@@ -227,8 +223,7 @@ impl Leader {
                         run.needs_dedup_record |= has_changed;
                         run.done.push(done);
                         if self.concurrency.blocked_clients().has_ready_keys() {
-                            // The deduplication record must share a log entry with the writes. Add it now, as waking clients may start a
-                            // new entry.
+                            // Waking clients may start a new log entry, and the record must be in the same entry as the writes.
                             run.write_dedup_record(context.now, &mut self.proposals, context.replica);
                             self.wake_blocked(context)?;
                         }

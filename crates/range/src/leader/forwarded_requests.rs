@@ -1,14 +1,16 @@
-//! Lets a leader forward requests on contended keys to its node's transaction coordinator. The coordinator runs many such requests in one
-//! cross-range transaction, called a batch. The range that forwards a request is the request's *home*, and a *ticket* is its leader's
-//! permission to commit the request.
+//! Lets a leader forward requests for contended keys to its node's transaction coordinator.
 //!
-//! A forwarded request runs at most once, like any request of this range:
+//! Cross-range requests for the same keys would keep conflicting if each ran as its own transaction. So all nodes send them to the leader
+//! of one range, their *home*. That leader forwards them to its node's coordinator, which runs many in one transaction (a *batch*).
 //!
-//! 1. The request gets a [`Ticket`] only if neither a deduplication record nor a prepared transaction contains it.
-//! 2. A batch that writes for the request has this range as a participant, and its Prepare fails unless the ticket is still valid.
-//!    A ticket becomes invalid when the term ends, the client disconnects, or the request is resent.
-//! 3. The Prepare carries the request's deduplication record, and the commit (Finish) stores that record. Until then, a resent
-//!    request is answered with "outcome unknown".
+//! A request must still run at most once, even if it is resent while the coordinator has it. So the coordinator needs a [`Ticket`], the
+//! leader's revocable permission to commit the request:
+//!
+//! 1. The leader issues a ticket only if the request has not run yet and is not part of a prepared transaction.
+//! 2. The home range takes part in any transaction that writes for the request, and refuses to prepare unless the ticket is valid. A ticket
+//!    becomes invalid when it expires, the Raft term ends, the client disconnects, or the request is resent.
+//! 3. The commit stores the request's result in a [`DedupRecord`], which answers later retries. A retry that arrives between prepare and
+//!    commit is answered with "outcome unknown".
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -42,8 +44,7 @@ const COMMIT_TICKET_TTL: Duration = Duration::from_secs(3);
 #[derive(Debug, Default)]
 pub(crate) struct ForwardedRequests {
     term: Term,
-    /// For each client connection, the ticket that permits the transaction coordinator to commit the connection's forwarded request, and
-    /// the time at which the ticket was issued or renewed.
+    /// The ticket of each client connection's forwarded request, and when it was issued or last renewed.
     tickets: BTreeMap<Origin, (Token, Time)>,
     /// The lock owner of the latest cross-range transaction in which this node's coordinator runs forwarded requests. New requests for its
     /// locked keys do not wait for the locks: they join the coordinator's next such transaction.
@@ -179,8 +180,7 @@ impl ForwardedRequests {
         is_valid && self.tickets.remove(&request.origin).is_some()
     }
 
-    /// Checks the tickets (permissions to commit) of the forwarded requests in a transaction. Returns the tickets that are no longer valid,
-    /// or `None` if all are valid.
+    /// Returns the invalid tickets among a transaction's forwarded requests, or `None` if all are valid.
     fn invalid_tickets(&self, part: &Part) -> Option<Tickets> {
         let invalid = part
             .forwarded_requests

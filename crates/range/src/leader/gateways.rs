@@ -33,7 +33,7 @@ pub(crate) struct GatewayTable {
     /// The latest `GatewayEpoch` of each node that has sent client commands to this leader. The epoch grows when the node restarts or
     /// reconnects.
     lives: BTreeMap<NodeId, GatewayEpoch>,
-    /// The gateways that have restarted. Their earlier processes may have left deduplication records.
+    /// The gateways that have restarted or are new to this leader. Their earlier processes may have left deduplication records.
     restarted: BTreeMap<NodeId, Incarnation>,
     /// Removed nodes whose deduplication records are all deleted.
     forgotten: BTreeSet<NodeId>,
@@ -59,7 +59,7 @@ impl GatewayTable {
         }
         self.lives.insert(node, life);
         if known.is_none_or(|known| known.incarnation < life.incarnation) {
-            // The node has restarted, so the requests of its earlier processes will never be retried.
+            // The node has restarted, or is new to this leader. The requests of its earlier processes will never be retried.
             self.restarted.insert(node, life.incarnation);
         }
         true

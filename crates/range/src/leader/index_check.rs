@@ -1,6 +1,8 @@
-//! [`IndexChecker`]: the second phase of a consistency check. Once the replicas agree, the leader compares its search indexes with their documents.
+//! [`IndexChecker`]: the second phase of a consistency check. Once the replicas agree, the leader compares its search indexes with their
+//! documents.
 //!
-//! Each step is a separate background job on the same snapshot. So the check ends with the leader's term, and never holds a thread for long.
+//! The comparison runs as a series of short background jobs on one snapshot, so it never holds a thread for long, and stops when the leader
+//! steps down.
 
 use std::sync::Arc;
 

@@ -1,6 +1,10 @@
-//! [`IndexScheduler`]: runs the steps of the range's [`Indexer`] on background threads, and logs their writes in entries of bounded size.
+//! [`IndexScheduler`]: keeps a range's search indexes up to date in the background.
 //!
-//! A step begins only when the writes of the step before it are applied. A *section* is the part of a search index for one span of keys.
+//! The range's [`Indexer`] picks the next step, such as indexing documents or merging segments. This module runs the step on a background
+//! thread, and replicates its writes in Raft log entries of bounded size. A step reads a snapshot of the applied state, so it starts only
+//! once the previous step's writes are applied.
+//!
+//! A *section* is the part of a search index that covers one span of keys.
 
 use std::time::Duration;
 
@@ -26,8 +30,7 @@ use crate::replica::Replica;
 const READ_LIMITS_PER_INDEXING_JOB: u64 = 4;
 /// An idle indexer is polled again after this time, or with the next expiry sweep.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
-/// The leader polls an idle indexer less often if it has many sections. Each group of this many sections adds one `POLL_INTERVAL`. A
-/// section is the part of a search index that covers one key span.
+/// An idle indexer with many sections is polled less often: each group of this many sections adds one `POLL_INTERVAL`.
 const INDEX_SECTIONS_PER_POLL_INTERVAL: u32 = 200;
 /// The pause after indexing has found corrupt index data, because the rebuilt data may fail in the same way.
 const CORRUPTION_BACKOFF: Duration = Duration::from_secs(1);
@@ -42,8 +45,7 @@ pub(super) struct IndexScheduler {
     /// The last log entry that holds search index updates. Indexing continues only once that entry is applied.
     logged: LogIndex,
     polls_at: Time,
-    /// Determines when to reload the search index definitions. Holds the number of cluster metadata changes seen at the last load, and the
-    /// time of the next periodic reload.
+    /// When to reload the index definitions: the executor's count of metadata reloads at the last load, and the next periodic reload time.
     catalog: Option<(u64, Time)>,
     /// True from a reload of the index definitions until the next attempt to index. No further reload starts meanwhile, so that frequent
     /// metadata changes cannot starve indexing.

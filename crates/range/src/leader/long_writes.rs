@@ -1,24 +1,23 @@
-//! [`BackgroundWrites`]: writes that are too long for the event loop. Each is an optimistic transaction whose only participant is this range.
+//! [`BackgroundWrites`]: runs writes that would stall the event loop on a background thread, one at a time per range.
+//!
+//! Other writes continue meanwhile, so each background write is an optimistic transaction. It involves only this range, and therefore
+//! commits in one phase. A large new value is first [logged in chunks](crate::eval::staged), while an in-memory lock protects the keys.
 //!
 //! ```text
-//!  the log is applied ──> evaluated over a snapshot, on another thread ───> validated ──> chunks ──> one entry
-//!          ^                                                                    │ conflict
-//!          └───────────────── granted <── a lock waits in the queue <───────────┘
+//!  wait until the log is applied ──> run on a snapshot ──> validate the reads ──> log any chunks ──> log the commit
+//!                ^                                                 │ conflict
+//!                └───────────────── lock the keys <────────────────┘
 //! ```
-//!
-//! A background write is evaluated, validated and queued like a transaction across ranges. With one participant it needs no Prepare and no
-//! record: it commits in one phase. A large new value is [staged](crate::eval::staged) first, in several log entries (*chunks*),
-//! under an unreplicated lock. A range runs one background write at a time.
 //!
 //! Invariants:
 //!
-//! 1. The result is as if the work had run at the moment its changes are logged. So nothing that it read may have
-//!    changed or expired between its snapshot and that time.
-//! 2. No starvation. The second attempt locks the keys that the first one used, and the [third](LOCK_ALL_KEYS_AFTER_ATTEMPTS) locks all keys.
-//! 3. Only the write at the head of the queue has an unreplicated lock. If that lock would not be granted soon, the write is rerun
-//!    at a coordinator, so that the writes behind it are not held up.
-//! 4. All of this is only in the leader's memory. When leadership is lost, gateways send their batches to the next leader.
-//! 5. The work ends when its client no longer waits for it (`Range::cancel_connection_work`: CLIENT KILL, or a closed connection).
+//! 1. The write appears to run at the moment its commit is logged. Nothing that it read may change or expire between snapshot and commit.
+//! 2. Other writes cannot starve it. The second attempt locks the keys that the first one used, and the
+//!    [third](LOCK_ALL_KEYS_AFTER_ATTEMPTS) locks all keys.
+//! 3. Only the first write in the queue holds or requests a lock. If the lock would take long to get, a transaction coordinator reruns the
+//!    write, so that the queue is not held up.
+//! 4. The queue and its locks exist only in the leader's memory. After a leader change, the clients' nodes resend their requests.
+//! 5. A write is cancelled when its client disconnects or is killed (`Range::cancel_connection_work`).
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -1,8 +1,8 @@
 //! [`Leader`]: the state that only the leader of a range has, for one term.
 //!
-//! It is created once this node leads and has applied the first entry of its term. [`Leader::step_down`] consumes it,
-//! so nothing of one term reaches the next. This file passes timeouts and finished jobs between its components;
-//! `execute.rs` runs batches, and `steps.rs` handles transaction messages.
+//! It is created once this node leads and has applied the first entry of its term. [`Leader::step_down`] consumes it, so no state leaks
+//! into the next term. This file passes timeouts and finished jobs to the leader's components. `execute.rs` runs client commands, and
+//! `steps.rs` handles transaction messages.
 
 mod access_stats_sync;
 pub(crate) mod check;

@@ -1,7 +1,7 @@
 //! [`OpenEntry`]: the log entry that commands currently write to, before it is proposed.
 //!
-//! The entry may stay open for several event loop iterations. Each iteration gets a timestamp above all earlier timestamps and key
-//! versions.
+//! To batch writes, the entry may stay open for several event loop iterations. Its timestamp advances in each iteration, past all earlier
+//! timestamps and key versions, so that later commands see the current time.
 
 use dstore_storage::WriteOp;
 use dstore_storage::layout::Stamp;

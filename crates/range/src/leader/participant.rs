@@ -1,8 +1,14 @@
-//! [`ParticipantState`]: a range leader's side of two-phase commit. It tracks the transactions logged in this range, the transaction ids
-//! that can no longer be prepared, and the responses to coordinators that wait for a Raft commit.
+//! [`ParticipantState`]: a range leader's side of two-phase commit. It tracks the transactions logged in this range, and holds back
+//! responses until their log entries are committed.
 //!
-//! It answers the coordinator's messages that follow a Prepare: Probe (ask for the vote), Revoke (abort), Confirm
-//! (forbid that abort), Finish (apply the outcome) and Forget (delete the record).
+//! It handles the messages that follow a Prepare. They come from the transaction's coordinator, or from recovery, which takes over if the
+//! coordinator does not end the transaction in time.
+//!
+//! - `Probe` asks how this range voted. If it has not voted yet, it votes No.
+//! - `Revoke` is the coordinator's request to abort the transaction despite a Yes vote.
+//! - `Confirm` makes any later `Revoke` fail, so that recovery can safely commit.
+//! - `Finish` commits or aborts the transaction.
+//! - `Forget` deletes the record of a committed transaction.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -325,8 +331,8 @@ impl ParticipantState {
         Ok(Response::AfterCommit(Verdict::CONFLICT))
     }
 
-    /// Logs that the coordinator gives up its right to abort prepared transaction `id`. Transaction recovery can then safely commit the
-    /// transaction without the coordinator.
+    /// At the request of recovery, logs that the coordinator may no longer abort prepared transaction `id`. Recovery can then safely commit
+    /// it without the coordinator.
     pub(super) fn mark_irrevocable(
         &mut self,
         id: Id,

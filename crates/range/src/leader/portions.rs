@@ -1,15 +1,19 @@
-//! Logs a large transaction's changes in several log entries (*portions*).
+//! Logs a transaction whose changes do not fit into one Raft log entry.
 //!
-//! **Stage** logs the chunks or members of large new values (new *generations*) before the Prepare. It enters each generation in the
-//! expiry index as an *orphan* that is due at once, so the sweep deletes it if the transaction fails. Invariants:
+//! Before the Prepare, the coordinator *stages* large new values: it sends their contents in chunks ([`Portion`]s), and the leader logs
+//! each chunk. Readers cannot see a staged value until the commit makes a key refer to it.
 //!
-//! 1. The sweep skips these orphans, because their key is locked without a gap: by one in-memory lock from the first portion on, then
-//!    by the prepared transaction. A lock counts its portions, so Prepare fails if the lock has ended in between.
-//! 2. Finish removes the orphans from the expiry index before the lock ends.
-//! 3. A generation is staged once. Its number is above the last change of its key, and a portion is such a change with a later stamp.
+//! Staged values must not leak if the transaction fails. So each gets a garbage collection record in the expiry index, due at once. Three
+//! invariants keep the [`Sweeper`], which processes that index, from deleting a value that is still needed:
 //!
-//! **Finish** takes one entry, unless the transaction was prepared under a higher entry size limit. Then the transaction stays prepared
-//! until its last entry, and the next leader may write all its changes again.
+//! 1. The sweeper skips locked keys, and the value's key is locked throughout: in memory from the first chunk on, and then by the prepared
+//!    transaction. The in-memory lock counts the chunks, so the Prepare fails if that lock was lost in between.
+//! 2. The commit deletes the garbage collection records before it releases the lock.
+//! 3. A value's id is never staged twice. The id is a timestamp that must be later than the key's last change, and logging a chunk counts
+//!    as a change at a still later timestamp.
+//!
+//! The commit itself takes one log entry, unless the entry size limit was lowered after the Prepare. In that case the transaction stays
+//! prepared until its last entry, so that a new leader can write all its changes again.
 
 use bytes::Bytes;
 use dstore_kv::{Change, Changes, DatabaseSet, Outcome, View, ViewError};
@@ -83,8 +87,8 @@ fn reread_previous_heads(changes: &mut Changes, view: &dyn View) -> Result<(), V
     Ok(())
 }
 
-/// An upper bound for the bytes that a transaction's commit will log in this range, for its changes and for change
-/// feeds. None if the changes are invalid.
+/// Returns an upper bound on the bytes that a transaction's commit will log in this range, and the number of change feed records that it
+/// will add. Returns `None` if the changes are invalid.
 pub(super) fn commit_bytes_upper_bound(
     part: &Part,
     locked: &KeySet,

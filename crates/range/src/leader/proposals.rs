@@ -1,19 +1,10 @@
-//! [`Proposals`]: a leader's evaluated but unapplied writes. Log entries are opened, filled and *sealed* (proposed to Raft) here.
+//! [`Proposals`]: a leader's writes, from their evaluation until they are applied.
 //!
-//! ```text
-//!   append ──> open entry ──seal──> proposed ──committed──> applied ──> results are sent
-//!                  └────── overlay ──────┘
-//! ```
+//! Commands add their writes to the *open* log entry, which is then proposed to Raft. Two invariants keep the results linearizable:
 //!
-//! Commands of one or more event loop iterations (*turns*) share the *open* entry. Each turn has its own *stamp* (hybrid logical
-//! timestamp), as if it had an entry of its own. So no command runs at a time from before it arrived.
-//!
-//! Invariants:
-//!
-//! 1. The [`Overlay`] holds exactly the effects of the open and the unapplied entries. Later commands see it; plain reads do not.
-//! 2. A result is sent only after an entry *proposed after its evaluation* is committed, or while the lease proves that
-//!    no other node leads. An entry proposed earlier is not enough: its acknowledgements may predate another leader's
-//!    election, and the evaluated state may have been stale.
+//! 1. The in-memory [`Overlay`] holds exactly the writes that are not applied yet. Later writes see it; plain reads do not.
+//! 2. A result is sent only under a valid lease, or once an entry *proposed after the command ran* is committed. An earlier entry does not
+//!    prove that this node still led: followers may have acknowledged it and then elected another leader.
 
 use dstore_cache::Cached;
 use dstore_kv::{Feeds, Indexer, Message, Mode, Outcome, ViewError};
@@ -60,13 +51,11 @@ pub(crate) struct Proposals {
     writer: Option<ChangeAuthor>,
     /// The key prefixes that have change feeds; see [`Feeds`].
     feeds: Feeds,
-    /// The range's key span and the locks of its prepared transactions, including the effects of unapplied log entries. `None` as long as a
-    /// single range holds all keys.
+    /// The range's key span and its prepared transactions' locks, including unapplied changes. `None` if the key space is not split.
     shard: Option<Box<Ownership>>,
     /// An upper bound for the versions of all keys, change feed records and prepared transactions. Kept only if the key space is split.
     last_version: u64,
-    /// The version numbers that a transaction reserved for its change feed records when it was prepared. `None` except during the logging
-    /// of that transaction's changes.
+    /// While a transaction's commit is being logged: the versions that its Prepare reserved for change feed records.
     prepared_versions: Option<FeedVersions>,
     sizes: DatabaseSizes,
     pub(super) indexer: Indexer,
@@ -130,8 +119,7 @@ impl Proposals {
         self.open.iter_mut().for_each(|open| open.is_kept = true);
     }
 
-    /// Counts the log entries, bytes and client requests that wait for a Raft commit. Group commit uses these counts to decide when to
-    /// propose.
+    /// Counts the log entries, bytes and requests that wait for a Raft commit, so that group commit can decide when to propose.
     pub(crate) fn uncommitted_counts(&self, replica: &Replica<impl Engine>) -> UncommittedCounts {
         let (open_writers, sealed_writers) = self.results.open_and_proposed_counts();
         let sealed_entries = (replica.raft().last_index().0 - replica.raft().commit().0) as usize;
@@ -192,8 +180,7 @@ impl Proposals {
         self.open = Some(OpenEntry::at(Stamp::next(used.as_u64(), replica.corrected_wall_clock_ms(now))));
     }
 
-    /// Returns a timestamp below the version of every future write. The timestamp is covered by the log: either by an entry that is already
-    /// proposed, or by the entry being built.
+    /// Returns a timestamp that is below the version of every future write, and that is logged already or about to be.
     pub(super) fn timestamp_below_next_version(&self, replica: &Replica<impl Engine>) -> Stamp {
         let open = self.open.as_ref().filter(|open| open.must_be_logged());
         open.map_or(replica.state().last_timestamp(), |open| Stamp::from_u64(open.next_version - 1))
@@ -325,8 +312,7 @@ impl Proposals {
         replica: &mut Replica<impl Engine>,
     ) -> Result<bool, ViewError> {
         assert!(!self.has_entry_to_propose(), "work that was done elsewhere has an entry of its own");
-        // Give this entry a timestamp above the key versions that the write used. Do not advance the replica's clock, since an empty entry
-        // is never logged.
+        // The entry's timestamp must exceed the write's key versions. Leave the replica's clock alone: an empty entry is never logged.
         let used = replica
             .state()
             .last_timestamp()
@@ -344,9 +330,8 @@ impl Proposals {
         Ok(has_changed)
     }
 
-    /// Tags the newest Pub/Sub messages as caused by the command at index `at` of `task`, so that its client receives them only after the
-    /// command's reply. Call this only once the command has a result, because a blocked command would hold the messages back for a long
-    /// time.
+    /// Links the newest Pub/Sub messages to command `at` of `task`, so that its client receives them after the command's reply. Call this
+    /// only once the command has a result, or a blocked command would hold the messages back.
     #[inline]
     pub(super) fn tag_messages_with_cause(&mut self, task: &Task, at: usize) {
         if let Some(open) = self.open.as_mut().filter(|open| open.untagged > 0) {
@@ -413,8 +398,7 @@ impl Proposals {
         Ok(())
     }
 
-    /// Accounts for the current command's writes in the tracked sizes and in the search indexer. Call this only once the writes are known
-    /// to fit into the current log entry.
+    /// Updates the tracked sizes and the search indexer, once the current command's writes are known to fit into the log entry.
     #[inline]
     fn update_sizes_and_indexer(&mut self, delta: Option<&KeyStatsDelta>) {
         self.sizes.add_delta(delta);
@@ -443,7 +427,7 @@ impl Proposals {
         self.open.as_ref().map_or(0, |open| open.ops.len() as u64)
     }
 
-    /// Marks the current log entry's operations from position `first` on as evictions, so that the backup archive does not show them as deletions.
+    /// Marks the open entry's operations from position `first` on as evictions, so that backups can tell them from deletions.
     pub(super) fn mark_evictions(&mut self, now: Now, first: u64, replica: &mut Replica<impl Engine>) {
         let open = self.ensure_open_entry(now, replica);
         open.evictions.push(first..open.ops.len() as u64);
@@ -552,7 +536,7 @@ impl Proposals {
         }
     }
 
-    /// Proposes the current log entry if it is half full. Cleanup writes need this, because they are not checked against the entry's size limit.
+    /// Proposes the open entry if it is over half full. This leaves room for cleanup writes, which skip the entry size check.
     pub(super) fn make_room_for_cleanup(&mut self, replica: &mut Replica<impl Engine>) {
         if self.open_entry_bytes() > self.entry_bytes_max / 2 {
             self.propose_open_entry(replica);
@@ -624,8 +608,7 @@ impl Proposals {
         self.answer_when_applied(PendingResult { begun: None, task, done }, context);
     }
 
-    /// Adds a deduplication record for the batch's finished items to the current log entry, so that the record commits together with their
-    /// writes.
+    /// Adds a deduplication record for the batch's finished commands to the open entry, so that it commits with their writes.
     #[inline]
     pub(super) fn write_dedup_record(
         &mut self,

@@ -1,7 +1,8 @@
 //! Executes the read commands that a coordinator forwards to this leader as part of a cross-range request.
 //!
-//! A reply is valid only if it would have been the same at any time since the request's timestamp `since`. So a command is refused if
-//! a key that it reads has changed or expired since then, or if a prepared transaction writes the key.
+//! The replies from all ranges must be consistent with each other. So each reply must have been valid throughout, from the request's
+//! timestamp `since` until now. A command is refused if a key that it reads has changed or expired in that time, or if a prepared
+//! transaction writes the key.
 
 use std::cell::Cell;
 use std::ops::Range;

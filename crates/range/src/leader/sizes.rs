@@ -1,8 +1,8 @@
 //! [`DatabaseSizes`]: the size of each database in a leader's range, including unapplied writes.
 //!
-//! The ranges of a split key space store their sizes. An unsplit range does not, so that a cluster without a limit pays nothing for
-//! them. Its leader counts the data in a [`SizeCounter`] when a limit is set. A leader also does so if its range has not yet counted its
-//! keys with an expiry.
+//! If the key space is split, each range stores its sizes and updates them with every write. An unsplit range avoids that cost: its leader
+//! counts the data with a [`SizeCounter`], and only if a size limit is set. The same counter initializes a range's stored number of keys
+//! with an expiry, if that is missing.
 
 use dstore_kv::{PerDatabase, View, ViewError};
 use dstore_storage::layout::local;

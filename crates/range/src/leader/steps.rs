@@ -2,9 +2,10 @@
 //!
 //! Invariants:
 //!
-//! 1. A Yes vote, and the answer to any step after Prepare, is sent only once an entry proposed after that step is committed.
-//!    For a Validate, a valid lease is enough.
-//! 2. Prepare never waits. The steps that follow it are never refused for load.
+//! 1. A Yes vote must survive a leader change. So it is sent only once a log entry proposed after the request is committed, as are the
+//!    answers to the messages that follow a Prepare. A Validate only checks reads, so a valid lease is enough for it.
+//! 2. A Prepare never waits for a lock; on a conflict, the leader votes No. The messages that end a prepared transaction are never refused
+//!    because of overload.
 
 use bytes::Bytes;
 use dstore_kv::ViewError;
@@ -179,8 +180,8 @@ impl Leader {
                 self.concurrency.unlock(Id { number: part.lock_number, ..id });
                 self.participant.raise_vote_floor(id)
             }
-            // Never shed a Prepare that holds an in-memory lock: it was admitted when it took the lock. Remember a refusal, so that a retry
-            // cannot get a Yes vote.
+            // Under mere overload, accept a Prepare that holds an in-memory lock: it was admitted when it took the lock. Remember a
+            // refusal, so that a retry cannot get a Yes vote.
             Action::Prepare(part) => {
                 part.lock_number == 0 && !part.changes.is_empty() && self.participant.raise_vote_floor(id)
             }
@@ -256,8 +257,7 @@ impl Leader {
         else {
             return Ok(CONFLICT_RESPONSE);
         };
-        // Refuse a pipeline that writes to a change feed: the feed must show every command, but the transaction keeps only each key's last
-        // change.
+        // A change feed must show every command of a pipeline, but the transaction keeps only each key's last change.
         if part.assumptions.is_pipeline && feed_records > 0 {
             return Ok(Response::Now(RefusalReason::Observed(()).into()));
         }

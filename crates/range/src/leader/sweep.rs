@@ -1,4 +1,4 @@
-//! [`Sweeper`]: active expiry. It deletes expired keys and old change feed records, through the Raft log.
+//! [`Sweeper`]: active expiry. In periodic passes (*sweeps*), the leader logs the deletion of expired keys and old change feed records.
 
 use std::cell::Cell;
 use std::ops::{ControlFlow, Range};
@@ -65,7 +65,7 @@ impl Sweeper {
         self.deadline
     }
 
-    /// Whether it is time for an expiry sweep. If so, the next one is scheduled.
+    /// If an expiry sweep is due, schedules the next one. Returns true if a sweep is due and is not waiting for data from disk.
     pub(super) fn reschedule_if_due(&mut self, now: Time) -> bool {
         if now < self.deadline {
             return false;

@@ -1,5 +1,6 @@
-//! Optimistic validation of a transaction in one range: checks its read set, its clock, the range's span and its
-//! watched keys. The handlers of Validate, Prepare and Wait begin with these checks.
+//! Optimistic validation of a transaction in one range. The coordinator has already run the commands, so the leader checks that their
+//! results still hold: the keys that they read or watch are unchanged and still in this range, and the coordinator's clock was close to the
+//! leader's. The handlers of the Validate, Prepare and Wait messages begin with these checks.
 
 use std::ops::RangeInclusive;
 

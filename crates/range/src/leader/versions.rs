@@ -1,7 +1,7 @@
 //! Assigns versions to the keys that a transaction writes in this range, and to its records in change feeds.
 //!
-//! Versions are fixed at Prepare, since the client is answered before the commit is applied. So any write that begins
-//! after the answer gets higher versions.
+//! A write that begins after the transaction's reply must get higher versions. The client gets that reply before the commit is applied, so
+//! the versions are already fixed at Prepare.
 
 use bytes::Bytes;
 use dstore_kv::{Change, Feeds};

@@ -1,16 +1,15 @@
 //! [`AbsentKeyVersions`]: versions of absent keys, for WATCH.
 //!
-//! An existing key has a version. An absent key has none, but it may be created and deleted between WATCH and EXEC, and
-//! EXEC must detect that. So a leader counts creations and deletions, and stores per key hash the count at the latest one. This count
-//! serves as the version of an absent key. A hash collision only makes a transaction fail and retry needlessly. So does a change of
-//! leader, since each leader starts its own count.
+//! EXEC must fail if a watched key was created and deleted again since WATCH, but an absent key has no stored version to compare. So the
+//! leader numbers all creations and deletions, and remembers the latest number for each key hash. That number is the absent key's version.
+//! A hash collision or a leader change alters it too, which only causes a needless retry.
 //!
-//! Counting deleted keys alone would not do: keys also disappear when they expire and when a database is emptied.
+//! Counting deletions alone would not do: keys also disappear when they expire and when a database is flushed.
 //!
-//! Changes are counted when they are logged, but WATCH may see the older applied state. A key with an unapplied creation or deletion
-//! gets the count from before the unapplied entries, which is its version in no later state.
+//! Changes are numbered when they are logged, but WATCH may read the older, applied state. If the key has an unapplied creation or
+//! deletion, WATCH gets the number from before the unapplied entries, so that EXEC sees a difference.
 //!
-//! If the key space is split, keys change their leader too often for a per-leader count, so [`CreationTimes`] is used instead.
+//! If the key space is split, keys change leaders too often for this scheme, and [`CreationTimes`] is used instead.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

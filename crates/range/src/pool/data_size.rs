@@ -1,4 +1,4 @@
-//! [`ClusterSize`]: the total size of all ranges, which a node shares with its replicas; and which writes that size rejects or delays.
+//! [`ClusterSize`]: the total data size of all ranges. A node's replicas use it to reject or delay writes when a size limit is exceeded.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

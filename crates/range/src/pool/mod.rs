@@ -1,7 +1,6 @@
 //! [`NodeResources`]: the budgets and tables that all ranges of a node share, so that a range costs little by itself.
 //!
-//! Only the event loop writes them, except for the key access statistics. They are atomics so that the handle needs no lock and other
-//! threads can read.
+//! Only the event loop writes them, except for the key access statistics. Atomics and mutexes let other threads read them.
 
 pub(crate) mod absent_keys;
 pub(crate) mod creations;
@@ -126,8 +125,8 @@ impl NodeResources {
 
 /// Limits how much work one event loop iteration does for clients. The budget counts bytes read, not commands.
 ///
-/// So no client delays heartbeats or small requests for long: neither one with a lot of work, nor many at once. No
-/// batch can silence a leader, so any batch may be resent to the next one.
+/// This keeps expensive or numerous requests from delaying Raft heartbeats and small requests. It also makes retries safe: a request cannot
+/// stall one leader after another into losing its leadership.
 #[derive(Debug, Default)]
 pub struct TurnBudget {
     bytes_max: u64,
@@ -177,7 +176,7 @@ impl LogCacheBudget {
         self.shares.clone()
     }
 
-    /// Returns the number of equal parts into which the log cache is divided: one for each range that this node leads, and at least 1.
+    /// Returns the number of registered leaders that share the log cache, and at least 1.
     pub(crate) fn share_count(&self) -> usize {
         (Arc::strong_count(&self.shares) - 1).max(1)
     }

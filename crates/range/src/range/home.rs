@@ -1,7 +1,8 @@
 //! The methods of a range that its node uses to run requests whose keys span several ranges.
 //!
-//! A *home* is the range to whose leader all nodes send contending cross-range requests. That leader forwards each request
-//! to its node's coordinator, with a *ticket*: the permission to commit it.
+//! Cross-range requests for the same keys would keep conflicting if each node coordinated its own. So all nodes send such requests to the
+//! leader of one range, called their *home*. That leader forwards them to its node's transaction coordinator, which runs them together.
+//! Each gets a *ticket*: a permission to commit, which the leader revokes if the request is cancelled.
 
 use std::sync::Arc;
 

@@ -1,10 +1,15 @@
 //! [`Range`]: one replicated range on this node. It passes events between its components.
 //!
-//! This file has the work of each event loop iteration (*turn*) and the changes of leadership. `requests.rs` has the
-//! request path, `reshape.rs` splits and merges, `eviction.rs` sizes and scores, `load.rs` the planner's input,
-//! `lease.rs` reads on I/O threads, `home.rs` the interface for cross-range batches, `freshness.rs` the staleness
-//! checks, and `control.rs` Raft, snapshots and consistency checks. The cluster controller sees only `status.rs` and
-//! `command.rs`.
+//! This file has the work of each event loop iteration (*turn*), and handles leader changes. The other methods are in:
+//!
+//! - `requests.rs`: client requests and transaction messages.
+//! - `home.rs`: support for requests that span several ranges.
+//! - `lease.rs`: lease reads on I/O threads.
+//! - `control.rs`: Raft, snapshots and consistency checks.
+//! - `reshape.rs` and `load.rs`: splits and merges, and the statistics used to plan them.
+//! - `eviction.rs`: data sizes and eviction scores.
+//! - `freshness.rs`: whether the replica may be stale.
+//! - `status.rs` and `command.rs`: the cluster controller's only interface to a range.
 
 pub(crate) mod command;
 mod control;

@@ -1,9 +1,9 @@
-//! The request path: how a range executes a batch, and how the batch resumes after a wait.
+//! The request path: how a range executes a batch (consecutive commands of one client), and resumes it after a wait.
 //!
 //! ```text
-//!  a batch that only reads ── the lease holds, or a quorum confirms ──> read: the applied state ──> answered
-//!  any other batch ──> write ──> Leader::execute, in log order ──> waits for its entry ──> answered
-//!  either cannot run now ──> Scheduler::park ... resume
+//!  read-only batch ──> lease or ReadIndex ──> read the applied state ──> reply
+//!  any other batch ──> Leader::execute, in log order ──> wait until its log entry is applied ──> reply
+//!  batch that cannot run yet ──> Scheduler::park ──> resume_parked_task
 //! ```
 
 use std::time::Duration;
@@ -31,9 +31,9 @@ use crate::leader::steps::not_leader_answer;
 use crate::replica::Replica;
 use crate::scheduler::{GatewayEpoch, ParkedTask, ResumeAction, Task, WaitReason};
 
-/// The longest time that a client's commands wait for locked keys if the key space is split. They are then rerun as a transaction, which
-/// queues for its locks and gets them in order. Outside a transaction they cannot queue, because they stopped at the first locked key
-/// without revealing the others, and because followers have no lock queue.
+/// How long a client's commands wait for locked keys if the key space is split. To avoid starvation, they are then rerun as a transaction,
+/// which queues for its locks. Plain commands cannot queue: their keys are known only up to the first locked one, and followers have no
+/// lock queue.
 const LOCK_WAIT_MAX: Duration = Duration::from_millis(50);
 
 impl<E: Engine> Range<E> {
@@ -235,8 +235,7 @@ impl<E: Engine> Range<E> {
                     return Ok(());
                 }
                 Attempt::TooMuch | Attempt::NotHere | Attempt::Locked => break,
-                // A key has expired, but the Raft log's last timestamp is still earlier. Rerun the commands as a write, which logs the
-                // current time.
+                // A key has expired by the clock, but not by the log's last timestamp. Rerun as a write, which logs the current time.
                 Attempt::NeedsTime | Attempt::EntryFull => {
                     mark!(ReadNeedsTime);
                     return self.write(now, task, waited);
@@ -530,8 +529,8 @@ impl<E: Engine> Range<E> {
     }
 }
 
-/// Retries a read that hit a prepared transaction's lock, because the leader may already know whether that transaction has committed or
-/// aborted. Background threads do not know these outcomes, so a read that needs such a thread returns `Locked` and waits.
+/// Retries a read that hit a prepared transaction's lock, because the leader may already know that the transaction has committed.
+/// Background threads do not know this, so a read that needs such a thread returns `Locked` and waits.
 #[cold]
 fn read_with_txn_outcomes(
     now: Now,

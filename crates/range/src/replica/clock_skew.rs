@@ -1,7 +1,8 @@
 //! [`ClockEstimate`] detects when this node's wall clock differs from those of most voters, and corrects the time that the node writes into
 //! log entries.
 //!
-//! Clocks are compared by their *epoch*: the wall-clock time that they showed when this node's monotonic clock was 0.
+//! Clock readings arrive at different times, so clocks are compared by their *offset*: their wall-clock time minus this node's monotonic
+//! time.
 
 use dstore_raft::Time;
 use dstore_storage::layout::Stamp;

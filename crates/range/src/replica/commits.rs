@@ -1,4 +1,4 @@
-//! [`CommitLatency`]: when the leader's entries were proposed, and how long they take until their commit.
+//! [`CommitLatency`]: measures how long a leader's entries take from proposal to commit.
 
 use std::collections::VecDeque;
 use std::time::Duration;

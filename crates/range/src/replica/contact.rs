@@ -1,4 +1,4 @@
-//! [`LeaderContact`]: for how long a follower has heard from its leader without a break.
+//! [`LeaderContact`]: tracks how long a follower has been in uninterrupted contact with its leader.
 
 use std::time::Duration;
 

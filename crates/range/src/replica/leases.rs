@@ -1,11 +1,15 @@
 //! [`Leases`] publishes this node's leader leases, so that I/O threads can serve reads without the event loop.
 //!
-//! Invariant: while the cache is pinned, a published [`Lease`] describes exactly the range's cached data, and no other node knows of a
-//! later state before the lease ends. Two rules keep this:
+//! These reads come from the node's data cache, which the event loop updates concurrently. They must see neither stale data nor a
+//! half-applied entry.
+//!
+//! Invariant: for as long as a reader pins the cache, a published [`Lease`] matches the range's cached data, and no other node knows of a
+//! later state before the lease expires. Two rules ensure this:
 //!
 //! 1. A range withdraws its lease before it applies an entry.
-//! 2. A range renews or withdraws its lease at the end of each event loop iteration that polls it (*turn*), before its messages leave.
-//!    Only an idle range exchanges heartbeats without a turn. That changes no state, and its next timer renews the lease.
+//! 2. Whenever the event loop polls a range, the range renews or withdraws its lease before its messages are sent.
+//!
+//! An idle range exchanges heartbeats without being polled. This is safe because they change no state; its next timer renews the lease.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;

@@ -1,8 +1,8 @@
 //! [`RangeLog`] gives Raft access to one range's entries in the node's shared log. This module also converts between Raft's types and the
 //! log's types.
 //!
-//! Entries that are not in memory are read by another thread. Raft is told that they are not available now. It retries
-//! on every event of its group, including the arrival of the entries.
+//! The event loop must not block on the disk, so a background thread reads the entries that are not in memory. Meanwhile Raft gets
+//! `ReadLogError::NotNow`. It asks again on each later event, including the completion of that read.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -23,7 +23,7 @@ const CACHED_ASYNC_LOG_READS_MAX: usize = 4;
 ///
 /// # Errors
 ///
-/// The log begins later, or is lost.
+/// The log is missing, or has been truncated past `applied`.
 pub fn check_no_log_gap(log: &dyn Log, range: RangeId, applied: storage::Position) -> Result<(), NodeError> {
     let begin = log.status(range).map(|status| status.begin);
     if let Some(begin) = begin.filter(|begin| begin.index > applied.index) {

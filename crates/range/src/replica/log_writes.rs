@@ -1,4 +1,4 @@
-//! [`LogWrites`]: a range's log writes in progress, and what waits for each.
+//! [`LogWrites`]: tracks a range's in-flight log writes, and holds back the Raft messages that may be sent only once a write is durable.
 
 use std::collections::VecDeque;
 

@@ -1,4 +1,4 @@
-//! [`MemberChanges`]: the committed changes of a range's members, for the operator's log.
+//! [`MemberChanges`]: collects a range's committed membership changes, so that the node can report them in the server log.
 
 use dstore_raft::Configuration;
 

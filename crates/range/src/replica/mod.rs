@@ -6,7 +6,7 @@
 //!               └──committed───> StateMachine::commit, apply ──> Raft::applied
 //! ```
 //!
-//! A replica knows no client and evaluates no command.
+//! Client requests are handled above this module. A replica only replicates and applies the writes that commands have produced.
 
 pub(crate) mod applied;
 pub(crate) mod boundary;
@@ -369,7 +369,8 @@ impl<E: Engine> Replica<E> {
         self.drop_lease_on_clock_step(now);
     }
 
-    /// Must be called after Raft's `Ready` output is processed. Starts the log reads that Raft needs for lagging followers, or for replay at startup.
+    /// Starts the log reads that Raft needs for lagging followers or for replay at startup, and any pending checksum. Also drops a snapshot
+    /// that Raft did not accept. Call this after processing Raft's `Ready` output.
     pub(crate) fn after_ready(&mut self, now: Time) {
         for wanted in self.raft.storage().take_read_requests() {
             let reading = RangeJob::read_log_entries(self.id(), wanted.from, self.raft.storage().read_job(wanted));

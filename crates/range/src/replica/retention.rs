@@ -1,12 +1,12 @@
-//! How much of a range's log is kept.
+//! [`LogRetention`]: decides how far a range's Raft log may be truncated.
 //!
 //! A replica needs an entry until the applied data is durable, because a restart replays it. Regular engine flushes bound that need.
 //! Lagging members need entries too, so the leader tells all members which entries no member needs any more. It waits longer for a slow
 //! member than for an absent one, but not forever: a member that returns later gets a snapshot, see `snapshot.rs`.
 //!
-//! Retention is counted in flushes. The driver flushes whenever the log has grown by a certain size, or when disk space
-//! is low. A flush counts for every range, even one without new entries: all ranges share the log's files, and only the
-//! oldest file can be deleted, so one old entry would keep everything written since.
+//! The age of an entry is counted in engine flushes, which the node starts whenever the log has grown by a certain size or disk space is
+//! low. Each flush ages the entries of every range, even an idle one. The reason is that all ranges share the log's files, which are
+//! deleted oldest first: one old entry would keep every later file on disk.
 
 use std::collections::VecDeque;
 use std::time::Duration;

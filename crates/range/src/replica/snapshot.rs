@@ -6,9 +6,9 @@
 //!  handle_snapshot_installed ──> the replica's state is reloaded from the new data, log writes resume
 //! ```
 //!
-//! From the moment Raft accepts the snapshot until its data is installed, nothing is applied or logged. The log
-//! restarts after the data is in place, never before: a crash in between leaves data ahead of the log, which is a
-//! normal start.
+//! A crash must never leave a gap between the data and the start of the log. So the log is reset to the snapshot's position only after the
+//! data is installed, and until then nothing is applied or logged. A crash between the two steps leaves the data ahead of the log, which
+//! `align_log_with_data` repairs at startup.
 
 use dstore_raft::{EntryId, Message, SnapshotMeta, Time};
 use dstore_storage::snapshot::Install;
@@ -40,7 +40,7 @@ pub(crate) enum SnapshotInstallState {
 }
 
 impl<E: Engine> Replica<E> {
-    /// Whether a snapshot is being received into this range.
+    /// Whether a fully received snapshot is waiting for Raft to accept it, or is being installed.
     pub(crate) fn is_receiving_snapshot(&self) -> bool {
         !matches!(self.installation, SnapshotInstallState::None)
     }
@@ -49,7 +49,8 @@ impl<E: Engine> Replica<E> {
         matches!(self.installation, SnapshotInstallState::Running)
     }
 
-    /// A snapshot has arrived completely: `install` holds its data, `message` is the Raft message that announced it.
+    /// Validates a fully received snapshot and offers it to Raft. `install` holds its data, and `message` is the Raft message that
+    /// announced it.
     pub(crate) fn handle_snapshot(
         &mut self,
         now: Time,

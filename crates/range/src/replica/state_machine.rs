@@ -3,9 +3,12 @@
 //! The leader appends an entry here when it proposes it; a follower does so once the entry is committed. Several
 //! committed entries go to the engine in one write batch, together with the new applied index.
 //!
-//! Invariants: `applied <= committed <= last`. `unapplied` holds the entries from `applied + 1` to `last`, in order
-//! without gaps. Timestamps never decrease along the log. An entry with a new range descriptor (`LocalDescriptor`) is applied
-//! alone. If it changes the key span, it waits until the node allows it with `allow_boundary_change`.
+//! Invariants:
+//!
+//! - `applied <= committed <= last`, and `unapplied` holds exactly the entries from `applied + 1` to `last`, in order.
+//! - Timestamps never decrease along the log.
+//! - An entry that writes a new range descriptor is applied alone. If it changes the range's boundaries (a split or merge), it first waits
+//!   for [`StateMachine::allow_boundary_change`].
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -276,7 +279,7 @@ impl<E: Engine> StateMachine<E> {
         self.unapplied.push_back(UnappliedEntry { position, ops, last_stamp, bytes });
     }
 
-    /// Decodes and appends an entry that another leader has proposed.
+    /// Decodes and appends a committed entry that is not queued yet, as on a follower or during replay at startup.
     pub(super) fn append_encoded(&mut self, position: Position, payload: &Bytes) -> Result<(), NodeError> {
         let entry = Entry::decode(payload).map_err(|error| NodeError::Entry { position, error })?;
         if entry.stamp <= self.last_stamp {

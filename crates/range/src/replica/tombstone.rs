@@ -1,7 +1,8 @@
-//! [`Tombstone`]: what is left of a replica that was removed.
+//! [`Tombstone`]: the record that a node keeps after removing its replica of a range.
 //!
-//! A range that has moved away may return to a node under the same id. The node has forgotten its votes and its log by then. So until a
-//! snapshot replaces the tombstone, the replica does not vote, and ignores messages from before its removal.
+//! A range that has moved away may later return to this node under the same id. By then the node has deleted its log and forgotten its
+//! votes, so voting would be unsafe. Until a snapshot replaces the tombstone, the new replica therefore does not vote, and ignores messages
+//! from before the removal.
 
 use bytes::Bytes;
 use dstore_raft::{Body, EntryId, Message};
@@ -11,8 +12,8 @@ use dstore_storage::{EngineError, LogIndex, RangeId, Reader, Term, WriteOp};
 /// The reason why a replica was removed. The stored record has no tag: its length identifies the variant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Tombstone {
-    /// The range was merged into another range. The value is the index of the log entry that froze the range for the merge, or `None`
-    /// unless that entry is known to be the last one this replica applied.
+    /// The range was merged into another range. Holds the replica's last applied index, if that entry is known to be the one that froze the
+    /// range for the merge.
     Absorbed(Option<LogIndex>),
     /// The range has moved to other nodes. The value is a committed log position at which this node was no longer a member.
     Departed(EntryId),

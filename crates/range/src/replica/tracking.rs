@@ -1,8 +1,8 @@
 //! [`ChangeTracker`]: collects the keys that applied entries change, to invalidate client-side caches. Also records each key's writer,
 //! because clients with `CLIENT TRACKING ... NOLOOP` get no invalidations for their own writes.
 //!
-//! Entries do not name their writers, so the leader reports them to the writers' nodes. If a report is lost or late, a client gets an
-//! invalidation for its own write.
+//! Log entries do not say which client wrote a key, so the leader sends that separately to the client's node. If this message is lost or
+//! late, the client merely gets an invalidation for its own write.
 
 use std::collections::BTreeMap;
 
@@ -41,9 +41,9 @@ const ENTRIES_WITH_KNOWN_WRITERS_MAX: usize = 64;
 pub(crate) struct ChangeTracker {
     /// The changes applied since the last call of [`ChangeTracker::take_applied_changes`]; none while tracking is off.
     changes: Option<AppliedChanges>,
-    /// Decides whether this node must report changed keys to the other nodes, as it must for entries that it committed as leader. The first
-    /// value says whether it was the leader at the last `take_applied_changes`. The second is the last entry that it may have committed as
-    /// leader but had not applied by then.
+    /// A node must tell the other nodes about the keys of every entry that it committed as leader, even if it steps down before applying
+    /// the entry. This field tracks that duty as of the last `take_applied_changes`: whether the node was the leader, and the last such
+    /// entry that was still unapplied.
     led: (bool, Option<LogIndex>),
     /// The writer of each key that an unapplied entry changes, by log index and key. The value is `None` if the key has several writers in
     /// that entry, or an unknown one.
@@ -63,8 +63,8 @@ impl ChangeTracker {
         };
     }
 
-    /// Forgets which clients wrote the keys of the unapplied log entries, after this node loses leadership. Those entries are either
-    /// discarded or delivered again by the next leader.
+    /// Forgets which clients wrote the keys of the unapplied log entries. Called when this node loses leadership, because the next leader
+    /// may put different entries at the uncommitted indexes.
     pub(crate) fn forget_writers(&mut self) {
         self.writers.clear();
         self.told = LogIndex::ZERO;

@@ -32,8 +32,8 @@ pub struct PartialResult {
     /// The scoring statistics. Empty unless the command needs scores.
     #[prost(message, required, tag = 1)]
     pub counts: CorpusStatistics,
-    /// For a query, this holds the *shortlist*: the sorted keys of this shard's matches that may affect the final reply. For other
-    /// commands, it holds tags, keys or encoded FT.INFO statistics.
+    /// For a query, the sorted keys of this shard's matches that may affect the final reply. For other commands: tags, keys or encoded
+    /// FT.INFO statistics.
     #[prost(bytes = "bytes", repeated, tag = 2)]
     pub items: Vec<Bytes>,
     /// The number of matches that were only counted, and whose keys are not in `items`.

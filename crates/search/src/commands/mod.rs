@@ -1,8 +1,8 @@
 //! The commands that read an index. Each command parses its arguments, executes its query and builds its reply. The crate's lower layers
 //! never import this module.
 //!
-//! A *range* is a shard of the key space, with its own segments. Every command charges its work (`spend`) and its memory (`hold`) to a `Budget`,
-//! which can abort it.
+//! An index is sharded by key: each *range* of the key space has its own segments. Every command charges its CPU time and memory to a
+//! [`Budget`](crate::Budget), which can abort it.
 
 pub(crate) mod aggregate;
 pub(crate) mod explain;

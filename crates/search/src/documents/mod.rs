@@ -79,9 +79,13 @@ pub trait Documents: PageSource {
     /// Calls `each` with the document at `key`, if there is one, with `fields` loaded. Fails if these fields exceed the limits of the
     /// command.
     fn load_fields(&self, key: &[u8], fields: &FieldsToLoad, each: &mut DocumentVisitor<'_>) -> Result<(), Error>;
-    /// Runs the command on the remote parts of the index through [shard requests](crate::execute_shard_request()), or returns `None` if the
-    /// whole index is local. Given the local scoring statistics, it returns those of the whole index along with the shards' merged results,
-    /// whose documents the caller can then load. A second call returns the same results without asking the shards again.
+    /// Exchanges the local scoring statistics for those of the whole index.
+    ///
+    /// On the node that coordinates a search, this sends [shard requests](crate::execute_shard_request()) and also returns the shards'
+    /// merged results, whose documents can then be loaded. A second call reuses these results. Returns `None` if the whole index is local.
+    ///
+    /// On a node that answers a shard request, it returns the statistics that the coordinator sent. If there are none, it records the local
+    /// statistics for the response and returns `None`.
     fn exchange(&self, _own: &dyn Fn() -> CorpusStatistics) -> Result<Option<PartialResult>, Error> {
         Ok(None)
     }

@@ -1,8 +1,9 @@
 //! Approximate vector search for KNN and VECTOR_RANGE. This module chooses between two plans, brute force and a scan of the IVF (inverted
 //! file) lists, and runs the IVF scan.
 //!
-//! Both plans start with the filter as a bitmap of rows. `BruteForce` is an exact brute-force search over the *codes* (8-bit quantized
-//! vectors) of these rows. `IvfScan` probes the IVF lists of the nearest centroids, and checks their closest entries against the bitmap.
+//! Both plans start with a bitmap of the rows that pass the query's filter. Brute force compares the query with the 8-bit quantized vector
+//! of each such row, and misses no match. The IVF index clusters the vectors into one list per centroid. A scan reads only the lists
+//! nearest to the query and checks their entries against the bitmap, so it may miss matches.
 
 use dstore_vectors::{
     Candidate, CoarseQuantizer, DistanceEstimator, IvfScan, ListId, SearchGoal, block_bytes, code_bytes,
@@ -34,9 +35,10 @@ const REFINEMENT_MARGIN_STDDEVS: f32 = 0.8;
 /// The CPU cost, in budget units per byte, of estimating a distance from a 2-bit quantized vector. This computation uses no SIMD.
 const REFINEMENT_BYTE_COST: usize = 2;
 
-/// Searches the segments' IVF indexes for candidate vectors, or returns an empty list if brute force is the better plan. A search removes
-/// the rows that those indexes cover from the bitmaps in `segments`, and the caller must check the remaining rows by brute force. Each
-/// candidate's `source` is an index into `segments`, and the result's memory is charged to `scope`.
+/// Searches the segments' IVF indexes for candidate vectors. Does nothing if brute force is the better plan.
+///
+/// On return, the bitmaps in `segments` hold only the rows that the search did not cover, which the caller must check by brute force. Each
+/// candidate's `source` is an index into `segments`. The result's memory is charged to `scope`.
 pub(super) fn take_ivf_candidates(
     segments: &mut [(&Segment, &mut RoaringBitmap)],
     (clause, estimator): (&VectorClause, &DistanceEstimator),

@@ -5,8 +5,9 @@
 //!  unindexed document ──> field values ──> its terms ───┴──> matcher ──> score
 //! ```
 //!
-//! Most scores depend on corpus statistics, which are complete only after a pass over the unindexed documents. Until then the matches of
-//! that pass are buffered, without their documents. If the buffer overflows, it is dropped, and a second pass finds the matches again.
+//! Most scorers need corpus statistics, such as document frequencies, which are complete only after a scan of all unindexed documents. The
+//! matches from that scan are therefore buffered, without their content, and scored afterwards. If they do not fit into the buffer, a
+//! second scan finds them again.
 //!
 //! Remote shards (key ranges) return their corpus statistics and the keys of their best matches. These documents are
 //! loaded and matched again here.
@@ -321,8 +322,7 @@ fn fetch_remote_results(document_matcher: &mut DocumentMatcher<'_>) -> Result<Pa
 }
 
 /// Calls `each` for every unindexed document that matches the query. If the search loads its INKEYS directly (see `direct_lookup_keys`),
-/// those documents are checked instead. Set `is_first` on a search's first call, so that each document is added to the scoring statistics
-/// exactly once.
+/// those documents are checked instead. `is_first` also adds the documents to the scoring statistics, so set it at most once per search.
 fn for_each_unindexed_match<'a>(
     document_matcher: &mut DocumentMatcher<'a>,
     is_first: bool,

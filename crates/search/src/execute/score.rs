@@ -45,8 +45,8 @@ pub(crate) fn required_term_detail(query: &Query) -> TermDetail {
     }
 }
 
-/// Returns the part of a document's score that does not depend on its terms. This is normally `score`. For the HAMMING scorer it is `1 / (1
-/// + d)`, where `d` is the Hamming distance between the query's payload and the document's.
+/// Returns the part of a document's score that does not depend on its terms. This is normally `score`.
+/// For the HAMMING scorer it is `1 / (1 + d)`, where `d` is the Hamming distance between the query's payload and the document's.
 pub(crate) fn static_score(options: &QueryOptions, score: f32, payload: Option<&[u8]>) -> f64 {
     match (options.scorer, &options.payload, payload) {
         (Scorer::Hamming, Some(wanted), Some(own)) if wanted.len() == own.len() && !own.is_empty() => {

@@ -13,8 +13,8 @@ use crate::numbers::{format_number, parse_float};
 use crate::schema::FieldLocator;
 use crate::schema::values::{first_element, format_json_for_reply, load_return_value};
 
-/// A dynamically typed value. `Ord` is the total order for sorting and grouping: null, numbers, texts, lists, maps. The comparison operators of
-/// expressions follow different rules.
+/// A dynamically typed value. `Ord` is the total order for sorting and grouping: null, numbers, texts, lists, maps. The comparison
+/// operators of expressions follow different rules.
 #[derive(Clone, Debug)]
 pub(crate) enum Value {
     Null,
@@ -22,8 +22,9 @@ pub(crate) enum Value {
     Text(Bytes),
     List(Vec<Value>),
     Map(Vec<(Bytes, Value)>),
-    /// The result of a JSON path in dialect 3 or later. Expressions compute with the `Value`, which is the first value at the path. Replies
-    /// show the `Bytes`, a serialized array of all values at the path.
+    /// A value that expressions compute with, and a different text that replies show. For a JSON path in dialect 3 or later, these are the
+    /// first selected value and a serialized array of all of them. For a NUMERIC hash field under `LOAD *`, they are the number and its
+    /// original text.
     Printed(Box<Value>, Bytes),
 }
 
@@ -60,8 +61,7 @@ impl Value {
         Value::Text(Bytes::copy_from_slice(text))
     }
 
-    /// Returns the value to compute with. For a `Printed` value, this drops the JSON text that is only shown in replies. Any other value is
-    /// returned unchanged.
+    /// Returns the value to compute with: the inner value of a `Printed`, or else `self`.
     pub(crate) fn without_printed_form(&self) -> &Value {
         if let Value::Printed(value, _) = self { value } else { self }
     }

@@ -40,8 +40,8 @@ type FieldValueList<'a> = SmallVec<[FieldValue<'a>; 1]>;
 pub(crate) struct FieldValues<'a> {
     /// Each field's values in schema order; `None` if the field is missing. A null or an empty array is not missing, but has no items.
     fields: Vec<Option<FieldValueList<'a>>>,
-    /// Decides which synonyms apply to this document, since a synonym added with SKIPINITIALSCAN does not apply to older documents. It is
-    /// the version of the last command with that option that ran no later than the document's last write.
+    /// The version of the last SKIPINITIALSCAN command at or before the document's last write, or 0 if there is none. Synonyms added later
+    /// with that option do not apply to this document.
     pub(crate) epoch: u64,
     pub(crate) language: Language,
     pub(crate) score: f32,

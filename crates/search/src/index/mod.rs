@@ -1,6 +1,7 @@
 //! [`IndexDefinition`]: an index definition, as built by FT.CREATE, FT.ALTER and FT.SYNUPDATE. It holds no indexed data.
 //!
-//! The stored form is the commands that recreate the index. So a later version must accept all that this version accepts.
+//! A definition is stored as the commands that recreate it, and loading parses them again. Future releases must therefore accept every
+//! command that this one accepts.
 //!
 //! ```text
 //! index    = 01 command+
@@ -8,8 +9,9 @@
 //! argument = length:u32 byte{length}        numbers are big-endian
 //! ```
 //!
-//! The SKIPINITIALSCAN option is removed from the stored commands. Instead, trailing entries
-//! `SKIP version:u64 subject...` record from which document version on the index, a field or a synonym applies.
+//! SKIPINITIALSCAN excludes the documents written before a command, but a stored command does not say when it ran. So the option is stored
+//! as trailing entries `SKIP version:u64 subject...`. Each gives the first document version that its subject applies to. The subject is
+//! empty for the whole index, a name for a field, or a word and its group for a synonym.
 
 pub(crate) mod field_values;
 pub(crate) mod skips;

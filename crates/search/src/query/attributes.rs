@@ -109,8 +109,8 @@ impl<'a> Parser<'a> {
         Ok(KnnClause { count, clause })
     }
 
-    /// Applies one attribute, such as EF_RUNTIME, to a KNN or VECTOR_RANGE clause. Attributes that only tune Redis's graph indexes or its
-    /// sharding are validated, but have no effect.
+    /// Applies one attribute, such as EF_RUNTIME, to a KNN or VECTOR_RANGE clause. SEARCH_BUFFER_CAPACITY, USE_SEARCH_HISTORY,
+    /// SHARD_K_RATIO and BATCH_SIZE are validated for compatibility with Redis, but have no effect.
     fn apply_vector_attribute(
         &mut self,
         clause: &mut VectorClause,

@@ -1,7 +1,10 @@
 //! Import and export of index definitions in Redis's formats: the module data of an `.rdb` file, and the FT.INFO reply.
 //!
-//! Redis does not document the saved form. This is version 23, as seen in the files of Redis Stack 7.4. Other versions, and flags that
-//! were never seen, are refused. A text ends with a zero byte; `x?` is 0, or 1 and `x`; `x*` is a count and as many `x`.
+//! Redis does not document its RDB encoding of indexes. The grammar below is version 23, as seen in the files of Redis Stack 7.4. The
+//! import refuses other versions and unknown flags.
+//!
+//! Strings end with a zero byte, except stop words and tag separators. `x?` is either 0, or 1 followed by `x`. `x*` is a count followed by
+//! that many `x`.
 //!
 //! ```text
 //! indexes      = 1 index*

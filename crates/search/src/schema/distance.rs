@@ -1,7 +1,8 @@
 //! Distances between vectors.
 //!
-//! A sum of floats depends on its order. Here element `i` is added to lane `i % LANES`, and the lanes are added last. The compiler turns
-//! the lanes into vector instructions, but may neither reorder nor fuse the operations. So every processor gives the same bits.
+//! All nodes must compute the same distance, but a floating-point sum depends on the order of its additions. So the order is fixed: element
+//! `i` is added to partial sum `i % PARTIAL_SUM_LANES`, and the partial sums are added last. The compiler can vectorize this loop, but may
+//! neither reorder nor fuse its operations.
 
 use std::ops::{Add, Mul, Sub};
 

@@ -1,5 +1,5 @@
-//! The options of a VECTOR field. The index uses IVF lists and no graph, so options for building a graph are validated but have no effect. FT.INFO
-//! shows some of them.
+//! The options of a VECTOR field. The index uses IVF lists and no graph, so options for building a graph are validated but have no effect.
+//! FT.INFO shows some of them.
 
 use dstore_resp::Reply;
 use dstore_vectors::Metric;

@@ -1,6 +1,7 @@
 //! [`SegmentCache`]: caches the pages and decoded metadata of segment files. All threads of a node share it.
 //!
-//! Entries are keyed by the digest of their file's content. So an entry is never stale, whichever Raft term, range or snapshot it came from.
+//! Entries are keyed by the digest of their file's content. So an entry is never stale, whichever Raft term, range or snapshot it came
+//! from.
 
 use std::any::Any;
 use std::ops::Range;
@@ -80,8 +81,8 @@ impl SegmentCache {
         Some(self.0.as_ref()?.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Combines these pages into one cache entry and returns it, so that a reader of many pages needs only one lookup. `None` if a page is not
-    /// cached, or the bundle would be too large.
+    /// Combines these pages into one cache entry and returns it, so that a reader of many pages needs only one lookup. `None` if a page is
+    /// not cached, or the bundle would be too large.
     pub(super) fn bundle_pages(&self, digest: ContentHash, numbers: Range<u32>) -> Option<Arc<PageBundle>> {
         let (mut items, key) = (self.lock_entries()?, (digest, CacheKey::PageBundle(numbers.start)));
         if let Some((bundle, _)) = items.get(&key) {

@@ -1,5 +1,5 @@
-//! A segment file, described by a [`FileMeta`], is an immutable sequence of byte strings (*chunks*). They are packed into *pages*, and the
-//! caller stores each page as one key-value record.
+//! Segment files, which live in the key-value store rather than in a file system. A file is an immutable sequence of byte strings
+//! (*chunks*), described by a [`FileMeta`]. The chunks are packed into *pages*, and the caller stores each page as one key-value record.
 //!
 //! A chunk spans several pages only if it would take its page beyond `PAGE_BYTES_MAX`. The last chunk is the footer,
 //! which locates the others.

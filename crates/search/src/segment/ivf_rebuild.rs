@@ -1,8 +1,8 @@
-//! [`IvfRebuild`]: rebuilds the IVF lists of one vector field during a merge, in groups that fit in memory.
+//! [`IvfRebuild`]: rebuilds the IVF index of one vector field during a segment merge, within a memory limit.
 //!
-//! The vectors are clustered anew, so the centroids follow the current data. If their 8-bit codes do not fit in memory
-//! at once, k-means on a sample first divides the vector space into *regions*, and each region gets its own IVF index
-//! (*group*). Dividing by row instead would give overlapping clusters, and a search would read twice as much.
+//! A merge clusters the vectors anew, so that the centroids follow the current data. Clustering needs the quantized vectors in memory. If
+//! they do not fit, k-means on a sample first divides the vector space into *regions*, and each region is indexed separately. Dividing the
+//! vectors by doc id instead would give overlapping clusters, and a search would read twice as much.
 
 use dstore_vectors::{cluster_codes, code_bytes, nearest_centroid, quantization_error};
 

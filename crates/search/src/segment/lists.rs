@@ -1,7 +1,7 @@
 //! The IVF lists of a vector field with an approximate index. They are stored in the segment, and are immutable like it.
 //!
-//! Clustering needs the *codes* (8-bit quantized vectors) in memory. So the vectors of a large segment are divided into *groups*, each with
-//! its own centroids.
+//! Clustering needs the 8-bit quantized vectors (*codes*) in memory. To bound that memory, a large segment divides a field's vectors among
+//! several independent IVF indexes, called *groups*.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -19,7 +19,8 @@ use crate::error::{Error, damaged_segment_error};
 
 /// The target length of an IVF list. Shorter lists quantize their vectors better, but leave more centroids to compare.
 const LIST_TARGET_ENTRIES: usize = 128;
-/// The page size for IVF lists. Nearby clusters are stored next to each other, and a search reads hundreds, so large pages save cache lookups.
+/// The page size for IVF lists. Nearby clusters are stored next to each other, and a search reads hundreds, so large pages save cache
+/// lookups.
 const LIST_PAGE_BYTES: usize = 96 << 10;
 /// The minimum number of IVF lists that clustering aims for, even with few vectors.
 const IVF_LISTS_MIN: usize = 4;

@@ -6,8 +6,9 @@
 //!  documents ──SegmentBuilder──> segment ──┴──SegmentMerger──> segment
 //! ```
 //!
-//! When a document changes, its row is *hidden* (marked deleted): in memory for one search, or durably by a second file with a bitmap of the
-//! *visible* (live) rows.
+//! When a document changes, its old row is removed from the segment's bitmap of live rows, like tantivy's alive bitset. A search may do so
+//! in memory, for itself alone. To persist deletions, the bitmap is written as a second file. The code also calls live rows *visible*, and
+//! deleted rows *hidden*.
 //!
 //! | module | owns |
 //! |---|---|

@@ -176,9 +176,8 @@ impl Segment {
         Ok(rows & &*self.visible)
     }
 
-    /// Returns the ordinal in `terms` of the earliest expiry time that still has a live document, or 0 if the segment has no persisted
-    /// deletions. Only persisted deletions count. The result is cached, because keys are deleted in expiry order and the search may have to
-    /// skip many terms.
+    /// Returns the first of the expiry-time `terms` that still has a live document, counting only persisted deletions; 0 if there are no
+    /// such deletions. The result is cached, so that searches need not skip the terms of long-expired keys again and again.
     fn first_live_expiry_term(&self, terms: Range<u32>, pages: &dyn PageSource) -> Result<u32, Error> {
         let Some(mask) = &self.stored.mask else { return Ok(0) };
         let first = self.file_reader(pages).get_or_load(CacheKey::FirstDeadline(mask.digest()?), || {

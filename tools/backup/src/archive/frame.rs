@@ -8,8 +8,9 @@
 //! +--------+--------+--------------------+----------------------------------+
 //! ```
 //!
-//! All numbers are little-endian. Entries are records: the key is the index (u64, big endian), the value the payload of the log entry, empty for
-//! entries without effects.
+//! With this frame, the archive has every write acknowledged up to the time "covered until". The header's numbers are little-endian. Each
+//! log entry is a key-value record: the key is its log index (u64, big-endian), and the value is its payload, which is empty if the entry
+//! changes nothing.
 
 use std::io;
 

@@ -6,13 +6,12 @@
 //! DIR/points/CLUSTER/...                         with several ranges, in place of these: all logs in one sequence (`points.rs`)
 //! ```
 //!
-//! In a local directory, files are appended to, and their names lack LAST and TIME. Each frame is synced before the
-//! next is written, so a crash can tear only the last frame. S3 objects cannot grow, so a bucket gets a new file with
-//! LAST and TIME every few seconds. Readers accept both forms everywhere. Older releases parse everything after INDEX
-//! as the writer, so they read both forms too.
+//! A file consists of *frames*: compressed, checksummed batches of entries. WRITER is a random id of the archiving process. Each of a
+//! writer's files begins where its previous file ended. Other writers may archive the same entries at the same time.
 //!
-//! WRITER is a random id of the archiving process. A writer's next file begins where its previous file ended. Other writers may archive the same
-//! entries at the same time.
+//! A local directory uses the first form of name, because its files grow. Each frame is synced before the next is appended, so a crash can
+//! tear only the last frame. S3 objects cannot grow, so a bucket gets a new file of the second form every few seconds. Readers accept both
+//! forms everywhere. So do older releases, which parse everything after INDEX as the writer.
 
 mod file;
 mod frame;

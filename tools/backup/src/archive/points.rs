@@ -1,11 +1,14 @@
-//! The log archive of a cluster with several ranges: the entries of all ranges in one sequence, interleaved with
-//! [restore points](RestorePoint).
+//! The log archive of a cluster with several ranges.
 //!
-//! Each range's entries are in log order. A new range's entries follow the split that creates it, and an absorbed
-//! range's entries precede the merge. So each key's changes are in order, and the entries up to a *complete* restore point form a
-//! consistent snapshot. A *partial* restore point may include a transaction in only some of its ranges.
+//! Each range has its own Raft log, so a restore that stops each log at an arbitrary index could apply half of a transaction. The archive
+//! therefore interleaves all logs in one sequence, and marks where a restore may stop. Such a mark, a [`RestorePoint`], holds one log index
+//! per range. The entries up to a *complete* restore point form a consistent snapshot. A *partial* one is written while some ranges are
+//! unavailable, and may include a transaction in only some of its ranges.
 //!
-//! Files are named and framed as in the archive of a single range. A frame has these records:
+//! The sequence keeps each key's changes in order: each range's entries are in log order, a new range's entries follow the split that
+//! creates it, and an absorbed range's entries precede the merge.
+//!
+//! As in the archive of a single range, a file consists of *frames*: compressed batches of key-value records. The records are:
 //!
 //! ```text
 //! range (u64, big endian) | index (u64, big endian)     the payload of that entry; empty if it has no effects
@@ -16,9 +19,9 @@
 //! Older releases parse a restore point's details record as an entry of an unknown range, and skip it. So they can
 //! still restore to complete restore points.
 //!
-//! Frames have sequence numbers in place of log indexes: the frame's time as an HLC timestamp, or the previous number
-//! plus one if that is higher. A writer's first frame holds the restore point of its backup, or the last complete
-//! restore point of the writer that it resumes.
+//! The ranges share no log index, so file names use frame numbers instead. A frame's number is its time as an HLC timestamp, or the
+//! previous number plus one if that is higher. An archiver's first frame holds the restore point from which it starts: that of its backup
+//! or, after a restart, the last complete one in the archive.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -255,9 +258,9 @@ impl Store {
         Ok(route)
     }
 
-    /// Finds what to replay next from `run`, one archiver's consecutive files, after the restore has reached `state` at time `now_ms`. The
-    /// result ends at the last restore point up to `until_ms` that is consistent across all ranges. If an inconsistent restore point
-    /// follows, adds an alternative that ends there to `partial_ends`.
+    /// Finds what to replay next from `run`, one archiver's consecutive files, once the restore has reached `state` at time `now_ms`. The
+    /// result ends at the last complete restore point up to `until_ms`. If a partial one follows, a segment that ends there is added to
+    /// `partial_ends`.
     fn find_replay_segment(
         &self,
         run: &[LogFile],
@@ -374,9 +377,8 @@ impl Store {
         .map(drop)
     }
 
-    /// Works out how to finish a restore that ends at a restore point which is not consistent across all ranges. Returns the transactions
-    /// left open after [`Store::replay`], and the ranges to report because their archived logs end early. Returns `None` for any other
-    /// restore.
+    /// Decides the transactions that [`Store::replay`] leaves open if the plan ends at a partial restore point, and lists the ranges whose
+    /// archived logs end early. Returns `None` for any other plan.
     ///
     /// # Errors
     ///

@@ -98,7 +98,7 @@ impl Store {
     }
 
     /// Returns, for each backup, the time in milliseconds up to which the logs of all its ranges are archived, or 0 if nothing is archived
-    /// after the backup. The times are taken from file names, so at most the last file of each archiver run is read.
+    /// after the backup. This does not verify the archive: most files are judged by their names alone.
     ///
     /// # Errors
     ///

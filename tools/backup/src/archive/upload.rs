@@ -1,7 +1,8 @@
 //! [`UploadQueue`]: the queue of log files that are not yet uploaded to the bucket.
 //!
-//! A thread uploads them in order, and repeats each until it is stored. So the archive never has a gap, and the cluster's log is still read during
-//! an outage. A repeated upload has the same name and bytes, so it does no harm if the first one arrived after all.
+//! A background thread uploads the files, so that the archiver can keep reading the cluster's log during an S3 outage. The thread retries
+//! each file until it is stored before it starts the next, so a failed upload leaves no gap. Retries are idempotent: they write the same
+//! bytes under the same name.
 
 use std::sync::mpsc::{self, Sender};
 use std::sync::{Arc, Mutex};

@@ -49,8 +49,8 @@ impl ArchiveWriter {
         ArchiveWriter::in_directory(files, range_log_directory(cluster, range), after)
     }
 
-    /// Creates a writer for an archive that holds the logs of several ranges. These logs have no common index, so positions such as `after`
-    /// count the appended blocks of entries (frames).
+    /// Creates a writer for an archive that holds the logs of several ranges. These logs share no index, so positions such as `after` are
+    /// frame numbers, which the `points` module derives from timestamps.
     pub(super) fn new_multi_range(files: Arc<dyn StorageBackend>, cluster: &str, after: u64) -> ArchiveWriter {
         ArchiveWriter::in_directory(files, restore_points_directory(cluster), after)
     }

@@ -1,8 +1,8 @@
 //! [`CredentialProviderChain`] finds AWS credentials through the providers of `reqsign`. It tries environment variables, the AWS profile,
 //! web identity, the ECS container and the EC2 instance, in that order.
 //!
-//! The first source that is configured decides. `reqsign`'s default chain goes on after an error, which hides the cause and may sign with the role of
-//! the machine instead.
+//! The first configured source is used, and its errors are final. `reqsign`'s default chain would try the next source instead, which hides
+//! the error and may sign requests with the machine's role by accident.
 
 use std::time::Duration;
 

@@ -1,6 +1,7 @@
 //! Parses S3's XML responses: an error ([`S3Error`]), or the pages of a [`Listing`].
 //!
-//! A listing decides what is restored and what is removed. So a malformed or truncated response must never pass for an empty or shorter listing.
+//! A listing decides what is restored and what is removed. So a malformed or truncated response must never pass for an empty or shorter
+//! listing.
 
 use std::collections::HashSet;
 

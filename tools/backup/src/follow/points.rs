@@ -1,7 +1,8 @@
 //! The archiver's loop for a cluster with several ranges.
 //!
-//! A *complete* restore point is a consistent snapshot, and needs a leader in every range. During an outage the loop
-//! writes *partial* restore points instead, so that the healthy ranges are still archived.
+//! The loop copies the Raft logs, and records *restore points*: one log index per range, at which a restore may stop. A *complete* restore
+//! point is a consistent snapshot, and needs a leader in every range. During an outage the loop writes *partial* ones, in which some ranges
+//! may lag, so that the healthy ranges are still archived.
 
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};

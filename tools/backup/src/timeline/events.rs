@@ -83,7 +83,7 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// The archive cannot be read, or has nothing of the period.
+    /// The archive cannot be read, or covers no part of the period.
     pub fn find_timeline_events(
         &self,
         filter: &EventFilter,

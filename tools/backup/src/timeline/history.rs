@@ -30,7 +30,7 @@ pub struct KeyChange {
     pub after: Option<KeyState>,
     /// Why the log entry removed the key; `None` if it did not. The key may still exist afterwards, because the same entry can recreate it.
     pub removal: Option<RemovalCause>,
-    /// Number of sub-records of a large value that were written: members, pages or chunks.
+    /// The number of a large value's separately stored records (members, pages or chunks) that were written.
     pub records_written: u64,
     /// The number of a large value's separately stored records (members, pages or chunks) that were removed.
     pub records_removed: u64,
@@ -63,7 +63,7 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// The archive cannot be read, or has nothing of the period.
+    /// The archive cannot be read, or covers no part of the period.
     pub fn read_key_history(
         &self,
         db: u8,

@@ -6,8 +6,8 @@
 //!                              └──> tail (which reads the archive itself, for `dstore undo`)
 //! ```
 //!
-//! Each reported change has a *stamp*, a hybrid logical clock timestamp. The state just before the stamp lacks the
-//! change, and `dstore undo` can restore that state.
+//! Each change is reported with its hybrid logical clock timestamp (`Stamp`). Given that timestamp, `dstore undo` can restore the state
+//! just before the change.
 
 mod bursts;
 mod effects;

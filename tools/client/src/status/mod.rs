@@ -1,6 +1,7 @@
 //! Combines the INFO replies of all nodes into a health verdict and a table of nodes.
 //!
-//! Each range is evaluated separately, and the least healthy range decides the cluster's verdict.
+//! Each range is evaluated separately, and the least healthy range decides the cluster's verdict. Besides the ranges of user data, there
+//! are two internal ones: the *system range* lists the nodes and ranges, and the *metadata range* stores users, scripts and settings.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
@@ -30,8 +31,8 @@ const HEALTHY_LAG_ENTRIES_MAX: u64 = 1000;
 const POLL_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// If the tool knows of a leader or of live voters only from other nodes, it checks the cluster's health again after this delay, since
-/// nodes take time to notice a failure. The delay covers two election timeouts, and the time after which peers consider a silent node down.
+/// The delay before rechecking a verdict that rests on what nodes report about their peers, since nodes take time to notice a failure. It
+/// covers two election timeouts, and the time after which a silent node is considered down.
 const VERDICT_RECHECK_DELAY: Duration = Duration::from_secs(2);
 
 /// The status of a cluster.
@@ -41,7 +42,7 @@ pub struct ClusterStatus {
     pub verdict: HealthVerdict,
     /// A one-line summary.
     pub summary: String,
-    /// The node id of the first range's leader, if a majority of that range's voters follows one.
+    /// The node id of the first range's leader, as its voters report it. `None` if the range has no quorum, or its state is unknown.
     pub leader: Option<String>,
     /// The nodes, ordered by id.
     pub nodes: Vec<NodeStatus>,

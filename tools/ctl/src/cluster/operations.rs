@@ -1,4 +1,5 @@
-//! The output of `dstore cluster operations`: unfinished splits, merges, moves and removals, and the transactions in doubt.
+//! The output of `dstore cluster operations`: unfinished range splits, range merges, replica moves and node removals. It also lists the
+//! transactions that are *in doubt*: prepared, but without a known outcome.
 
 use dstore_config::terminal::{aligned, printable};
 use dstore_node::{Cut, Operation, Operations, PartInDoubt};

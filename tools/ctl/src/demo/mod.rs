@@ -113,7 +113,7 @@ impl Demo {
         Ok(())
     }
 
-    /// Why the cluster is not ready: a node is not ready, or the nodes do not all know each other.
+    /// Why the demo cannot begin yet: a node is not ready, or the cluster is not healthy. `None` once it can.
     fn not_ready_reason(&self, layout: &DemoClusterLayout) -> Option<String> {
         for (place, node) in self.nodes.iter().enumerate() {
             if let Err(why) = node.check_ready() {

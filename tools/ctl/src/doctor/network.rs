@@ -37,7 +37,7 @@ struct PeerProbe {
     state: Result<PeerInfo, String>,
 }
 
-/// Another node's software version and clock skew. Both are `None` if that node rejects the login.
+/// Another node's software version and clock skew. Each is `None` if it cannot be queried, as when the node rejects the login.
 #[derive(Clone, Debug, Default, PartialEq)]
 struct PeerInfo {
     version: Option<String>,

@@ -1,7 +1,8 @@
 //! The part of `dstore undo` that writes to the cluster. It restores keys to their earlier values while clients continue to write.
 //!
-//! Each key goes through one loop: read it, decide, and write under a condition that the cluster checks. If the condition fails or the reply is lost,
-//! the loop begins again. So no write is repeated blindly, and nothing needs to be remembered between two runs.
+//! To avoid overwriting a client's write, each key is updated by compare-and-set: read it, decide, and write only if its version is
+//! unchanged. After a conflict or a lost reply, the key is read again. An interrupted undo therefore needs no record of the keys it has
+//! finished.
 
 mod writer;
 
@@ -64,7 +65,7 @@ pub enum KeyOutcome {
     Failed(String),
 }
 
-/// The id of a cluster, and its time in milliseconds since the Unix epoch.
+/// Reads the cluster's id, and its time in milliseconds since the Unix epoch.
 ///
 /// # Errors
 ///

@@ -1,4 +1,5 @@
-//! [`KeyReverter`]: reads keys in the cluster, and restores them with conditional writes, until the outcome (`KeyOutcome`) of each is known.
+//! [`KeyReverter`]: reads keys in the cluster, and restores them with conditional writes, until the outcome (`KeyOutcome`) of each is
+//! known.
 
 use std::time::Instant;
 

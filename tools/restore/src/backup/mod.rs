@@ -1,5 +1,5 @@
-//! `dstore backup`: parses the command line, runs [`dstore_backup`], and shows its progress. With `--follow`, it then archives the Raft logs for
-//! point-in-time recovery, and takes a new backup whenever the archive cannot continue.
+//! `dstore backup`: parses the command line, runs [`dstore_backup`], and shows its progress. With `--follow`, it then archives the Raft
+//! logs for point-in-time recovery, and takes a new backup whenever the archive cannot continue.
 
 mod inspect;
 mod retention;
@@ -195,8 +195,8 @@ impl TakeBackupArgs {
     }
 }
 
-/// Creates the file that buffers log entries during a backup, and returns it with its size limit. The file is unlinked, so it never outlives the
-/// process.
+/// Creates the file that buffers log entries during a backup, and returns it with its size limit. The file is unlinked, so it never
+/// outlives the process.
 fn create_spool_file() -> std::io::Result<(std::fs::File, u64)> {
     let file = tempfile::tempfile()?;
     let space = rustix::fs::fstatvfs(&file)?;

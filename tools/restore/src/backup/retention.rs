@@ -7,8 +7,8 @@ use dstore_backup::{AccessMode, Store, StoreError, StoreLocation};
 use dstore_config::Period;
 use dstore_config::terminal::say;
 
-/// With `--follow`, only one automatic backup per day counts towards the `--keep` limit. Some must count, or a store that holds only
-/// automatic backups would never be pruned.
+/// When `--follow` prunes, at most one of its own backups per day counts towards `--keep`. If none counted, a store that holds only such
+/// backups would never be pruned.
 const DAY_MS: u64 = 24 * 3_600_000;
 
 /// A backup stays if any of the given rules keeps it.

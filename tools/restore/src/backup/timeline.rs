@@ -1,5 +1,5 @@
-//! `dstore backup events` and `dstore backup history`: search the log archive for mass deletions, or for the changes of one key, and print the
-//! `dstore undo` command that reverts them. Neither contacts the cluster.
+//! `dstore backup events` and `dstore backup history`: search the log archive for mass deletions, or for the changes of one key, and print
+//! the `dstore undo` command that reverts them. Neither contacts the cluster.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};

@@ -197,8 +197,8 @@ fn print_key_counts(page: &mut BufferedStdout, view: &RocksView) -> anyhow::Resu
     Ok(())
 }
 
-/// Prints each range's checksum, which is equal on replicas with the same applied index. Then prints a checksum of the user keys alone, which is
-/// independent of Raft state.
+/// Prints each range's checksum, which is equal on replicas with the same applied index. Then prints a checksum of the user keys alone,
+/// which is independent of Raft state.
 fn print_checksums(page: &mut BufferedStdout, view: &RocksView) -> anyhow::Result<()> {
     for range in local_range_ids(view)? {
         let sum = checksum_spans(view, spans_of(range, dstore_node::stored_descriptor(view, range)?.as_ref()))?;

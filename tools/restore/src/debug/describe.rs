@@ -25,7 +25,7 @@ pub(crate) fn format_range_id(range: RangeId) -> String {
     }
 }
 
-/// Formats a range's key span, its generation, and the phase of its split or merge.
+/// Formats a range's key span, its generation (like TiKV's region epoch), and the phase of its split or merge.
 pub(crate) fn format_descriptor(shape: &LocalDescriptor) -> String {
     let phase = match &shape.phase {
         None => String::new(),

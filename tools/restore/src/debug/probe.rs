@@ -1,7 +1,6 @@
 //! Probes whether nodes of the old cluster still run, since a forced recovery beside them would cause a split brain.
 //!
-//! The caller does not have the cluster's secret. To such a connection a node only shows that it is a dstore node,
-//! which is enough here.
+//! The probe connects without the cluster's secret. It therefore learns only that some DSTORE node listens at an address, which is enough.
 
 use std::net::TcpStream;
 use std::time::Duration;

@@ -2,8 +2,8 @@
 //! prints the plan, and runs [`dstore_node::offline::Recovery`] to rewrite the Raft log and the data. If each survivor has only some of the
 //! ranges, a [`JointRecovery`] combines the survivors into one cluster.
 //!
-//! The old cluster must not be running, or the two would diverge. So all its nodes are checked, including this one: the
-//! directory may be a copy whose original was started again.
+//! The old cluster must not be running, or the two would diverge. So the command first probes the addresses of all its nodes. That includes
+//! this node's own address, because the directory may be a copy of one that is in use.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;

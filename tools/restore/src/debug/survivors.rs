@@ -1,5 +1,5 @@
-//! Inventory files, for `dstore debug recover` with several surviving nodes. An inventory lists one survivor's replicas. Every survivor reads all
-//! inventories, and must derive the same recovery plan from them.
+//! Inventory files, for `dstore debug recover` with several surviving nodes. An inventory lists one survivor's replicas. Every survivor
+//! reads all inventories, and must derive the same recovery plan from them.
 //!
 //! ```text
 //! "dstore inventory 1\n" | the old cluster's id (u128, big-endian) | an Inventory | the SHA-256 of all that
@@ -55,7 +55,8 @@ pub(super) fn read_inventories(paths: &[PathBuf], old: ClusterId) -> anyhow::Res
     Ok((all, cluster))
 }
 
-/// Describes the recovery plan: the new node ids, the replica kept for each range, and the lost ranges. The text is the same on all surviving nodes.
+/// Describes the recovery plan: the new node ids, the replica kept for each range, and the lost ranges. The text is the same on all
+/// surviving nodes.
 pub(super) fn describe_joint_recovery(recovery: &JointRecovery, survivors: &[Inventory], cluster: ClusterId) -> String {
     let mut lines = vec![format!("the survivors go on, under new ids, as cluster {cluster}")];
     lines.extend(survivors.iter().map(|Inventory { node, successor, .. }| {

@@ -1,5 +1,5 @@
-//! Writes restored data as an RDB file. Each value is encoded by running DUMP, whose payload has the RDB encoding. A key that the chosen RDB version
-//! cannot hold is reported, and never dropped silently.
+//! Writes restored data as an RDB file. Each value is encoded by running DUMP, whose payload has the RDB encoding. A key that the chosen
+//! RDB version cannot hold is reported, and never dropped silently.
 
 use std::collections::BTreeSet;
 use std::fs::File;

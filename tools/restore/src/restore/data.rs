@@ -1,4 +1,5 @@
-//! [`OfflineView`]: runs read-only commands, such as DUMP, directly on a restored RocksDB. Export and undo need their replies without a running node.
+//! [`OfflineView`]: runs read-only commands, such as DUMP, directly on a restored RocksDB. Export and undo need their replies without a
+//! running node.
 
 use bytes::Bytes;
 use dstore_kv::{Context, Cursors, Direction, Limits, Meter, Mode, RangeState, View, ViewError, Visitor};

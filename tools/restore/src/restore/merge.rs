@@ -1,9 +1,11 @@
-//! [`MultiRangeRestore`]: restores a backup of several ranges, and their archived logs, into the new cluster's *target* ranges: either its
-//! only range, or the ranges of one of its nodes. User keys are copied unchanged; only records whose keys contain a range id, such as key
-//! counts and the expiry index, are rewritten. Replaying a split or merge does not change the target ranges.
+//! [`MultiRangeRestore`]: restores the backup and the archived logs of a cluster with several ranges.
 //!
-//! During a split or a merge, a key's record in the expiry index may be in two ranges. Only the record in the range that owns the key
-//! counts here. So the copying and trimming of those records changes nothing in the new index.
+//! The old cluster's ranges (the *source* ranges) split and merge as their logs are replayed. The new cluster's ranges (the *targets*) are
+//! fixed: either one range for all keys, or the ranges assigned to this node. User keys are copied unchanged. Records whose keys contain a
+//! range id, such as key counts and the expiry index, are rewritten for the targets.
+//!
+//! During a split or merge, two source ranges may hold an expiry record for the same key. Only writes by the range that owns the key are
+//! replayed, so deleting the other copy does not remove the restored record.
 
 use std::collections::BTreeMap;
 use std::ops::{Bound, Range};
@@ -203,9 +205,9 @@ impl<'a> MultiRangeRestore<'a> {
         Ok(write_batch_with_retries(self.engine, &batch)?)
     }
 
-    /// Applies one write of a transaction that has committed, but whose commit this range has not finished. The call is idempotent, because
-    /// log replay may have applied the write already. If the transaction stored a large value's records ahead of its commit, `staged_at`
-    /// says when.
+    /// Applies one write of a committed transaction whose commit is missing from this range's archived log. It is idempotent, because log
+    /// replay may have applied the write already. `staged_at` is set if the transaction wrote parts of large values before its commit; it
+    /// is the timestamp under which these parts are scheduled for garbage collection.
     pub(super) fn roll_forward_write(
         &mut self,
         range: RangeId,

@@ -1,10 +1,10 @@
 //! `dstore restore`: writes the data directory of a new cluster's first node from a backup, and from the log that was archived after it.
 //!
-//! The node bootstraps like the first node of any new cluster, only with data: its range starts at the initial Raft position, which is in no log.
-//! So nothing of the old cluster's log, members or ids is needed. Until everything is written, no node starts on the directory.
+//! The node bootstraps like the first node of any new cluster, except that its storage engine already holds data. It inherits no Raft log,
+//! membership or node id from the old cluster. The directory is marked as incomplete until the end, so no node starts on partial data.
 //!
-//! Several ranges are replayed up to a consistent snapshot, and [merged](merge) into one range. Alternatively, each of several nodes
-//! restores a [subset](part) of the ranges.
+//! If the backup has several ranges, their logs are replayed up to a consistent snapshot, and the ranges are [merged](merge) into one.
+//! Alternatively, each of several nodes restores a [subset](part) of the ranges.
 
 mod data;
 mod definitions;
@@ -351,8 +351,8 @@ impl Restore {
     }
 }
 
-/// Fills a new data directory by calling `restore`. Stores the node's identity last, so that no node starts on partial data. Also returns the number
-/// of keys.
+/// Fills a new data directory by calling `restore`. Stores the node's identity last, so that no node starts on partial data. Also returns
+/// the number of keys.
 fn fill_data_dir(
     path: &Path,
     identity: Identity,

@@ -1,5 +1,5 @@
-//! Parses the target time of a point-in-time restore, as people type it or copy it from a log. Ambiguous input is rejected, since a wrong guess would
-//! restore the wrong state.
+//! Parses the target time of a point-in-time restore, as people type it or copy it from a log. Ambiguous input is rejected, since a wrong
+//! guess would restore the wrong state.
 
 use std::fmt;
 use std::str::FromStr;

@@ -1,7 +1,7 @@
 //! [`NodeRestorePart`]: one node's share of a restore onto several nodes.
 //!
-//! The nodes restore independently. Each derives all ids, and the node of each range, from its `--part` argument and the backup. The
-//! cluster's id depends on the restored state, so nodes with different states refuse each other.
+//! The nodes restore offline and cannot coordinate. So each computes the same node ids and range placement from its `--part` argument and
+//! the backup. The cluster id is a hash that covers the restored log positions, so nodes that restored different data reject each other.
 
 use std::cmp::Reverse;
 use std::fmt;

@@ -1,5 +1,5 @@
-//! [`UndoWritePhase`]: writes the old values of an undo to the running cluster, over several connections. Keys created after the undo's target
-//! time are deleted only afterwards, and only if no key has failed to restore.
+//! [`UndoWritePhase`]: writes the old values of an undo to the running cluster, over several connections. Keys created after the undo's
+//! target time are deleted only afterwards, and only if no key has failed to restore.
 
 use std::panic::resume_unwind;
 use std::sync::atomic::Ordering;
@@ -54,7 +54,7 @@ impl UndoWritePhase<'_> {
         let mut writer = KeyReverter::new(self.target, self.state, self.rules)?;
         self.remove_temporary_keys(&mut writer)?;
         self.run_batches_in_parallel(|send| self.send_keys_to_restore(send))?;
-        // Delete keys created after the target time only if all restores succeeded: a RENAME may have left a value's only copy in one.
+        // Delete newer keys only if all restores succeeded: after a RENAME, a newer key may hold the only copy of an old value.
         if removes_newer && lock(self.tally).failures() == 0 {
             self.run_batches_in_parallel(|send| self.send_keys_created_after_cutoff(&mut writer, send))?;
         }
@@ -107,7 +107,7 @@ impl UndoWritePhase<'_> {
                     }
                 }
                 send((db, keys))?;
-                // Stop at a page that is not full: if clients keep adding keys, none may be empty.
+                // Stop at the first short page: an empty one may never come while clients keep adding keys.
                 if names.len() < KeyReverter::PAGE_KEYS {
                     break;
                 }

@@ -1,5 +1,5 @@
-//! [`CutoffKeyspaceLoader`]: rebuilds the keys that an undo selects, as of its target time, in a temporary RocksDB. It reads only a backup and
-//! the log archive, never the cluster.
+//! [`CutoffKeyspaceLoader`]: rebuilds the keys that an undo selects, as of its target time, in a temporary RocksDB. It reads only a backup
+//! and the log archive, never the cluster.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};

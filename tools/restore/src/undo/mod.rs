@@ -1,10 +1,12 @@
 //! `dstore undo`: restores keys in a running cluster to the values that they had at an earlier time.
 //!
 //! ```text
-//! backup, archive ──load──> OldState, in a WorkDir ──apply──> dstore_import::undo::Writer ──> cluster
+//! backup, archived log ──load──> KeyspaceAtCutoff (temporary RocksDB) ──apply──> KeyReverter ──> cluster
 //! ```
 //!
-//! Nothing is written to the cluster until the old state is complete.
+//! That earlier time is the *target time*, or *cutoff*. The undo first rebuilds the selected keys locally as of the cutoff, and writes
+//! nothing to the cluster until this is complete. It then writes them back as an ordinary client, and skips keys that clients have changed
+//! since the undo began.
 
 mod apply;
 mod later;

@@ -1,11 +1,11 @@
 //! [`WorkDir`]: the scratch space of an undo.
 //!
 //! ```text
-//! dstore-undo-UID/ID/         the old keys; locked by the running program
-//! dstore-undo-UID/ID.began    when the first run began, until a run has succeeded
+//! dstore-undo-UID/ID/         the rebuilt old values; locked while the undo runs
+//! dstore-undo-UID/ID.began    the start time of the first run; kept until a run succeeds
 //! ```
 //!
-//! Each undo removes the directories that no program has locked, so a kill does not leak them for long.
+//! A killed undo leaves its directory behind, so each new undo removes all unlocked directories.
 
 use std::fs::{self, File};
 use std::os::unix::fs::MetadataExt as _;

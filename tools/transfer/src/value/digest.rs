@@ -7,8 +7,8 @@ use dstore_rdb::{Element, Kind, RdbError, StreamPart};
 
 use crate::types::vector_set::VectorSetDecoder;
 
-/// When two copies of a Redis hash are compared, a field may have expired in only one of them. So a digest keeps apart the fields that
-/// expire within this many milliseconds, and the comparison can leave them out.
+/// Two copies of a Redis hash are read at different times, so a field may have expired in only one. Fields that expire within this many
+/// milliseconds are hashed separately, so that the comparison can leave them out.
 const FIELD_NEAR_EXPIRY_WINDOW_MS: i64 = 600_000;
 /// To bound its size, a digest groups the hash fields that expire soon by their expiry time, and keeps one checksum per group. Each group
 /// covers this many milliseconds.
@@ -71,7 +71,8 @@ impl Digest {
         (self.sequence, living.fold(self.sum, |sum, (_, step)| sum.wrapping_add(*step)))
     }
 
-    /// Marks the value as unreadable, as for an unknown module type. It then compares as different from every value, and from a missing key.
+    /// Marks the value as unreadable, as for an unknown module type. It then compares as different from every value, and from a missing
+    /// key.
     pub fn set_unreadable(&mut self) {
         self.kind = Some(Kind::Module);
     }

@@ -1,5 +1,5 @@
-//! [`ModuleValue`]: decodes the RDB values of Redis module types that DSTORE supports, such as JSON. Unlike collections, they are buffered and
-//! decoded whole.
+//! [`ModuleValue`]: decodes the RDB values of Redis module types that DSTORE supports, such as JSON. Unlike collections, they are buffered
+//! and decoded whole.
 
 use dstore_rdb::RdbError;
 use dstore_storage::layout::head;

@@ -24,8 +24,8 @@ pub const STRING_BYTES_MAX: usize = 1 << 30;
 /// A callback that receives the elements of a collection.
 pub type ElementSink<'a> = dyn FnMut(Element<'_>) -> anyhow::Result<()> + 'a;
 
-/// Read access to the earlier state that an undo restores. It is a trait because this crate depends on neither the storage engine nor command
-/// execution.
+/// Read access to the earlier state that an undo restores. It is a trait because this crate depends on neither the storage engine nor
+/// command execution.
 pub trait BackupReader {
     /// Runs a read-only command on the backed-up data.
     ///

@@ -28,9 +28,10 @@ pub struct CommandBuilder {
     stream: Option<StreamCommandBuilder>,
 }
 
-/// Builds the commands that create a large stream: first a RESTORE of the consumer groups alone, then commands that add the entries. Only
-/// RESTORE can recreate a group's pending entry for a deleted message. The RDB input has the entries before the groups, so the builder
-/// buffers the entries on disk.
+/// Builds the commands that create a large stream: a RESTORE of the consumer groups alone, then an XADD for each entry.
+///
+/// The groups need RESTORE, because no other command can recreate a pending entry for a deleted message. An RDB has the entries before the
+/// groups, so the entries are buffered on disk.
 struct StreamCommandBuilder {
     entries: CommandFile,
     writer: ValueWriter,

@@ -1,8 +1,7 @@
 //! [`BlockingClient`]: a blocking command, such as BLPOP.
 //!
-//! While the command finds no data, its transaction is idle, and the client is registered in the wait queue of each of
-//! its ranges. A leader wakes the client by granting it a lock on a key with data (an *offer*). The next attempt runs
-//! under that lock.
+//! While the command finds no data, its transaction is idle, and the client is in a wait queue at the leader of each of its ranges. When a
+//! key gets data, that leader wakes the client by granting it a lock on the key. The command then runs again under that lock.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

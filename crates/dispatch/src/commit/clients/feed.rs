@@ -1,13 +1,14 @@
-//! [`FeedClient`]: serves `KV.WATCH ... FROM`, which reads the change log of a key prefix (its *change feed*), across ranges and without
-//! locks. The read must cover all previously acknowledged changes.
+//! [`FeedClient`]: serves `KV.WATCH ... FROM`, which reads the change log of a key prefix (its *change feed*) across ranges, without locks.
 //!
-//! ```text
-//!  ask each leader for its last version ──> the highest is the goal ──> the other ranges log a later timestamp
-//!      ──> this node applies those entries, and the outcomes of earlier Prepares ──> a read has all changes up to the goal
-//! ```
+//! The reply must include every change that was acknowledged before the request arrived, although the ranges advance independently:
 //!
-//! The target version (the *goal*) is fixed while writes go on, so a reader does not starve. The leader of a remote
-//! range answers a fetch only when it has reached that version.
+//! 1. Ask each leader for its latest version. The highest answer is the target version (`goal`).
+//! 2. Have each range that is behind log a later timestamp, so that its future changes get versions above the target.
+//! 3. Wait until this node has applied those log entries, and the transactions prepared before them have ended.
+//! 4. Read the feeds, which are now complete up to the target.
+//!
+//! New writes do not move the target, so a reader cannot starve. For a range without a local replica, the leader does the waiting: it
+//! answers the read only once it has reached the target.
 
 use dstore_storage::RangeId;
 use dstore_transaction::messages::{Action, FeedWait, Id, Participant, Subject, TransactionName, Verdict};

@@ -1,8 +1,8 @@
 //! The drivers of a [`Transaction`], also called its *clients*, with one type for each kind of request. A driver handles the transaction's
 //! [`Event`]s, picks the next step, and sends the replies.
 //!
-//! [`UnbatchedClient`] has the default reaction to each event. The drivers for blocking commands, `KV.WATCH`, searches and `KV.BACKUP
-//! POINT` handle the events that they treat differently, and delegate the rest to `UnbatchedClient`.
+//! [`UnbatchedClient`] has the default reaction to each event. The other drivers of a single request, such as a blocking command or a
+//! search, handle only the events that they treat differently, and delegate the rest to it.
 
 mod batch;
 mod blocking;

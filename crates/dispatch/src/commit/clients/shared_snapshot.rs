@@ -1,8 +1,8 @@
-//! [`SnapshotClient`]: makes one attempt to take a [`SharedSnapshot`], a consistent cross-range snapshot for all waiting searches. A rate
-//! limiter limits how often these snapshots block writers.
+//! [`SnapshotClient`]: makes one attempt to take a [`SharedSnapshot`], a consistent cross-range snapshot for all waiting searches. Taking
+//! it briefly blocks writes to the searched keys, so it first asks a rate limiter for a permit.
 //!
 //! ```text
-//!  wait for a permit ──> lock in all ranges ──> snapshot them ───> Validate, which ends the locks
+//!  wait for a permit ──> lock in all ranges ──> snapshot them ───> validate and unlock
 //!                        └──────────────────── writers wait ────────────┘
 //! ```
 

@@ -6,11 +6,10 @@
 //!     └── Backoff <── a conflict, or a leader is gone
 //! ```
 //!
-//! The first attempt is optimistic and takes no locks, so it skips `Locking`. A transaction with very large values needs locks, and replicates the
-//! values (`Staging`) before `Voting`.
+//! The first attempt usually takes no locks; a retry after a conflict does. Very large values are replicated (`Staging`) before `Voting`.
 //!
-//! This state machine does not reply to requests. At each decision it emits an [`Event`] to its driver (its [client](super::clients)), which calls
-//! the next step. A driver may also leave it `Idle`, and talk to the leaders by itself.
+//! This state machine sends no replies. At each decision it emits an [`Event`] to its [driver](super::clients), the request-specific code
+//! that chooses the next step. A driver may also leave it `Idle`, and talk to the leaders itself.
 
 mod deadline;
 mod frozen;
@@ -52,27 +51,23 @@ enum Phase {
         is_long: bool,
     },
     Staging(LargeValueStaging),
-    /// The transaction waits for every participating range to confirm that its reads are still valid. A background read that holds locks
-    /// enters this phase before its commands finish.
+    /// The leaders are checking that the reads are still valid. A background read that holds locks gets here before it finishes.
     Validating {
         id: Id,
         pending: Vec<Participant>,
     },
     Voting(Id),
-    /// No attempt is running, for example because the client is blocked. Leaders' answers and timeouts are passed on as events to the code
-    /// that drives the transaction.
+    /// No attempt is running, for example because the client is blocked. The driver handles answers and timeouts.
     Idle,
     Ended,
 }
 
-/// What a transaction reports to its driver, the request-specific code that chooses the next step. "Next" in a variant's description names
-/// the method that the driver usually calls in response.
+/// What a transaction reports to its driver. "Next" names the method that the driver usually calls in response.
 #[derive(Debug)]
 pub(super) enum Event {
     /// A new attempt to run the transaction has begun. Next: [`Transaction::advance_locks`].
     Begun,
-    /// This range's leader has locked only some of the requested keys, because other transactions hold the rest. Next:
-    /// [`Transaction::handle_verdict`] with the partial grant.
+    /// The leader has locked only some of the keys, because other transactions hold the rest. Next: [`Transaction::handle_verdict`].
     Reserved(RangeId, Reserved),
     /// The attempt has its locks. Next: [`Transaction::begin_evaluation`].
     Locked,
@@ -90,8 +85,7 @@ pub(super) enum Event {
     Obstructed(StallCause),
     /// The attempt has waited too long for a lagging local replica. Next: [`Transaction::back_off`].
     Lagged,
-    /// A range has split or merged. `is_void` is true if this invalidates the current attempt, and the driver then calls
-    /// [`Transaction::begin_attempt`].
+    /// A range has split or merged. Next, if that invalidates the attempt (`is_void`): [`Transaction::begin_attempt`].
     Reshaped { is_void: bool },
     /// The transaction has failed without changing anything, and this is its reply.
     Failed(Done),
@@ -123,7 +117,6 @@ pub(super) struct Transaction {
     /// The commands to run. For a batch, only those of its first request.
     pub(super) work: Arc<Batch>,
     phase: Phase,
-    /// The event that the next call to `poll_event` returns.
     event: Option<Event>,
     pub(super) locking: TransactionLocks,
     /// The results, reads and writes of this attempt, once its commands have executed.
@@ -141,15 +134,13 @@ pub(super) struct Transaction {
     before_evaluation: (Time, Time),
     /// The timestamp at which the leaders validate the snapshot of a background read.
     frozen_at: u64,
-    /// The keys of the scripts, functions and index definitions that earlier attempts have read. When the leaders validate a background
-    /// read, they also check that these have not changed.
+    /// The scripts, functions and index definitions that earlier attempts have read. Validating a background read checks these too.
     used_code: KeySet,
     /// Whether the commands, when they last ran, changed scripts, functions, indexes, users or settings.
     changes_metadata: bool,
     /// Whether the transaction's client has closed its sending side.
     is_half_closed: bool,
-    /// Whether an earlier attempt was aborted because a range voted too late. If so, the next attempt allows an extra half of the request
-    /// timeout for the votes.
+    /// Whether an earlier attempt was aborted because a range voted too late. The next attempt then waits longer for the votes.
     was_revoked: bool,
     /// When [`Transaction::handle_timeout`] is due.
     pub(super) timer: Time,
@@ -219,8 +210,7 @@ impl Transaction {
         matches!(self.phase, Phase::Idle)
     }
 
-    /// Makes the transaction idle, so that it passes leaders' answers and timeouts on as events instead of handling them. If the
-    /// transaction later times out, the error gives `obstacle` as the cause.
+    /// Leaves answers and timeouts to the driver. If the transaction later times out, the error names `obstacle` as the cause.
     pub(super) fn go_idle(&mut self, obstacle: Option<StallCause>) {
         self.phase = Phase::Idle;
         if let Some(obstacle) = obstacle {
@@ -228,7 +218,7 @@ impl Transaction {
         }
     }
 
-    /// Whether the transaction holds its locks, and is waiting for a local replica to apply the latest writes to the locked keys.
+    /// Whether the transaction is in its locking phase, and waits for a local replica to apply more log entries.
     pub(super) fn is_catching_up(&self) -> bool {
         matches!(self.phase, Phase::Locking(LockWait::Replica(_)))
     }
@@ -238,8 +228,7 @@ impl Transaction {
         if self.is_idle() { self.emit(Event::Applied) } else { self.advance_locks(context) }
     }
 
-    /// Handles a split or merge of `range`, which may invalidate the current attempt. The range's leader has dropped all locks and wait
-    /// queue entries, and will refuse a transaction whose commands ran before the change.
+    /// Handles a split or merge of `range`. This may invalidate the attempt, since the leader drops all locks and wait queue entries.
     pub(super) fn handle_split_or_merge(&mut self, range: RangeId) {
         let is_void = match &self.phase {
             Phase::Backoff | Phase::Voting(_) | Phase::Ended => false,
@@ -306,8 +295,7 @@ impl Transaction {
             EvaluationStatus::Regroup(how) => self.emit(Event::Regroup(how)),
             EvaluationStatus::Unavailable => self.emit(Event::Obstructed(StallCause::Replicas)),
             EvaluationStatus::Unreachable(range) => {
-                // Time spent waiting for an unresponsive leader is not progress, so restore the earlier deadline, unless the commands
-                // themselves ran for long.
+                // Waiting for a silent leader is not progress, so restore the earlier deadline, unless the commands ran for long.
                 let (began, deadline) = self.before_evaluation;
                 if context.now.since(began) < context.election_timeout * 2 {
                     self.deadline = self.deadline.min(deadline);
@@ -348,8 +336,7 @@ impl Transaction {
         }
     }
 
-    /// Checks that an attempt is worth sending to the leaders: every participating range must have a leader, and this node must know of no
-    /// conflict. If the attempt writes large values, they are replicated before the conflict check.
+    /// Checks that the attempt is worth sending: all its ranges have leaders, and no conflict is known. Replicates large values first.
     pub(super) fn precheck_evaluation(&mut self, mut evaluation: Box<Evaluation>, context: &mut Context<'_>) {
         let participants = evaluation.parts.keys().map(|range| context.outbox.ranges.participant(*range).ok_or(*range));
         let participants: Vec<Participant> = match participants.collect() {
@@ -361,8 +348,7 @@ impl Transaction {
             return self.begin_staging_large_values(evaluation, context);
         }
         let lock_number = self.locking.lock_request_number();
-        // Make a metadata change take locks before it prepares, which shows that all leaders answer. A prepared change that is left
-        // undecided would block all later ones.
+        // A metadata change left undecided would block all later ones, so it first takes locks to show that all leaders answer.
         let locks_all = evaluation.parts.values().any(|(_, part)| part.assumptions.changes_metadata);
         self.changes_metadata = locks_all;
         if let Some(keys) =
@@ -404,8 +390,7 @@ impl Transaction {
         self.evaluation = Some(evaluation);
     }
 
-    /// Returns the conflicting keys if this node already knows that a leader would refuse the transaction, and `None` otherwise. The list
-    /// may be empty even though there is a conflict.
+    /// Returns `Some` if this node already knows that a leader would report a conflict, with any keys known to cause it.
     fn predicted_conflict(&self, evaluation: &mut Evaluation, context: &Context<'_>) -> Option<Vec<Bytes>> {
         // Skip the ranges where this transaction has locks: a conflict that this node still sees there may already be over.
         let is_unlocked = |range: &RangeId| match self.locking.is_for_batch() {
@@ -420,8 +405,7 @@ impl Transaction {
         })
     }
 
-    /// Begins to replicate the transaction's large values before its Prepare. Only the transaction's locks keep these values from being
-    /// garbage-collected, so an attempt that lacks the locks is refused and retried with them.
+    /// Begins to replicate large values. Only locks protect them from garbage collection, so an attempt without locks is retried.
     fn begin_staging_large_values(&mut self, mut evaluation: Box<Evaluation>, context: &mut Context<'_>) {
         let is_locked = self.locking.lock_request_number() != 0 && self.locking.covers(&evaluation);
         let staged = evaluation.staged.take().filter(|staged| !staged.portions.is_empty() && is_locked);
@@ -431,8 +415,7 @@ impl Transaction {
         self.stage_next_chunk(context);
     }
 
-    /// Replicates the next chunk of the values that are too large for a Prepare message, if it is time to send one. After the last chunk,
-    /// continues the commit with `precheck_evaluation`.
+    /// Sends the next chunk of the large values, if it is due. After the last chunk, continues with the commit.
     pub(super) fn stage_next_chunk(&mut self, context: &mut Context<'_>) {
         let Phase::Staging(staging) = &mut self.phase else { return };
         let Some(evaluation) = self.evaluation.take() else { return };
@@ -450,7 +433,7 @@ impl Transaction {
         (self.evaluation, self.obstacle) = (Some(evaluation), StallCause::Range(range));
     }
 
-    /// Handles an overloaded leader's refusal of a Lock or Stage message: the attempt resends the message after `RETRY_BACKOFF`.
+    /// Retries a lock request or a chunk of a large value after `RETRY_BACKOFF`, because an overloaded leader has refused it.
     fn defer_resend(&mut self, range: RangeId, context: &mut Context<'_>) {
         mark!(TransactionBusy);
         (self.obstacle, self.timer) = (StallCause::Busy(range), self.timer.min(context.now + RETRY_BACKOFF));
@@ -475,8 +458,7 @@ impl Transaction {
             (Phase::Validating { id, pending: participants }, context.now + context.election_timeout);
     }
 
-    /// Handles a leader's answer to a Validate, Lock, Stage or Renew message, and ignores answers to earlier attempts. An idle transaction
-    /// passes every answer on as an event.
+    /// Handles a leader's answer, unless it belongs to an earlier attempt. An idle transaction passes every answer to its driver.
     pub(super) fn handle_answer(&mut self, subject: Subject, verdict: Verdict, context: &mut Context<'_>) {
         let is_expected = match &self.phase {
             Phase::Validating { id, pending } => {
@@ -547,8 +529,7 @@ impl Transaction {
         self.emit(Event::Refused(refusal));
     }
 
-    /// Retries after a refusal, adapting the next attempt to the reason: for example, it takes locks after a conflict. Fails the
-    /// transaction if a retry cannot help.
+    /// Retries in a way that suits the refusal, such as with locks after a conflict. Fails the transaction if a retry cannot help.
     pub(super) fn retry(&mut self, refusal: Refusal, context: &mut Context<'_>) {
         match refusal.why {
             Some(RefusalReason::Stalled(range)) => {
@@ -571,8 +552,7 @@ impl Transaction {
             }
             Some(RefusalReason::Busy(range)) => {
                 mark!(TransactionBusy);
-                // Retry with locks, so that other large transactions cannot starve this one: an overloaded leader still accepts a Prepare
-                // from a lock holder.
+                // Retry with locks to avoid starving: an overloaded leader still accepts a Prepare from a lock holder.
                 self.evaluation
                     .iter()
                     .for_each(|evaluation| self.locking.add_wanted_locks(evaluation, &context.outbox));
@@ -617,8 +597,7 @@ impl Transaction {
         self.extend_commit_deadline(context);
         let is_late = context.now >= self.deadline;
         match &self.phase {
-            // The transaction has committed but is slow to apply, so reply now, even though CLIENT TRACKING invalidations will then follow
-            // the reply.
+            // Committed but slow to apply: reply now, even though CLIENT TRACKING invalidations will then follow the reply.
             Phase::Voting(id) if context.commits.is_committed(*id) && !self.changes_metadata => {
                 self.handle_vote(*id, Ok(()), context)
             }
@@ -634,8 +613,7 @@ impl Transaction {
             {
                 self.emit(Event::Lagged)
             }
-            // Release the locks of stuck commands. On a background thread, only a metadata change does so, since its locks block all
-            // clients.
+            // Stuck commands give up their locks. Long-running ones keep them, except a metadata change, whose locks block everyone.
             &Phase::Evaluating { is_long }
                 if (!is_long || self.changes_metadata) && self.is_evaluation_stuck(context) =>
             {
@@ -654,8 +632,7 @@ impl Transaction {
         }
     }
 
-    /// Whether the transaction must release its locks because its commands have waited too long for a disk, a thread or a remote read. The
-    /// timeout doubles after each release, so that a slow transaction eventually finishes.
+    /// Whether the commands have run too long under locks. The limit doubles each time, so that a slow transaction eventually finishes.
     fn is_evaluation_stuck(&self, context: &Context<'_>) -> bool {
         let patience = context.election_timeout.saturating_mul(2u32.saturating_pow(self.stuck_evaluations));
         self.locking.lock_request_number() != 0 && context.now.since(self.before_evaluation.0) >= patience
@@ -665,8 +642,7 @@ impl Transaction {
         self.emit(Event::Failed(Done::Reply(Reply::error(error.to_owned()))));
     }
 
-    /// Ends a transaction that the range leaders have confirmed, and returns its evaluation. `requests` holds the commands of each client
-    /// that the transaction serves, and is used for statistics.
+    /// Ends a transaction that the leaders have confirmed, and returns its evaluation. `requests` is used only for statistics.
     pub(super) fn finish_and_take_evaluation<'a>(
         &mut self,
         has_written: bool,
@@ -696,8 +672,7 @@ impl Transaction {
         self.versions.get(name).copied()
     }
 
-    /// Ends the current attempt. If the transaction runs a blocking command that was woken, the command also gives up its priority over the
-    /// other blocked clients.
+    /// Ends the current attempt. A woken blocking command also gives up its priority over the other blocked clients.
     pub(super) fn end(&mut self, context: &mut Context<'_>) {
         self.end_attempt(context);
         self.locking.release_wait_queue_priority(&mut context.outbox);

@@ -1,6 +1,7 @@
 //! [`FetchServer`]: serves other nodes' remote reads (fetches) of the ranges that this node leads.
 //!
-//! The event loop answers only from memory. Other threads read the disk, and the *pins*: snapshots that are kept for an evaluation's later fetches.
+//! The event loop answers a fetch only if the data is in memory; otherwise another thread reads it. A transaction whose fetches must all
+//! see the same data can *pin* a snapshot, which is kept until it is released or expires. Pinned snapshots are read on other threads too.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Weak};
@@ -213,8 +214,8 @@ impl FetchServer {
     ) -> Result<Result<FetchServerOutput, FetchWait>, NodeError> {
         let (range, refused) = (fetch.subject.range, || Ok(Ok(FetchServerOutput::Page(refusal_response(fetch)))));
         let pin = (Id { number: fetch.pinned_by.unwrap_or(fetch.subject.id.number), ..fetch.subject.id }, range);
-        // Pinning a search snapshot blocks writers, so do it right away. Other reads wait for a thread, so that their transaction notices a
-        // stalled disk while it can still unlock.
+        // Writers are blocked until a search's snapshot is pinned, so pin it at once. Other snapshots wait for a free thread, so that a
+        // transaction notices a stalled disk while it can still release its locks.
         let is_empty = fetch.keys.is_empty() && fetch.scans.is_empty();
         let only_pins = fetch.purpose == Some(Purpose::SharedSnapshot(())) && is_empty && !self.pins.contains_key(&pin);
         if (is_cold || fetch.pins) && !only_pins && !self.has_thread_for(fetch) {

@@ -1,7 +1,7 @@
 //! [`FetchedRecords`]: the records that an evaluation has fetched from one applied state of a range.
 //!
-//! The records form sorted runs (*layers*). The latest is in memory, and a long evaluation may have [spilled](super::spill) earlier ones to
-//! disk. All layers are of the same state, so any layer that covers a key can answer for that key.
+//! The records may not fit in memory, so they are kept in sorted runs called *layers*, as in an LSM tree. The newest layer is in memory,
+//! and older ones are [spilled](super::spill) to disk. All layers were read at the same log index, so none overrides another.
 
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;

@@ -1,7 +1,8 @@
 //! [`Fetcher`]: fills the [`FetchedRecords`] of one range for one evaluation, with one fetch in flight.
 //!
-//! All fetched records must come from one applied state. Without a *pin* (a snapshot that the leader keeps), each fetch
-//! asks for all records again, and its response replaces the earlier ones. With a pin, responses accumulate.
+//! The range keeps applying writes between fetches, but a transaction must read it at a single log index. So at first, each fetch asks for
+//! all the records again and replaces the earlier ones. When that gets too costly, the fetcher asks the leader to keep (*pin*) a snapshot,
+//! and from then on fetches only the missing records.
 
 use std::ops::Range;
 use std::sync::Arc;

@@ -1,4 +1,6 @@
-//! [`Fetches`]: reads records from remote ranges for this node's transactions, in rounds and within memory limits.
+//! [`Fetches`]: reads records from remote ranges for this node's transactions, within memory limits.
+//!
+//! A transaction alternates between running its commands and fetching the records that they lacked. Each such fetch phase is a *round*.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, OnceLock};
@@ -112,7 +114,7 @@ impl FetchState {
     }
 }
 
-/// The remote reads of all evaluations on this node. A *round* fetches the records that one run of the commands lacked.
+/// The remote reads of all transactions that this node is evaluating.
 pub(crate) struct Fetches {
     all: BTreeMap<TransactionName, FetchState>,
     scratch: Arc<dyn ScratchStorage>,

@@ -118,7 +118,7 @@ impl RecordLayer {
         let mut last: &[u8] = &[];
         for (key, bytes) in sizes {
             if used >= block_bytes && (starts.is_empty() || key != last) {
-                // Index only the shortest prefix that separates this key from the previous one: a collection member's key may have megabytes.
+                // A key can be megabytes long, so index only the shortest prefix that separates it from the previous key.
                 let common = key.iter().zip(last).take_while(|(one, other)| one == other).count();
                 starts.push(Bytes::copy_from_slice(&key[..key.len().min(common + 1)]));
                 used = 0;

@@ -6,8 +6,9 @@
 //!      └─── FetchedRecords ────┘
 //! ```
 //!
-//! The commands run repeatedly until one run (a *pass*) finds all its records fetched. Only that pass counts. It has seen one applied state
-//! of each range, as it would over local replicas.
+//! Commands read synchronously and cannot wait for the network. So one run of the commands (a *pass*) notes the records that it lacks, the
+//! node fetches them, and the commands run again. Only the pass that lacks nothing produces a result. That pass reads each range at a
+//! single log index, just as it would read a local replica.
 
 pub(super) mod fetch_server;
 pub(super) mod fetched_records;

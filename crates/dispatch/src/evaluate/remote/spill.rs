@@ -1,6 +1,7 @@
 //! [`SpillFileHandle`]: a temporary file for the remote records that a long-running transaction has fetched but cannot keep in memory.
 //!
-//! A [`RecordLayer`] is written in blocks of adjacent keys. The block index stays in memory, and takes a few percent of their size.
+//! Each [`RecordLayer`] is written like an SSTable, in blocks of adjacent keys. Only the block index stays in memory, and takes a few
+//! percent of the records' size.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

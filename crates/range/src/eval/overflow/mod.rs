@@ -1,17 +1,16 @@
 //! [`SpillingMemoryBudget`]: bounds the memory of a command on a background thread, by spilling the large values that it creates to a
 //! temporary file (see [`Overflow`]).
 //!
+//! COPY, RENAME or SUNIONSTORE can create a collection that does not fit into memory. Its elements therefore go through an external sort,
+//! which keeps only a buffer and a block index in memory. Only background jobs spill, never the event loop.
+//!
 //! ```text
-//!  COPY, RENAME, a STORE ── spill ──> sorted runs in a scratch file ── merge ──> one run ──> portions, loaded one at a time
-//!                                                                                   └──────> later commands of the same work
+//!  new elements ──> sorted runs in the file ── merge ──> one run ──┬──> loaded in chunks, one per Raft log entry
+//!                                                                  └──> read by later commands of the MULTI block or script
 //! ```
 //!
-//! A new value thus needs only a buffer and a block index in memory, however large it is. Only background jobs spill,
-//! never the event loop.
-//!
-//! A large value is stored as a *head record* with its metadata, and *sub-records* with its elements. The sub-records
-//! share a key prefix that ends in a *generation* number, like the version in a Kvrocks subkey. A *portion* is the
-//! chunk of sub-records that goes into one log entry.
+//! A spilled value is identified by its *generation*: a version number in the key prefix that all its elements share, as in a Kvrocks
+//! subkey. [`staged`](super::staged) explains how the chunks are logged.
 
 mod file;
 mod run;

@@ -1,7 +1,10 @@
 //! [`Evictor`]: a leader's eviction candidates for one quota, and the background scans that find them.
 //!
-//! A *sampling scan* is one such scan over a snapshot. It yields the keys with the lowest scores as candidates, and a random sample that
-//! estimates the distribution of scores. A *lap* is one full pass over the range's keys, and takes several sampling scans in a large range.
+//! The eviction policy gives each key a *score*, and the lowest scores are evicted first. Keys are not stored in that order, so a
+//! background job scans a snapshot. It returns the keys with the lowest scores (the *candidates*), and a random *sample* of keys. The
+//! sample estimates the range's distribution of scores, from which the nodes decide how much each range must evict.
+//!
+//! In a large range, one full pass over the keys (a [`Lap`]) takes several scans.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -41,8 +44,8 @@ const RESCAN_LOW_WATERMARK_DIVISOR: usize = 4;
 /// The sample is outdated when the range has gained or lost more than 1/N of its keys, not counting evictions.
 const RESAMPLE_AT_KEY_CHURN_ONE_IN: u64 = 4;
 
-/// Eviction uses a sample of the range's keys, which it replaces once the sample is this old and the range has had a write. After a slow
-/// scan the sample lasts longer: `SAMPLE_LIFETIME_IN_SCAN_TIMES` times the scan's duration.
+/// The minimum time before a sample of keys is replaced because of its age. After a slow scan, the sample lasts longer:
+/// `SAMPLE_LIFETIME_IN_SCAN_TIMES` times the scan's duration.
 const SAMPLE_LIFETIME_MIN: Duration = Duration::from_secs(2);
 const SAMPLE_LIFETIME_IN_SCAN_TIMES: u32 = 50;
 
@@ -96,7 +99,7 @@ struct ScanStart {
 struct CompletedSample {
     sample: Sample,
     began: ScanStart,
-    /// After this time, the sample of keys counts as stale if the range has had any write since the sample was taken.
+    /// After this time, any write since the scan makes the sample stale. Ignored if the range's candidates exceed their memory budget.
     fresh_until: Time,
     /// The number of keys evicted since the sample was taken.
     evicted: u64,
@@ -125,9 +128,8 @@ pub(super) struct Evictor {
     /// The keys evicted since the last scan ended. They must be removed from the next scan's sample.
     evicted: Vec<KeyHash>,
     pauses_until: Time,
-    /// Delays the next scan for eviction candidates until a burst of writes is mostly applied, so that the scan sees the new keys. Holds
-    /// the key count to wait for, which is the lowest count (including unapplied writes) since the wait began. `None` if no scan is
-    /// waiting.
+    /// Set while the next scan waits for a burst of writes to be applied, so that it sees the new keys. Holds the lowest key count,
+    /// including unapplied writes, since the wait began. The scan starts when the applied count comes close to it.
     awaited_keys: Option<u64>,
     /// This range's share of the cluster's evictions. None if the key space is not split: the only range evicts the whole excess.
     allowance: Option<EvictionAllowance>,
@@ -285,9 +287,9 @@ impl Evictor {
         is_written && (sample.is_empty() || is_old || (has_changed && self.lap.is_none()))
     }
 
-    /// Starts a scan for eviction candidates if the sample of keys is stale, or if the range must evict (`has_work`) and few candidates
-    /// remain. Under a random policy, the scan may first wait for the nodes to report the cluster's lowest eviction score. The nodes report
-    /// it only when the quota is nearly full (`is_near`), so the scan waits only then.
+    /// Starts a scan for candidates if the sample is stale, or if the range must evict (`has_work`) and few candidates remain.
+    ///
+    /// If the quota is nearly full (`is_near`), a scan under a random policy may first have to wait; see `lacks_floor`.
     pub(super) fn maybe_scan_candidates(
         &mut self,
         has_work: bool,

@@ -238,7 +238,7 @@ impl Eviction {
 }
 
 impl Leader {
-    /// Whether a batch must wait for backpressure: eviction lags behind the writes to its database, or indexing behind the writes to its keys.
+    /// Whether a batch must wait because eviction in its database, or search indexing of its keys, lags behind the writes.
     #[inline]
     pub(crate) fn must_throttle(&self, batch: &Batch, replica: &Replica<impl Engine>, executor: &Executor) -> bool {
         let shared = &executor.settings().state.shared;

@@ -1,9 +1,14 @@
-//! The merge protocol, as run by the leaders of both ranges. Each leader chooses its next step from the other range's applied
-//! `LocalDescriptor`. The right range *seals* itself by logging that it has stopped serving, and is *ready* once all its replicas store
-//! that log entry.
+//! Merges two adjacent ranges: the left one absorbs the right one.
 //!
-//! A range *declines* by taking the plan's number as its generation, and keeping its span. The right range may decline until it is
-//! ready, and later only after the left one has. The left one absorbs only a ready range. So they never decide differently.
+//! The ranges have separate Raft logs, but must agree on whether the merge happens. Each leader logs its progress in its range's
+//! [`LocalDescriptor`], and chooses its next step from the other range's applied descriptor:
+//!
+//! 1. The right range *freezes*: it logs that it has stopped serving.
+//! 2. Once all its replicas have stored that entry, it logs that it is *ready*.
+//! 3. The left range logs the merge.
+//!
+//! The left range absorbs only a ready range, and a ready range aborts only after the left one has. So they never decide differently. To
+//! abort, a range keeps its key span and sets its descriptor's version (`generation`) to the number of the merge's [`Plan`].
 
 use dstore_raft::{ProgressState, Time};
 use dstore_storage::layout::Stamp;
@@ -140,8 +145,8 @@ impl SplitMergeDriver {
         self.log_plan_abort(plan, proposals, context)
     }
 
-    /// The left range's side of a merge: absorbs the right range if every node of the left range has stored the
-    /// entry that froze the right range; otherwise aborts.
+    /// Advances a merge in the left range, by absorbing the right range once that is ready. Aborts if one of this range's nodes lacks the
+    /// entry that froze the right range, or if lagging replicas or long-running work delay the merge for too long.
     pub(super) fn advance_merge_as_left(
         &mut self,
         plan: &Plan,

@@ -1,16 +1,19 @@
 //! [`SplitMergeDriver`]: the leader's side of a range split or merge. `docs/internals/ranges.md` has the protocol.
 //!
-//! ```text
-//!  split.rs   count and copy ──> drain ──> pause ──> Divided ─┐
-//!  merge.rs   right: drain ──> pause ──> Sealed ──> ready     ├─ applied: the leader starts anew ──> trim or inherit ──> no phase
-//!             left:  pause ──> Absorbed ──────────────────────┘
-//! ```
+//! A range's bounds must not change under running commands. So both operations take these steps:
+//!
+//! 1. Wait for prepared transactions on the keys that will change ranges. A split first counts those keys, and copies their per-range
+//!    records, such as the expiry index.
+//! 2. *Pause* the range, and log its new descriptor.
+//! 3. Once that entry is applied, rebuild the leader's state and resume serving.
+//! 4. Clean up in the background: delete the expiry records of the keys given away, or take over the absorbed range's records.
 //!
 //! Invariants:
 //!
-//! 1. A leader that is *paused* serves nothing, and has no waiting batch, unreplicated lock or long write. Only this module logs entries then.
-//! 2. A step begins when the entries of the step before it are applied. So the applied range descriptor is the latest.
-//! 3. Progress is not logged. A new leader begins its phase again.
+//! 1. A paused leader serves no requests, and has no waiting commands, in-memory locks or background writes. Only this module logs entries
+//!    during the pause.
+//! 2. A step begins only once the previous step's entries are applied, so it always sees the latest descriptor.
+//! 3. The descriptor records the current [`SplitMergePhase`], but not the progress within it. A new leader restarts the phase.
 
 mod entries;
 mod merge;
@@ -159,8 +162,8 @@ impl SplitMergeDriver {
         }
     }
 
-    /// Whether this range may still abort its split or merge on its own. In a merge, the right range logs that it has stopped serving. Once
-    /// all its replicas have stored that log entry, only the left range may abort.
+    /// Whether this range may still abort its split or merge on its own. The right range of a merge no longer may once it has logged that
+    /// it is ready to be absorbed.
     fn may_abort_plan(&self, plan: u64, context: &Context<'_, impl Engine>) -> bool {
         let is_undecided = |shape: &LocalDescriptor| match &shape.phase {
             None => true,

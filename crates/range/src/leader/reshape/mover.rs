@@ -1,7 +1,8 @@
-//! [`RecordMover`]: copies, moves or deletes a range's expiry index, deduplication records and change feeds in a split or a merge,
-//! one chunk for each log entry.
+//! [`RecordMover`]: transfers per-range records between the two ranges of a split or merge.
 //!
-//! Meanwhile the range also owns these records of the other range (the child, or the absorbed range): its *annex*.
+//! User keys stay where they are in the storage engine. But the expiry index, deduplication records and change feeds are stored under a
+//! range's id, so they must be copied, moved or deleted. This goes through the Raft log, a chunk at a time. Meanwhile the range also owns
+//! such records under the id of the new or absorbed range, which the code calls its *annex*.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::{ControlFlow, Range};

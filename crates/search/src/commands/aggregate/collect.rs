@@ -1,4 +1,4 @@
-//! The reducer COLLECT: lists selected fields of each group's top rows, like a `top_hits` aggregation.
+//! The COLLECT reducer: lists selected fields of each group's top rows, like Elasticsearch's `top_hits` aggregation.
 
 use std::collections::BTreeSet;
 

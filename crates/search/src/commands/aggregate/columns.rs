@@ -28,7 +28,7 @@ pub(super) struct Columns<'s> {
     /// The named scores of FT.HYBRID, which can be loaded like fields, each with its index in `RowSource::numbers`.
     pub(super) scores: BTreeMap<Bytes, usize>,
     loads_whole_hash: bool,
-    /// Whether KNN or SORTBY has ordered the rows.
+    /// Whether KNN, SORTBY or FT.HYBRID's ranking has ordered the rows.
     pub(super) is_ordered: bool,
     slots: usize,
 }

@@ -1,8 +1,10 @@
 //! FT.AGGREGATE: turns each matching document into a row, and sends the rows through a pipeline.
 //!
-//! A [`Request`] holds the clauses as the client wrote them. A [`Plan`] gives each property a *slot* in the rows, so that no name is looked
-//! up for a row. The pipeline takes one row at a time: only a sort keeps rows, and only its best ones; a grouping keeps one state for each
-//! group and reducer.
+//! A [`Request`] holds the parsed clauses. A [`Plan`] resolves each column name (*property*, in Redis's terms) to an index in the row
+//! (*slot*), which avoids a lookup by name for every row.
+//!
+//! Rows stream through the pipeline one at a time. SORTBY buffers only its top rows, and GROUPBY keeps one accumulator per group and
+//! reducer.
 
 mod collect;
 mod columns;

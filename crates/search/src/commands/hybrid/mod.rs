@@ -5,8 +5,8 @@
 //!  VSIM ────> nearest vectors ───┴──> fusion ──> the steps of an aggregation
 //! ```
 //!
-//! The text and the vector subquery read the same documents. A remote range answers one shard request for both, with its top keys of
-//! each subquery.
+//! Both subqueries see the same snapshot of the documents. A remote shard (key range) runs both in one request, and returns the top keys of
+//! each.
 
 mod fusion;
 mod request;

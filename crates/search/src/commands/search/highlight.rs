@@ -109,8 +109,8 @@ pub(super) struct Highlighter<'a> {
 }
 
 impl<'a> Highlighter<'a> {
-    /// Creates a highlighter, or returns `None` if the request has neither HIGHLIGHT nor SUMMARIZE. `returned` holds the field names listed
-    /// in the RETURN option.
+    /// Creates a highlighter, or returns `None` if the request has neither HIGHLIGHT nor SUMMARIZE. These clauses may name schema fields,
+    /// or the reply's columns, whose names are in `returned`.
     pub(super) fn new(
         index: &'a IndexDefinition,
         markup: &'a HighlightOptions<'a>,

@@ -1,6 +1,7 @@
 //! [`Analyzer`]: turns the words of documents into postings.
 //!
-//! Stemming, phonetic encoding and pattern matching cost far more than a lookup, and texts repeat their words. So each word's terms are cached.
+//! Stemming, phonetic encoding and pattern matching cost far more than a lookup, and texts repeat their words. So each word's terms are
+//! cached.
 
 use std::ops::Range;
 

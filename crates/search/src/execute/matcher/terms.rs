@@ -13,7 +13,8 @@ use crate::schema::FieldMask;
 use crate::segment::format::PostingPayload;
 use crate::tokenizer::{PHONETIC_TERM_PREFIX, Pattern, PatternKind, STEM_TERM_PREFIX, SYNONYM_TERM_PREFIX};
 
-/// A hash map with a random seed, since clients choose the keys. No result depends on its iteration order, so the crate stays deterministic.
+/// A hash map with a random seed, since clients choose the keys. No result depends on its iteration order, so the crate stays
+/// deterministic.
 pub(super) type BytesMap<V> = hashbrown::HashMap<Vec<u8>, V, foldhash::fast::RandomState>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -1,7 +1,7 @@
 //! [`Shape`]: the points and polygons of GEOSHAPE fields, and their relations.
 //!
-//! A polygon is an outer ring with holes, so its relations follow from those of single rings. Existing geometry crates handle only the plane, and
-//! cannot report their work to a budget.
+//! A polygon is an outer ring with holes, so its relations follow from those of single rings. Existing geometry crates handle only the
+//! plane, and cannot report their work to a budget.
 
 mod ring;
 mod space;

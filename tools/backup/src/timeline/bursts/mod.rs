@@ -1,8 +1,10 @@
 //! [`BurstDetector`]: finds bursts of unusually many deletions, even if the application also deletes keys continuously in normal operation.
 //!
-//! The names of the deleted keys form a tree of prefixes. Each prefix has its own usual rate, and `peaks` finds where its deletions exceed
-//! that. So a tenant stands out even if sessions are deleted much faster. From the leaves up, a burst either stands alone, or joins a burst
-//! of the shorter prefix: `tenant:42:user:` and `tenant:42:order:` become `tenant:42:`, but that does not become `tenant:`.
+//! One overall rate would miss the deletion of a tenant's keys among many routine deletions of sessions. So the deleted keys are grouped
+//! into a tree by name prefix, and `peaks` compares each prefix with its own normal rate.
+//!
+//! Working from the longest prefixes to the shortest, related bursts are combined. For example, bursts under `tenant:42:user:` and
+//! `tenant:42:order:` are reported as one under `tenant:42:`, but that is not widened to `tenant:`.
 //!
 //! The detection is heuristic. Deletions are examined in overlapping windows, which bounds the memory.
 

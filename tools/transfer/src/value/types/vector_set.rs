@@ -1,5 +1,5 @@
-//! Transfers vector sets of any size. [`VectorSetDecoder`] decodes a set incrementally, and [`VectorElementBatch`] packs its elements into small
-//! payloads for RESTORE or KV.VRESTORE.
+//! Transfers vector sets of any size. [`VectorSetDecoder`] decodes a set incrementally, and [`VectorElementBatch`] packs its elements into
+//! small payloads for RESTORE or KV.VRESTORE.
 
 use std::path::Path;
 
