@@ -103,12 +103,7 @@ fn replies_by_node(answers: &BTreeMap<String, Result<NodeInfo, String>>) -> Vec<
                 (address, why)
             }
         };
-        let unknown = member.client_address().is_none();
-        // Prefer a report that has the member's client address.
-        let better = nodes.get(&member.node).is_none_or(|_| !unknown);
-        if better {
-            nodes.insert(member.node.clone(), NodeQueryResult { node: member.node.clone(), address, answer: Err(why) });
-        }
+        nodes.insert(member.node.clone(), NodeQueryResult { node: member.node.clone(), address, answer: Err(why) });
     }
     nodes.into_values().collect()
 }
